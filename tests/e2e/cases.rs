@@ -83,6 +83,7 @@ pub(crate) fn all() -> Cases {
         case("install::a_disc_boots_with_an_empty_disk_and_cloud_init_works", install::disc_and_cloud),
         case("copies::a_clone_is_independent_and_screenshots_work", copies::clone),
         case("snapshots::a_guest_that_runs_can_have_daily_snapshots_forever", snapshots::one_a_day),
+        case("snapshots::a_live_merge_survives_a_crash_at_any_step", snapshots::killed_merges),
         case("backups::a_restored_disk_equals_the_one_that_was_backed_up", backups::whole_life),
         case("cli::every_kind_has_the_same_verbs_in_acpctl_and_rest", cli::kinds_are_alike),
         case("cli::tags_are_found_grouped_and_undone", cli::tags),

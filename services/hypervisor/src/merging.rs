@@ -5,7 +5,7 @@
 
 use std::{pin::pin, time::Duration};
 
-use acp_base::{Failure, Name};
+use acp_base::{Code, Failure, Name};
 use acp_core_system::merge;
 use acp_io_failpoint::point;
 use acp_wire_api::{
@@ -46,40 +46,54 @@ impl Stacks {
     }
 
     async fn merge_one(&self, slot: u32, pool: &Name, volume: &Name) -> Result<bool, Failure> {
+        if self.complete_merge(slot, pool).await? {
+            return Ok(true);
+        }
         let request = VolumeRequest { pool: pool.clone(), volume: volume.clone() };
         let (found, fds) = self.storage().call_fds::<FindMerge>(request, Vec::new()).await?;
         let Some(found) = found.merge else { return Ok(false) };
         let vmm = self.client.instance(VMM, &self.uid.simple()).deadline(MERGE_DEADLINE);
-        let has = vmm.call::<Inspect>(Empty {}).await?;
-        if let Some((upper, lower)) = merge::untold(slot, found.files, &has) {
-            tracing::info!(system = %self.name, upper, lower, "QEMU has merged two layers earlier; updating storage");
-            return self.end_merge(slot, pool, upper, lower).await;
-        }
-        let Some(steps) = merge::steps(slot, &found, &has) else {
+        let Some(steps) = merge::commit(slot, &found, &vmm.call::<Inspect>(Empty {}).await?) else {
             tracing::info!(system = %self.name, %volume, "cannot merge layers while the system runs; they are merged when it is off");
             return Ok(false);
         };
         tracing::info!(system = %self.name, upper = found.upper, lower = found.lower, "merging two layers");
-        if let Err(failure) = self.merged_or_cancelled(vmm.call_fds::<Apply>(ApplyRequest { steps }, fds)).await {
-            self.close(slot).await?;
-            return Err(failure);
+        let committed = self.merged_or_cancelled(vmm.call_fds::<Apply>(ApplyRequest { steps }, fds)).await;
+        match self.complete_merge(slot, pool).await {
+            Ok(true) => Ok(true),
+            completed => committed.and(completed),
         }
-        point("hypervisor.merge.written")?;
-        self.end_merge(slot, pool, found.upper, found.lower).await
     }
 
-    /// Tells storage that two layers are merged, and only then removes the trace of the merge from QEMU, so that an
-    /// interrupted call can be repeated.
-    async fn end_merge(&self, slot: u32, pool: &Name, upper: String, lower: String) -> Result<bool, Failure> {
-        let request = EndMergeRequest { pool: pool.clone(), upper, lower, until_ms: self.until_ms().await? };
-        self.storage().call::<EndMerge>(request).await?;
-        self.close(slot).await.map(|()| true)
-    }
-
-    async fn close(&self, slot: u32) -> Result<(), Failure> {
+    /// Completes or undoes the merge that QEMU has begun, if any, wherever it has stopped. Returns whether two layers
+    /// have become one.
+    ///
+    /// The merge stays recorded in QEMU until storage knows its result, so an interrupted call can be repeated.
+    async fn complete_merge(&self, slot: u32, pool: &Name) -> Result<bool, Failure> {
         let vmm = self.client.instance(VMM, &self.uid.simple()).deadline(MERGE_DEADLINE);
-        let steps = merge::close(slot, &vmm.call::<Inspect>(Empty {}).await?);
-        vmm.call_fds::<Apply>(ApplyRequest { steps }, Vec::new()).await.map(drop)
+        let apply = |steps| vmm.call_fds::<Apply>(ApplyRequest { steps }, Vec::new());
+        let before = vmm.call::<Inspect>(Empty {}).await?;
+        let merges = merge::pending(slot, &before);
+        if merges.is_empty() {
+            return Ok(false);
+        }
+        self.merged_or_cancelled(apply(merge::remove_upper(&merges))).await?;
+        let has = vmm.call::<Inspect>(Empty {}).await?;
+        apply(merge::restore(slot, &has)).await?;
+        let mut is_merged = false;
+        for merge in merges.iter().filter(|merge| merge.is_committed(&has)) {
+            point("hypervisor.merge.written")?;
+            let (upper, lower) = (merge.upper.to_owned(), merge.lower.to_owned());
+            let request = EndMergeRequest { pool: pool.clone(), upper, lower, until_ms: self.until_ms().await? };
+            match self.storage().call::<EndMerge>(request).await {
+                Ok(Empty {}) => is_merged = true,
+                // Storage has replaced the layer in an earlier call.
+                Err(failure) if failure.code == Code::InvalidArgument => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        apply(merge::close(slot, &vmm.call::<Inspect>(Empty {}).await?)).await?;
+        Ok(is_merged)
     }
 
     /// Waits until QEMU has merged two layers, or has cancelled the merge.

@@ -144,7 +144,8 @@ async fn carry_out(machine: &Machine, step: Step, fds: &mut vec::IntoIter<OwnedF
         result => drop(result?),
     }
     if let Some(job) = until_ended {
-        ended(machine, &job).await?;
+        point("vmm.apply.job-started")?;
+        ended(machine, &job).await.or_else(|failure| if may_fail { Ok(()) } else { Err(failure) })?;
     }
     if until_migrated { migrated(machine).await } else { Ok(()) }
 }

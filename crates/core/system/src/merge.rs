@@ -1,6 +1,8 @@
 //! QMP steps that merge two frozen layers below a disk of a running machine, whose QEMU has them open.
 //!
-//! The storage service selects the layers and renames the files.
+//! The storage service selects the layers and renames the files. A merge has four parts: [`commit`], [`remove_upper`],
+//! [`restore`] and [`close`]. The last three follow from the state of QEMU alone, so they also complete a merge that was
+//! interrupted at any step.
 //!
 //! **Invariant**: no step changes the content of the disk. At the end of a merge, QEMU writes the header of the layer
 //! above both. If it cannot, it exits, and the guest with it. So that layer is opened for writing first. Afterwards the
@@ -15,7 +17,7 @@ use acp_wire_model::image::DiskFormat;
 use serde_json::json;
 
 use crate::{
-    change::{plain, undone},
+    change::plain,
     command_line::{DiskLayer, file_node, format_node},
     freeze,
 };
@@ -23,7 +25,7 @@ use crate::{
 /// ID of the job. There is never more than one, since only one operation at a time changes the disks of a system.
 const JOB: &str = "merge";
 
-/// Suffix of the descriptors that are open for writing. For the lower layer, the names of both layers follow.
+/// Suffix of the descriptors that are open for writing. For the lower layer, the fields of [`PendingMerge`] follow.
 const WRITTEN: &str = ".write";
 
 /// File of the chain, as QEMU has it.
@@ -36,76 +38,117 @@ struct File<'a> {
 
 impl File<'_> {
     /// Returns the options that reopen the file, read-only or writable.
-    fn reopened(&self, writable: bool, below: Option<&str>) -> serde_json::Value {
+    fn reopened(&self, writable: bool) -> serde_json::Value {
         let layer = DiskLayer { format: DiskFormat::Qcow2, writable };
-        json!({ "options": [file_node(self.node, self.set, layer), format_node(self.node, layer, below)] })
-    }
-
-    fn writable(&self) -> Step {
-        let (to, back) = (self.reopened(true, self.below), self.reopened(false, self.below));
-        undone("blockdev-reopen", to, "blockdev-reopen", back)
+        json!({ "options": [file_node(self.node, self.set, layer), format_node(self.node, layer, self.below)] })
     }
 }
 
-/// Returns the descriptors that were opened for writing by merges, with the names after the suffix.
-fn written(slot: u32, has: &Hardware) -> impl Iterator<Item = (&GivenFile, &str)> {
+/// Returns the descriptor set of a node.
+fn set_of(node: &str, has: &Hardware) -> Option<u32> {
+    let is_its =
+        |name: &str| name.strip_prefix(node).is_some_and(|rest| rest.is_empty() || rest.starts_with(['=', '.']));
+    has.files.iter().find(|file| is_its(&file.name)).map(|file| file.set)
+}
+
+/// Returns the files of a disk, from the top down.
+fn chain(slot: u32, has: &Hardware) -> Option<Vec<File<'_>>> {
+    let nodes = freeze::layers(has, slot);
+    let files = nodes.iter().enumerate().map(|(at, node)| {
+        let set = usize::try_from(set_of(&node.name, has)?).ok()?;
+        Some(File { node: &node.name, set, below: nodes.get(at + 1).map(|below| below.name.as_str()) })
+    });
+    files.collect()
+}
+
+/// Returns the descriptors that were opened for writing by merges, each with its node and the text after the suffix.
+fn written(slot: u32, has: &Hardware) -> impl Iterator<Item = (&GivenFile, &str, &str)> {
     let prefix = format!("disk{slot}.");
     let files = has.files.iter().filter(move |file| file.name.starts_with(&prefix));
-    files.filter_map(|file| Some((file, file.name.split_once(WRITTEN)?.1)))
+    files.filter_map(|file| file.name.split_once(WRITTEN).map(|(node, rest)| (file, node, rest)))
 }
 
-/// Removes the descriptors that merges have opened for writing. A paused guest keeps them until it continues.
-pub fn close(slot: u32, has: &Hardware) -> Vec<Step> {
-    written(slot, has).map(|(file, _)| plain("remove-fd", json!({ "fdset-id": file.set, "fd": file.fd }))).collect()
+/// Merge that has begun and was not closed. QEMU stores it in the name of a descriptor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PendingMerge<'a> {
+    /// Name of the upper layer in its pool.
+    pub upper: &'a str,
+    /// Name of the lower layer in its pool.
+    pub lower: &'a str,
+    upper_node: &'a str,
+    lower_node: &'a str,
 }
 
-/// Returns the upper and the lower layer of a merge that is complete in QEMU but unknown to the storage service,
-/// because the hypervisor died before it could report it. `files` is the number of files of the volume.
-pub fn untold(slot: u32, files: u32, has: &Hardware) -> Option<(String, String)> {
-    let count = u32::try_from(freeze::layers(has, slot).len()).ok()?;
-    let (upper, lower) = written(slot, has).find_map(|(_, names)| names.strip_prefix('=')?.split_once(' '))?;
-    (count + 1 == files).then(|| (upper.to_owned(), lower.to_owned()))
+impl PendingMerge<'_> {
+    /// Returns whether the lower layer has all data of the upper one. QEMU refuses to remove the node of the upper
+    /// layer before that, so this is known after [`remove_upper`].
+    pub fn is_committed(&self, has: &Hardware) -> bool {
+        let exists = |name| has.nodes.iter().any(|node| node.name == name);
+        exists(self.lower_node) && !exists(self.upper_node)
+    }
 }
 
-/// Returns the steps of a merge. They take all descriptors that the storage service provides for it. Returns `None` if
-/// the machine and the volume have different numbers of layers, for example after an interrupted merge. The next start
-/// of the machine corrects this.
-pub fn steps(slot: u32, merge: &Merge, has: &Hardware) -> Option<Vec<Step>> {
-    let nodes: Vec<&str> = freeze::layers(has, slot).into_iter().map(|node| node.name.as_str()).collect();
-    let at = usize::try_from(merge.at).ok()?;
-    if u32::try_from(nodes.len()) != Ok(merge.files) || at < 2 {
+/// Lists the merges of a disk that have begun and were not closed.
+pub fn pending(slot: u32, has: &Hardware) -> Vec<PendingMerge<'_>> {
+    let merges = written(slot, has).filter_map(|(_file, lower_node, rest)| {
+        let mut names = rest.strip_prefix('=')?.split(' ');
+        Some(PendingMerge { upper: names.next()?, lower: names.next()?, upper_node: names.next()?, lower_node })
+    });
+    merges.collect()
+}
+
+/// Returns the steps that write the upper layer to the lower one. They take all descriptors that the storage service
+/// provides for it. Returns `None` if the machine and the volume have different numbers of layers. The next start of
+/// the machine corrects this.
+pub fn commit(slot: u32, merge: &Merge, has: &Hardware) -> Option<Vec<Step>> {
+    let (chain, at) = (chain(slot, has)?, usize::try_from(merge.at).ok()?);
+    if u32::try_from(chain.len()) != Ok(merge.files) || at < 2 {
         return None;
     }
-    let file = |at: usize| {
-        let node = *nodes.get(at)?;
-        let is_its =
-            |name: &str| name == node || name.strip_prefix(node).is_some_and(|rest| rest.starts_with(['=', '.']));
-        let set = has.files.iter().find(|file| is_its(&file.name))?.set;
-        Some(File { node, set: usize::try_from(set).ok()?, below: nodes.get(at + 1).copied() })
-    };
-    let (lower, upper, above) = (file(at)?, file(at - 1)?, file(at - 2)?);
-    let written: Vec<&File<'_>> = std::iter::once(&lower).chain(Some(&above).filter(|_| at > 2)).collect();
-    let mut steps = close(slot, has);
-    let names = [format!("={} {}", merge.upper, merge.lower), String::new()];
-    steps.extend(written.iter().zip(&names).map(|(file, names)| given(file, names)));
-    steps.extend(written.iter().map(|file| file.writable()));
-    // The job of an interrupted merge may still exist, because nobody has read its result.
-    steps.push(Step { may_fail: true, ..plain("job-dismiss", json!({ "id": JOB })) });
+    let (lower, upper, above) = (chain.get(at)?, &chain[at - 1], &chain[at - 2]);
+    let written: Vec<&File<'_>> = std::iter::once(lower).chain(Some(above).filter(|_| at > 2)).collect();
+    let names = [format!("={} {} {}", merge.upper, merge.lower, upper.node), String::new()];
+    let mut steps: Vec<Step> = written.iter().zip(&names).map(|(file, names)| given(file, names)).collect();
+    steps.extend(written.iter().map(|file| plain("blockdev-reopen", file.reopened(true))));
     let job = json!({
-        "job-id": JOB, "device": nodes[0], "top-node": upper.node, "base-node": lower.node, "backing-file": merge.backing,
-        "auto-dismiss": false,
+        "job-id": JOB, "device": chain[0].node, "top-node": upper.node, "base-node": lower.node,
+        "backing-file": merge.backing, "auto-dismiss": false,
     });
     steps.push(Step { until_ended: Some(JOB.to_owned()), ..plain("block-commit", job) });
-    // From here on, nothing can be undone: both layers are merged.
-    steps.push(plain("blockdev-reopen", lower.reopened(false, lower.below)));
-    if at > 2 {
-        steps.push(plain("blockdev-reopen", above.reopened(false, Some(lower.node))));
-    }
-    for node in [upper.node.to_owned(), format!("{}.file", upper.node)] {
-        steps.push(plain("blockdev-del", json!({ "node-name": node })));
-    }
-    steps.push(plain("remove-fd", json!({ "fdset-id": upper.set })));
     Some(steps)
+}
+
+/// Returns the steps that wait for the job of an interrupted merge, and remove the upper layer if it is no longer part
+/// of the chain.
+pub fn remove_upper(merges: &[PendingMerge<'_>]) -> Vec<Step> {
+    let wait = Step { may_fail: true, until_ended: Some(JOB.to_owned()), ..plain("query-jobs", json!({})) };
+    std::iter::once(wait).chain(merges.iter().map(|merge| remove_node(merge.upper_node))).collect()
+}
+
+/// Returns the steps that make the frozen layers read-only again, and close the files of removed layers.
+pub fn restore(slot: u32, has: &Hardware) -> Vec<Step> {
+    let is_written = |file: &&File<'_>| written(slot, has).any(|(_file, node, _rest)| node == file.node);
+    let chain = chain(slot, has).unwrap_or_default();
+    let reopened = chain.iter().rev().filter(is_written);
+    let mut steps: Vec<Step> = reopened.map(|file| plain("blockdev-reopen", file.reopened(false))).collect();
+    for merge in pending(slot, has).iter().filter(|merge| merge.is_committed(has)) {
+        steps.push(remove_node(&format!("{}.file", merge.upper_node)));
+        let set = set_of(merge.upper_node, has);
+        steps.extend(set.map(|set| Step { may_fail: true, ..plain("remove-fd", json!({ "fdset-id": set })) }));
+    }
+    steps
+}
+
+/// Removes the descriptors that merges have opened for writing. A paused guest keeps them until it continues. The one
+/// that stores the [`PendingMerge`] is removed last.
+pub fn close(slot: u32, has: &Hardware) -> Vec<Step> {
+    let mut files: Vec<_> = written(slot, has).collect();
+    files.sort_by_key(|(_file, _node, rest)| !rest.is_empty());
+    files.iter().map(|(file, ..)| plain("remove-fd", json!({ "fdset-id": file.set, "fd": file.fd }))).collect()
+}
+
+fn remove_node(node: &str) -> Step {
+    Step { may_fail: true, ..plain("blockdev-del", json!({ "node-name": node })) }
 }
 
 /// Cancels the current merge, if any. The content of the disk stays the same, and the next merge starts from the
@@ -157,54 +200,49 @@ mod tests {
         steps.map(|command| format!("{} {}", command.execute, node(&command.arguments)).trim_end().to_owned()).collect()
     }
 
+    /// Returns the machine after the descriptors of a merge of `disk1.1` into `disk1.2` were added.
+    fn merging() -> Hardware {
+        let mut has = has(&["disk1.-1", "disk1.0", "disk1.1", "disk1.2", "disk1.3"]);
+        has.files.push(GivenFile { set: 13, fd: 40, name: "disk1.2.write=web@00000002 web@00000001 disk1.1".into() });
+        has.files.push(GivenFile { set: 11, fd: 41, name: "disk1.0.write".into() });
+        has
+    }
+
     #[test]
     fn descriptors_are_writable_only_during_a_merge() {
-        let mut has = has(&["disk1.-1", "disk1.0", "disk1.1", "disk1.2", "disk1.3"]);
-        let steps = steps(1, &merge(5, 3), &has).expect("the machine has them");
-        assert_eq!(
-            told(&steps),
-            [
-                "add-fd disk1.2.write=web@00000002 web@00000001",
-                "add-fd disk1.0.write",
-                "blockdev-reopen disk1.2",
-                "blockdev-reopen disk1.0",
-                "job-dismiss merge",
-                "block-commit",
-                "blockdev-reopen disk1.2",
-                "blockdev-reopen disk1.0",
-                "blockdev-del disk1.1",
-                "blockdev-del disk1.1.file",
-                "remove-fd",
-            ]
-        );
-        let job = &steps[5].command.arguments;
-        assert_eq!(
-            (&job["device"], &job["top-node"], &job["base-node"]),
-            (&json!("disk1.-1"), &json!("disk1.1"), &json!("disk1.2"))
-        );
-        assert_eq!(steps[7].command.arguments["options"][1]["backing"], "disk1.2", "the one between is gone");
-        has.files.push(GivenFile { set: 12, fd: 40, name: "disk1.2.write".into() });
-        let again = super::steps(1, &merge(5, 3), &has).expect("again");
-        assert_eq!(again[0].command.arguments, json!({ "fdset-id": 12, "fd": 40 }), "it would keep the lock");
-        assert!(close(1, &has).len() == 1 && close(2, &has).is_empty());
+        let has = has(&["disk1.-1", "disk1.0", "disk1.1", "disk1.2", "disk1.3"]);
+        let steps = commit(1, &merge(5, 3), &has).expect("the machine has them");
+        let (lower, above) = ("add-fd disk1.2.write=web@00000002 web@00000001 disk1.1", "add-fd disk1.0.write");
+        assert_eq!(told(&steps), [lower, above, "blockdev-reopen disk1.2", "blockdev-reopen disk1.0", "block-commit"]);
+        let job = &steps[4].command.arguments;
+        assert_eq!([&job["device"], &job["top-node"], &job["base-node"]], ["disk1.-1", "disk1.1", "disk1.2"]);
+        let closed: Vec<_> = close(1, &merging()).iter().map(|step| step.command.arguments["fd"].clone()).collect();
+        assert_eq!(closed, [41, 40]);
+        assert!(close(2, &merging()).is_empty());
     }
 
     #[test]
     fn an_unreported_merge_is_detected_in_qemu() {
-        let mut has = has(&["disk1.0", "disk1.1", "disk1.3"]);
-        assert_eq!(untold(1, 4, &has), None);
-        let name = "disk1.3.write=web@00000002 web@00000001".to_owned();
-        has.files.push(GivenFile { set: 13, fd: 40, name });
-        assert_eq!(untold(1, 4, &has), Some(("web@00000002".to_owned(), "web@00000001".to_owned())));
-        assert_eq!((untold(1, 3, &has), untold(2, 4, &has)), (None, None), "it was not done, or is another disk's");
-        assert_eq!(close(1, &has).len(), 1);
+        let (before, mut after) = (merging(), merging());
+        after.nodes.retain(|node| node.name != "disk1.1");
+        let merges = pending(1, &before);
+        assert_eq!((merges.len(), merges[0].upper, merges[0].lower), (1, "web@00000002", "web@00000001"));
+        assert_eq!(told(&remove_upper(&merges)), ["query-jobs", "blockdev-del disk1.1"]);
+        assert!(!merges[0].is_committed(&before) && merges[0].is_committed(&after) && pending(2, &after).is_empty());
+
+        let reopened = ["blockdev-reopen disk1.2", "blockdev-reopen disk1.0"];
+        let (undone, done) = (restore(1, &before), restore(1, &after));
+        assert_eq!(told(&undone), reopened);
+        assert_eq!(told(&done), [reopened, ["blockdev-del disk1.1.file", "remove-fd"]].concat());
+        let backing = |steps: &[Step]| steps[1].command.arguments["options"][1]["backing"].clone();
+        assert_eq!([backing(&undone), backing(&done)], ["disk1.1", "disk1.2"]);
     }
 
     #[test]
     fn only_the_matching_chain_changes() {
         let has = has(&["disk1.0", "disk1.1", "disk1.2"]);
-        let steps = steps(1, &merge(3, 2), &has).expect("the machine has them");
+        let steps = commit(1, &merge(3, 2), &has).expect("the machine has them");
         assert!(!told(&steps).iter().any(|step| step.ends_with("disk1.0")), "{:?}", told(&steps));
-        assert!(super::steps(1, &merge(4, 2), &has).is_none() && super::steps(2, &merge(3, 2), &has).is_none());
+        assert!(commit(1, &merge(4, 2), &has).is_none() && commit(2, &merge(3, 2), &has).is_none());
     }
 }

@@ -217,7 +217,8 @@ pub struct Step {
     /// Device that must be gone for the step to be complete. The guest needs a moment to release it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_gone: Option<String>,
-    /// Job that must have ended for the step to be complete. The step fails if the job fails.
+    /// Job that must have ended for the step to be complete. The step fails if the job fails or does
+    /// not exist, unless it may fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ended: Option<String>,
     /// Whether the migration of the memory must have completed for the step to be complete. The step fails if the

@@ -1,5 +1,7 @@
 //! Devices of a fake QEMU, from its arguments and from QMP commands.
 
+use std::collections::BTreeMap;
+
 use acp_wire_api::vmm::{BlockJob, BlockNode, Command, Device, GivenFile, Hardware, Progress};
 use serde_json::{Value, json};
 
@@ -11,6 +13,8 @@ pub(crate) struct Plugged {
     pub(crate) progress: Progress,
     /// Whether a reset ends QEMU.
     pub(crate) ends_at_reset: bool,
+    /// Node above each frozen layer. QEMU does not remove a layer while that node exists.
+    overlays: BTreeMap<String, Value>,
 }
 
 /// Reads the hardware from the arguments of QEMU.
@@ -43,7 +47,19 @@ impl Plugged {
             }
             "device_del" => seen.devices.retain(|device| device.id != text("id")),
             "blockdev-add" => seen.nodes.push(BlockNode { name: text("node-name"), size_bytes: 64 << 20 }),
-            "blockdev-del" => seen.nodes.retain(|node| node.name != text("node-name")),
+            "blockdev-del" => {
+                let overlay = self.overlays.get(&text("node-name"));
+                if !overlay.is_some_and(|overlay| seen.nodes.iter().any(|node| *overlay == node.name)) {
+                    seen.nodes.retain(|node| node.name != text("node-name"));
+                }
+            }
+            "transaction" => {
+                for action in command.arguments["actions"].as_array().into_iter().flatten() {
+                    let node = action["data"]["node"].as_str().unwrap_or_default();
+                    self.overlays.insert(node.to_owned(), action["data"]["overlay"].clone());
+                }
+            }
+            "block-commit" => drop(self.overlays.remove(&text("top-node"))),
             "block_resize" => {
                 let size_bytes = command.arguments["size"].as_u64().expect("a size");
                 let node = seen.nodes.iter_mut().find(|node| node.name == text("node-name"));
@@ -75,7 +91,7 @@ impl Plugged {
             "migrate-continue" => "completed".clone_into(&mut self.progress.migration),
             "getfd" | "closefd" | "netdev_add" | "netdev_del" | "query-jobs" => {}
             "migrate_cancel" | "migrate-set-capabilities" | "migrate-set-parameters" => {}
-            "transaction" | "job-cancel" | "block-commit" | "blockdev-reopen" => {}
+            "job-cancel" | "blockdev-reopen" => {}
             "blockdev-open-tray" | "blockdev-remove-medium" | "blockdev-insert-medium" | "blockdev-close-tray" => {}
             other => panic!("{other} is not expected"),
         }
