@@ -14,7 +14,7 @@ use acp_wire_api::{
 /// sockets are accessible from outside.
 const BY_HAND: [(&str, &str); 2] = [
     ("services/acp/src/daemons.rs", include_str!("../../services/acp/src/daemons.rs")),
-    ("crates/dev/lab/src/machine.rs", include_str!("../../crates/dev/lab/src/machine.rs")),
+    ("crates/dev/lab/src/node_vm.rs", include_str!("../../crates/dev/lab/src/node_vm.rs")),
 ];
 
 /// Compares `text` with a committed file, or writes the file on request.

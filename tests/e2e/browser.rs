@@ -14,7 +14,7 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use serde_json::json;
 
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     harness::Case,
     python,
     world::World,
@@ -102,15 +102,15 @@ fn on_node(name: &str, layout: &Layout, more: &[(&str, String)]) -> Result<Strin
 
 /// Runs a flow with browsers in the networks of several nodes.
 fn in_cluster(name: &str, cluster: &Cluster) -> Result<()> {
-    let about = |at: At| {
+    let about = |at: NodeId| {
         let layout = cluster.layout(at);
         (at.name().to_owned(), json!({ "run": layout.run(), "net": layout.namespace().path() }))
     };
-    let nodes: serde_json::Map<_, _> = At::ALL.into_iter().map(about).collect();
+    let nodes: serde_json::Map<_, _> = NodeId::ALL.into_iter().map(about).collect();
     let mut flow = flow(name, &cluster.bin())?;
-    flow.env("ACP_RUN_DIR", cluster.layout(At::N1).run())
+    flow.env("ACP_RUN_DIR", cluster.layout(NodeId::N1).run())
         .env("ACP_E2E_NODES", serde_json::Value::from(nodes).to_string())
-        .env("ACP_E2E_ADDRESS", cluster.member(At::N1).address().to_string());
+        .env("ACP_E2E_ADDRESS", cluster.member(NodeId::N1).address().to_string());
     play(
         flow,
         |command| command.spawn().context("cannot run Python"),

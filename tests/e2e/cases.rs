@@ -2,7 +2,7 @@
 
 use crate::{
     backups, bad_input, browser, cli, console, containers, copies, domain,
-    harness::{Case, Cases, Place},
+    harness::{Case, Cases, Schedule},
     health, images, install, life_cycle, limits, nets, nodes, pipelines, plugging, pools, python, quick_start, quorum,
     snapshots, soak, survive, uplinks, volumes,
 };
@@ -156,15 +156,15 @@ const ALONE: [&str; 1] = ["survive::s2_"];
 const BESIDE: [&str; 5] = ["pools::a_full_", "survive::s3_", "survive::s9_", "survive::s4_machines_", "survive::s5_"];
 
 /// Returns where a case runs.
-pub(crate) fn place(name: &str) -> Place {
+pub(crate) fn place(name: &str) -> Schedule {
     let is_one_of = |starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
     if name.starts_with("quick_start::") {
-        Place::Last
+        Schedule::Last
     } else if is_one_of(&ALONE) {
-        Place::Alone
+        Schedule::Alone
     } else if is_one_of(&BESIDE) {
-        Place::Beside
+        Schedule::Beside
     } else {
-        Place::First
+        Schedule::First
     }
 }

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use acp_dev_testkit::{http, wait_for};
-use acp_wire_model::{Kind, resource::About};
+use acp_wire_model::{Kind, resource::KindInfo};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
@@ -88,10 +88,10 @@ pub(crate) fn keys_and_rest(world: &World) -> Result<()> {
 }
 
 /// Arguments that create an object of a kind and that change it, and the same as REST bodies.
-type Declared = (&'static [&'static str], &'static [&'static str], fn() -> (Value, Value));
+type KindExample = (&'static [&'static str], &'static [&'static str], fn() -> (Value, Value));
 
 /// Returns `None` for images, because they are created from files.
-fn declared(kind: Kind) -> Option<Declared> {
+fn declared(kind: Kind) -> Option<KindExample> {
     Some(match kind {
         Kind::Network => (&["--address", "10.97.5.1/24", "--nat=no"], &["--nat=yes"], || {
             (json!({"address": "10.97.5.1/24", "nat": false}), json!({"nat": true}))
@@ -202,7 +202,7 @@ pub(crate) fn kinds_are_alike(world: &World) -> Result<()> {
         world.node.run(&["--yes", noun, "delete", "alike"])?;
         world.refused(&[noun, "show", "alike"], 2)?;
 
-        let all = format!("/v1/{}", About::of(kind).context("it is declared")?.plural);
+        let all = format!("/v1/{}", KindInfo::of(kind).context("it is declared")?.plural);
         let one = format!("{all}/alike");
         let (mut spec, patch) = json();
         spec["notes"] = json!({"tags": {"same": ""}});

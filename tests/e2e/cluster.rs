@@ -10,7 +10,7 @@ use acp_base::Mutex;
 use acp_dev_lab::{Lab, Member, Plan};
 use acp_dev_testkit::{
     Layout,
-    node::{self, Said},
+    node::{self, CommandOutput},
     objects,
     process::Identity,
     terminal::Terminal,
@@ -27,13 +27,13 @@ use crate::{
 
 /// Node of the cluster. n1 is the first one and has the guest. All three are voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum At {
+pub(crate) enum NodeId {
     N1,
     N2,
     N3,
 }
 
-impl At {
+impl NodeId {
     pub(crate) const ALL: [Self; 3] = [Self::N1, Self::N2, Self::N3];
 
     /// Returns the name of the node.
@@ -81,7 +81,7 @@ pub(crate) fn kept(members: &[Member], case: &str) -> String {
 
 /// Error response to a call.
 #[derive(Clone, Debug)]
-pub(crate) struct Refused {
+pub(crate) struct CallError {
     /// The code's name, like `PermissionDenied`.
     pub(crate) code: String,
     pub(crate) message: String,
@@ -92,14 +92,14 @@ pub(crate) struct Refused {
 }
 
 /// Result of a call.
-pub(crate) type Answer = Result<Value, Refused>;
+pub(crate) type Answer = Result<Value, CallError>;
 
 /// Converts the reply of a daemon.
 pub(crate) fn answer(mut reply: Value) -> Answer {
     let Some(error) = reply["error"].as_str().map(str::to_owned) else { return Ok(reply["parameters"].take()) };
     let said = |key: &str| reply["parameters"][key].as_str().unwrap_or_default().to_owned();
     let code = error.strip_prefix("acp.error.").unwrap_or(&error).to_owned();
-    Err(Refused { code, message: said("message"), retry: said("retry"), changed: said("changed") })
+    Err(CallError { code, message: said("message"), retry: said("retry"), changed: said("changed") })
 }
 
 /// Returns the answer of a call that must succeed.
@@ -108,7 +108,7 @@ pub(crate) fn granted(answer: Answer) -> Result<Value> {
 }
 
 /// Returns the error of a call that must be refused with this code.
-pub(crate) fn denied(answer: Answer, code: &str) -> Result<Refused> {
+pub(crate) fn denied(answer: Answer, code: &str) -> Result<CallError> {
     match answer {
         Err(refused) if refused.code == code => Ok(refused),
         other => bail!("{other:?} and not {code}"),
@@ -117,12 +117,12 @@ pub(crate) fn denied(answer: Answer, code: &str) -> Result<Refused> {
 
 impl Cluster {
     /// A node.
-    pub(crate) fn member(&self, at: At) -> &Member {
+    pub(crate) fn member(&self, at: NodeId) -> &Member {
         &self.members[at as usize]
     }
 
     /// Returns the directories of a node.
-    pub(crate) fn layout(&self, at: At) -> &Layout {
+    pub(crate) fn layout(&self, at: NodeId) -> &Layout {
         &self.member(at).layout
     }
 
@@ -139,40 +139,40 @@ impl Cluster {
     }
 
     /// Runs `acpctl` on a node.
-    pub(crate) fn acpctl(&self, at: At, arguments: &[&str]) -> Result<Said> {
+    pub(crate) fn acpctl(&self, at: NodeId, arguments: &[&str]) -> Result<CommandOutput> {
         node::acpctl(self.layout(at), arguments)
     }
 
     /// Runs `acpctl` on a node, which has to succeed.
-    pub(crate) fn run(&self, at: At, arguments: &[&str]) -> Result<String> {
+    pub(crate) fn run(&self, at: NodeId, arguments: &[&str]) -> Result<String> {
         node::run(self.layout(at), arguments).with_context(|| format!("on {}", at.name()))
     }
 
     /// Runs `acpctl -o json` on a node, which has to succeed.
-    pub(crate) fn json(&self, at: At, arguments: &[&str]) -> Result<Value> {
+    pub(crate) fn json(&self, at: NodeId, arguments: &[&str]) -> Result<Value> {
         let text = self.run(at, &[&["-o", "json"], arguments].concat())?;
         serde_json::from_str(&text).with_context(|| format!("{arguments:?} printed {text:?}"))
     }
 
     /// Calls a method of a daemon of a node, through its own socket.
-    pub(crate) fn call(&self, at: At, noun: &str, method: &str, parameters: Value) -> Result<Value> {
+    pub(crate) fn call(&self, at: NodeId, noun: &str, method: &str, parameters: Value) -> Result<Value> {
         varlink::call(&self.layout(at).socket(noun), method, parameters)
     }
 
     /// Returns the status of a node's agent.
-    pub(crate) fn status(&self, at: At) -> Result<Value> {
+    pub(crate) fn status(&self, at: NodeId) -> Result<Value> {
         self.call(at, "agent", "acp.agent.GetStatus", json!({}))
     }
 
     /// Returns the API key of root on a node, which is valid for the other nodes.
-    pub(crate) fn root_key(&self, at: At) -> Result<String> {
+    pub(crate) fn root_key(&self, at: NodeId) -> Result<String> {
         let path = self.status(at)?["root_key_path"].as_str().context("an agent names root's key")?.to_owned();
         Ok(fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?.trim().to_owned())
     }
 
     /// Asks a node's agent for a conversation with a service. If that is granted, the returned conversation is with the
     /// service.
-    pub(crate) fn ask_to_open(&self, at: At, asked: &Value) -> Result<Result<Conversation, Refused>> {
+    pub(crate) fn ask_to_open(&self, at: NodeId, asked: &Value) -> Result<Result<Conversation, CallError>> {
         let mut conversation = Conversation::open(&self.layout(at).socket("agent"))?;
         conversation.send(&json!({ "method": "acp.agent.Open", "parameters": asked, "upgrade": true }))?;
         let reply = conversation.receive()?.context("the agent hung up instead of answering Open")?;
@@ -180,33 +180,33 @@ impl Cluster {
     }
 
     /// Opens a conversation with a service of another node, using the API key of root.
-    pub(crate) fn open(&self, at: At, to: At, service: &str) -> Result<Conversation> {
+    pub(crate) fn open(&self, at: NodeId, to: NodeId, service: &str) -> Result<Conversation> {
         let asked = json!({ "service": service, "node": to.name(), "key": self.root_key(at)? });
         let opened = self.ask_to_open(at, &asked)?;
         opened.map_err(|refused| anyhow::anyhow!("Open was refused: {}: {}", refused.code, refused.message))
     }
 
     /// The main process of a unit.
-    pub(crate) fn unit(&self, at: At, unit: &str) -> Result<Identity> {
+    pub(crate) fn unit(&self, at: NodeId, unit: &str) -> Result<Identity> {
         node::unit_process(self.layout(at), unit)
     }
 
     /// Returns the log of a unit.
-    pub(crate) fn log(&self, at: At, unit: &str) -> Result<String> {
+    pub(crate) fn log(&self, at: NodeId, unit: &str) -> Result<String> {
         let path = self.layout(at).log().join(format!("{unit}.log"));
         fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     }
 
     /// Returns the sum of a daemon's samples whose line starts with this name and contains all of these words.
-    pub(crate) fn metric(&self, at: At, noun: &str, name: &str, words: &[&str]) -> Result<f64> {
+    pub(crate) fn metric(&self, at: NodeId, noun: &str, name: &str, words: &[&str]) -> Result<f64> {
         metric(self.layout(at), noun, name, words)
     }
 
     /// Waits for a leader and returns it.
-    pub(crate) fn leader(&self) -> Result<At> {
+    pub(crate) fn leader(&self) -> Result<NodeId> {
         wait_for("a leader", LIMIT, || {
             let quorum = self.lab.lock().quorum().map_err(|error| format!("{error:#}"))?;
-            let leader = At::ALL.into_iter().find(|at| quorum.leader.as_deref() == Some(at.name()));
+            let leader = NodeId::ALL.into_iter().find(|at| quorum.leader.as_deref() == Some(at.name()));
             leader.ok_or_else(|| format!("{quorum:?}"))
         })
     }
@@ -217,14 +217,14 @@ impl Cluster {
     }
 
     /// Puts a node's data on a small disk. The node loses power for this.
-    pub(crate) fn give_disk(&self, at: At) -> Result<()> {
+    pub(crate) fn give_disk(&self, at: NodeId) -> Result<()> {
         let (lab, name) = (self.lab.lock(), self.member(at).name);
         ensure!(lab.give_disk(name)?, "{name} has a small disk already");
         lab.start(name)
     }
 
     /// Fills the small disk of a node.
-    pub(crate) fn fill_disk(&self, at: At) -> Result<()> {
+    pub(crate) fn fill_disk(&self, at: NodeId) -> Result<()> {
         self.lab.lock().fill_disk(self.member(at).name)
     }
 
@@ -234,17 +234,17 @@ impl Cluster {
     }
 
     /// Kills all processes of a node at once, as in a power failure.
-    pub(crate) fn kill(&self, at: At) -> Result<()> {
+    pub(crate) fn kill(&self, at: NodeId) -> Result<()> {
         self.lab.lock().kill(self.member(at).name, None)
     }
 
     /// Starts a node again and waits until it is ready.
-    pub(crate) fn start_again(&self, at: At) -> Result<()> {
+    pub(crate) fn start_again(&self, at: NodeId) -> Result<()> {
         self.lab.lock().start(self.member(at).name)
     }
 
     /// Starts a node that cannot become ready, and waits until its agent responds.
-    pub(crate) fn turn_on(&self, at: At) -> Result<()> {
+    pub(crate) fn turn_on(&self, at: NodeId) -> Result<()> {
         self.lab.lock().turn_on(self.member(at).name)?;
         wait_for("the agent to answer", LIMIT, || self.status(at).map(drop).map_err(|error| format!("{error:#}")))
     }
@@ -267,19 +267,19 @@ impl Cluster {
     }
 
     fn states(&self) -> String {
-        let state = |at: &At| {
+        let state = |at: &NodeId| {
             let status = self.status(*at).map_or_else(|error| format!("{error:#}"), |status| status.to_string());
             let said = self
                 .acpctl(*at, &["status"])
                 .map_or_else(|error| format!("{error:#}"), |said| said.stdout + &said.stderr);
             format!("{}: {said}\n{status}", at.name())
         };
-        At::ALL.iter().map(state).collect::<Vec<_>>().join("\n")
+        NodeId::ALL.iter().map(state).collect::<Vec<_>>().join("\n")
     }
 
     /// Returns the guest on n1, and starts it at the first call. It may not have booted yet.
     pub(crate) fn started_guest(&self) -> Result<Guest> {
-        let layout = self.layout(At::N1);
+        let layout = self.layout(NodeId::N1);
         if objects::find(layout, "system", GUEST)?.is_none() {
             node::run(layout, &["system", "create", GUEST, "--on", "n1", "--image", "demo", "--network", "default"])?;
         }
@@ -292,21 +292,21 @@ impl Cluster {
             node::run(layout, &["system", "start", GUEST])?;
         }
         let uid = shown["uid"].as_str().context("a system has a uid")?.replace('-', "");
-        Ok(Guest { qemu: self.unit(At::N1, &format!("qemu@{uid}"))?, instance: uid })
+        Ok(Guest { qemu: self.unit(NodeId::N1, &format!("qemu@{uid}"))?, instance: uid })
     }
 
     /// Returns the guest on n1 after it has booted.
     pub(crate) fn guest(&self) -> Result<Guest> {
         let guest = self.started_guest()?;
         wait_for("the guest to greet", BOOT_LIMIT, || {
-            let console = self.run(At::N1, &["system", "log", GUEST]).map_err(|error| format!("{error:#}"))?;
+            let console = self.run(NodeId::N1, &["system", "log", GUEST]).map_err(|error| format!("{error:#}"))?;
             if console.contains("Welcome to ACP: web is up at ") { Ok(()) } else { Err(console) }
         })?;
         Ok(guest)
     }
 
     /// Opens the guest's console on a node, as a user does.
-    pub(crate) fn console(&self, at: At) -> Result<Terminal> {
+    pub(crate) fn console(&self, at: NodeId) -> Result<Terminal> {
         let run_dir = self.layout(at).run();
         let environment = [("ACP_RUN_DIR", run_dir.to_str().unwrap_or_default()), ("TERM", "xterm")];
         let words: &[&str] = &["--node", "n1", "system", "console", GUEST, "--backlog", "1000"];
@@ -316,7 +316,7 @@ impl Cluster {
     }
 
     /// Lists the names of a node's objects of a kind.
-    pub(crate) fn names(&self, at: At, kind: &str) -> Result<Vec<String>> {
+    pub(crate) fn names(&self, at: NodeId, kind: &str) -> Result<Vec<String>> {
         let listed = self.json(at, &[kind, "list"])?;
         let objects = listed.as_array().context("no list of objects")?;
         let is_on = |object: &&Value| {
@@ -348,7 +348,7 @@ impl Guest {
     /// Checks that the same process is still running and that its node reports this.
     pub(crate) fn is_unaffected(&self, cluster: &Cluster) -> Result<()> {
         ensure!(self.qemu.is_alive(), "the guest's QEMU has ended");
-        let shown = cluster.json(At::N1, &["system", "show", GUEST])?;
+        let shown = cluster.json(NodeId::N1, &["system", "show", GUEST])?;
         ensure!(shown["status"]["state"] == "running", "the reported state of the guest is {}", shown["status"]);
         ensure!(shown["status"]["pid"] == self.qemu.pid, "the reported process of the guest is {}", shown["status"]);
         Ok(())
@@ -410,7 +410,7 @@ impl Cluster {
         lab.wire()?;
         lab.each(|member| lab.start(member.name))?;
         lab.unite()?;
-        objects::equip(self.layout(At::N1), image.to_str().context("the image's path is no UTF-8")?).map(drop)
+        objects::equip(self.layout(NodeId::N1), image.to_str().context("the image's path is no UTF-8")?).map(drop)
     }
 }
 

@@ -16,8 +16,8 @@ use acp_dev_testkit::wait_for;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use self::loss::Concluded;
-pub(crate) use self::relays::{CASES as ROUTED, Routed};
+use self::loss::DetectionCounts;
+pub(crate) use self::relays::{CASES as ROUTED, RoutedLab};
 use crate::{
     harness::Case,
     quorum::{
@@ -180,7 +180,7 @@ fn deaf(five: &Five) -> Result<()> {
 
 fn bursts(five: &Five) -> Result<()> {
     create(five, "burst")?;
-    let before = Concluded::so_far(five)?;
+    let before = DetectionCounts::so_far(five)?;
     let (started, length, mut longest) = (Instant::now(), loss::length()?, Duration::ZERO);
     for burst in 0.. {
         let is_over = length.map_or(burst == BURSTS_IN_THE_GATE, |length| started.elapsed() >= length);
@@ -203,7 +203,7 @@ fn bursts(five: &Five) -> Result<()> {
             thread::park_timeout(BURST_EVERY.saturating_sub(silent.elapsed()));
         }
     }
-    let concluded = Concluded::so_far(five)?.since(before);
+    let concluded = DetectionCounts::so_far(five)?.since(before);
     ensure!(concluded.down == 0.0 || longest > TOLERATED, "silences of at most {longest:?}, and {concluded:?}");
     five.run(HOST, &["--yes", "system", "stop", "burst"])?;
     delete(five, "burst")

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Result;
 
-use crate::{cases, cluster::Cluster, domain::Routed, quorum::Five, world::World};
+use crate::{cases, cluster::Cluster, domain::RoutedLab, quorum::Five, world::World};
 
 /// Environment of cases. It is started for the first case and stopped after the last one.
 pub(crate) trait Stage: Sized {
@@ -58,12 +58,12 @@ pub(crate) struct Cases {
     /// Cases for a cluster of five nodes, in a lab of their own.
     pub(crate) quorum: Vec<Case<Five>>,
     /// Cases for five nodes in two domains, in a lab of their own.
-    pub(crate) domains: Vec<Case<Routed>>,
+    pub(crate) domains: Vec<Case<RoutedLab>>,
 }
 
 /// Place and time of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Schedule {
     /// On the first node before all others, without other load, for cases with time limits of seconds.
     Alone,
     /// On the first node.
@@ -75,14 +75,14 @@ pub(crate) enum Place {
 }
 
 /// Options from the command line.
-struct Wishes {
+struct Options {
     list: bool,
     ignored_only: bool,
     exact: bool,
     filters: Vec<String>,
 }
 
-impl Wishes {
+impl Options {
     fn parse(arguments: impl Iterator<Item = String>) -> Self {
         let mut wishes = Self { list: false, ignored_only: false, exact: false, filters: Vec::new() };
         let mut arguments = arguments;
@@ -107,7 +107,7 @@ impl Wishes {
 }
 
 impl Cases {
-    fn retain(&mut self, wishes: &Wishes) {
+    fn retain(&mut self, wishes: &Options) {
         self.node.retain(|case| wishes.wants(case.name));
         self.cluster.retain(|case| wishes.wants(case.name));
         self.quorum.retain(|case| wishes.wants(case.name));
@@ -124,7 +124,7 @@ impl Cases {
 
 /// Runs the cases that the command line selects, or else the gate.
 pub(crate) fn run(mut wanted: Cases) -> ExitCode {
-    let wishes = Wishes::parse(std::env::args().skip(1));
+    let wishes = Options::parse(std::env::args().skip(1));
     let all = wanted.names().len();
     wanted.retain(&wishes);
     let names = wanted.names();
@@ -150,13 +150,13 @@ pub(crate) fn run(mut wanted: Cases) -> ExitCode {
 
 fn run_all(wanted: &Cases) -> Tally {
     let at = |place| wanted.node.iter().filter(|case| cases::place(case.name) == place).collect::<Vec<&Case>>();
-    let (first, beside) = (at(Place::First), at(Place::Beside));
-    let lane = Lane::<World>::default().run(&at(Place::Alone));
+    let (first, beside) = (at(Schedule::First), at(Schedule::Beside));
+    let lane = Lane::<World>::default().run(&at(Schedule::Alone));
     // Two environments in parallel: first the nodes, then the labs. Each lab is stopped before the next one starts, to
     // limit the use of memory.
     let (kept, lost) = quorum(wanted);
     let cluster: Vec<&Case<Cluster>> = wanted.cluster.iter().collect();
-    let domains: Vec<&Case<Routed>> = wanted.domains.iter().collect();
+    let domains: Vec<&Case<RoutedLab>> = wanted.domains.iter().collect();
     let ((first, mut tally), (beside, other)) = thread::scope(|scope| {
         let second = scope.spawn(|| {
             let nodes = Lane::<World>::default().run(&beside);
@@ -170,7 +170,7 @@ fn run_all(wanted: &Cases) -> Tally {
         ((node, tally), second.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
     tally.add(other);
-    let first = first.run(&at(Place::Last));
+    let first = first.run(&at(Schedule::Last));
     // The nodes are stopped only now, because they share the machine's devices.
     tally.add(first.end());
     tally.add(beside.end());
@@ -205,7 +205,7 @@ fn look_again(wanted: &Cases, mut tally: Tally) -> Tally {
     let node: Vec<&Case> = wanted.node.iter().filter(|case| names.contains(&case.name)).collect();
     let cluster: Vec<&Case<Cluster>> = wanted.cluster.iter().filter(|case| names.contains(&case.name)).collect();
     let quorum: Vec<&Case<Five>> = wanted.quorum.iter().filter(|case| names.contains(&case.name)).collect();
-    let domains: Vec<&Case<Routed>> = wanted.domains.iter().filter(|case| names.contains(&case.name)).collect();
+    let domains: Vec<&Case<RoutedLab>> = wanted.domains.iter().filter(|case| names.contains(&case.name)).collect();
     let mut again = Lane::default().run(&node).end();
     again.add(Lane::default().run(&cluster).end());
     again.add(Lane::default().run(&quorum).end());

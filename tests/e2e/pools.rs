@@ -15,7 +15,7 @@ use acp_dev_testkit::{
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     harness::Case,
     quick_start::{Directory, xtask},
     world::{LIMIT, World},
@@ -139,28 +139,28 @@ pub(crate) fn device(world: &World) -> Result<()> {
 
 /// A volume of a shared pool belongs to the cluster: every node finds it, and only one writes to it.
 fn shared(cluster: &Cluster) -> Result<()> {
-    let place = cluster.layout(At::N1).dir().join("shared");
-    let source = own(&place, &cluster.layout(At::N1).state())?;
-    cluster.run(At::N1, &["pool", "create", "common", "--source", &source, "--shared"])?;
-    cluster.run(At::N1, &["volume", "create", "common/first", "--size", "8MiB"])?;
+    let place = cluster.layout(NodeId::N1).dir().join("shared");
+    let source = own(&place, &cluster.layout(NodeId::N1).state())?;
+    cluster.run(NodeId::N1, &["pool", "create", "common", "--source", &source, "--shared"])?;
+    cluster.run(NodeId::N1, &["volume", "create", "common/first", "--size", "8MiB"])?;
     let listed = wait_for("n2 to see the volume", LOOK_LIMIT, || {
-        let listed = cluster.run(At::N2, &["volume", "list"]).map_err(|error| format!("{error:#}"))?;
+        let listed = cluster.run(NodeId::N2, &["volume", "list"]).map_err(|error| format!("{error:#}"))?;
         if listed.contains("common/first") { Ok(listed) } else { Err(listed) }
     })?;
     ensure!(listed.matches("common/first").count() == 1, "it is listed twice: {listed}");
 
-    cluster.run(At::N1, &["system", "create", "one", "--on", "n1", "--disk", "root,pool=common,size=16MiB"])?;
-    cluster.run(At::N1, &["system", "start", "one"])?;
-    let used = cluster.acpctl(At::N2, &["volume", "expand", "common/one-root", "--size", "32MiB"])?;
+    cluster.run(NodeId::N1, &["system", "create", "one", "--on", "n1", "--disk", "root,pool=common,size=16MiB"])?;
+    cluster.run(NodeId::N1, &["system", "start", "one"])?;
+    let used = cluster.acpctl(NodeId::N2, &["volume", "expand", "common/one-root", "--size", "32MiB"])?;
     ensure!(used.status != 0 && used.stderr.contains("is in use"), "n2 says {:?}", used.stderr);
-    let named = cluster.acpctl(At::N2, &["--yes", "volume", "delete", "common/one-root"])?;
+    let named = cluster.acpctl(NodeId::N2, &["--yes", "volume", "delete", "common/one-root"])?;
     ensure!(named.status != 0 && named.stderr.contains("is a disk of system one"), "n2 says {:?}", named.stderr);
-    cluster.run(At::N2, &["volume", "expand", "common/first", "--size", "16MiB"])?;
-    cluster.run(At::N2, &["--yes", "volume", "delete", "common/first"])?;
+    cluster.run(NodeId::N2, &["volume", "expand", "common/first", "--size", "16MiB"])?;
+    cluster.run(NodeId::N2, &["--yes", "volume", "delete", "common/first"])?;
 
-    cluster.run(At::N1, &["--yes", "system", "stop", "one"])?;
-    cluster.run(At::N1, &["--yes", "system", "delete", "one"])?;
-    cluster.run(At::N1, &["--yes", "pool", "delete", "common"])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "stop", "one"])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "one"])?;
+    cluster.run(NodeId::N1, &["--yes", "pool", "delete", "common"])?;
     fs::remove_dir_all(place).context("cannot remove the shared directory")
 }
 

@@ -51,7 +51,7 @@ const SHORT: Duration = Duration::from_secs(15);
 
 /// Subject of a soak test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum SoakKind {
     Node,
     Cluster,
     /// Migration of guests.
@@ -65,18 +65,18 @@ pub(crate) enum What {
 /// Parameters of a soak test.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
-    what: What,
+    what: SoakKind,
     /// Duration of the failures. For tests with rounds, the number of seconds is the number of rounds.
     time: Duration,
     seed: u64,
 }
 
 fn seed_2(world: &World) -> Result<()> {
-    conductor::run(world, Plan { what: What::Node, time: SHORT, seed: 2 }, &|_progress| {}).map(drop)
+    conductor::run(world, Plan { what: SoakKind::Node, time: SHORT, seed: 2 }, &|_progress| {}).map(drop)
 }
 
 fn seed_3(world: &World) -> Result<()> {
-    conductor::run(world, Plan { what: What::Node, time: SHORT, seed: 3 }, &|_progress| {}).map(drop)
+    conductor::run(world, Plan { what: SoakKind::Node, time: SHORT, seed: 3 }, &|_progress| {}).map(drop)
 }
 
 impl Plan {
@@ -87,11 +87,11 @@ impl Plan {
         let (what, numbers) = text.split_once(',')?;
         let (seconds, seed) = numbers.split_once(',')?;
         let what = match what {
-            "cluster" => What::Cluster,
-            "move" => What::Move,
-            "ha" => What::Ha,
-            "backup" => What::Backup,
-            _ => What::Node,
+            "cluster" => SoakKind::Cluster,
+            "move" => SoakKind::Move,
+            "ha" => SoakKind::Ha,
+            "backup" => SoakKind::Backup,
+            _ => SoakKind::Node,
         };
         Some(Self { what, time: Duration::from_secs(seconds.parse().ok()?), seed: seed.parse().ok()? })
     }
@@ -99,10 +99,10 @@ impl Plan {
     /// Runs the soak test on its own node or cluster.
     pub(crate) fn run(self) -> ExitCode {
         match self.what {
-            What::Node => self.run_node(),
-            What::Cluster => cluster::run_alone(self),
-            What::Move | What::Ha => elsewhere::run_alone(self),
-            What::Backup => backups::run_alone(self),
+            SoakKind::Node => self.run_node(),
+            SoakKind::Cluster => cluster::run_alone(self),
+            SoakKind::Move | SoakKind::Ha => elsewhere::run_alone(self),
+            SoakKind::Backup => backups::run_alone(self),
         }
     }
 

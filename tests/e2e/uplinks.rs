@@ -85,7 +85,7 @@ impl<'a> Site<'a> {
         self.world.node.run(&["service", "start", "network"]).map(drop)
     }
 
-    fn create(&self) -> Result<acp_dev_testkit::node::Said> {
+    fn create(&self) -> Result<acp_dev_testkit::node::CommandOutput> {
         self.world.node.acpctl(&["network", "create", NETWORK, "--uplink", LINK])
     }
 
@@ -117,13 +117,13 @@ fn run(line: &str) -> Result<String> {
 }
 
 /// Connection from the node to the router with continuous traffic.
-struct Chat {
+struct BusyConnection {
     /// Ends the connection when dropped.
     over: mpsc::Sender<()>,
     longest: JoinHandle<Result<Duration>>,
 }
 
-impl Chat {
+impl BusyConnection {
     fn begin(site: &Site<'_>) -> Result<Self> {
         let listener = site.router.run(|| Ok(TcpListener::bind((ROUTER, 7))?))?;
         let port = listener.local_addr()?;
@@ -161,7 +161,7 @@ fn longest_pause(mut stream: TcpStream, until: &mpsc::Receiver<()>) -> Result<Du
 /// The interface is used as an uplink and released while a connection is open.
 pub(crate) fn taken_over(world: &World) -> Result<()> {
     let site = Site::build(world)?;
-    let chat = Chat::begin(&site)?;
+    let chat = BusyConnection::begin(&site)?;
     let said = site.create()?;
     ensure!(said.status == 0, "{said:?}");
     site.is_on("acpb").map_err(anyhow::Error::msg)?;
@@ -187,7 +187,7 @@ pub(crate) fn put_back(world: &World) -> Result<()> {
     site.node("nft add table arp silence")?;
     site.node("nft add chain arp silence in { type filter hook input priority 0 ; }")?;
     site.node("nft add rule arp silence in iifname acpb* drop")?;
-    let chat = Chat::begin(&site)?;
+    let chat = BusyConnection::begin(&site)?;
     let said = site.create()?;
     site.node("nft delete table arp silence")?;
     let sentence = format!("{LINK} was restored: {ROUTER} did not answer through the bridge");
@@ -210,7 +210,7 @@ pub(crate) fn killed(world: &World) -> Result<()> {
     ensure!(traced.len() >= 11, "only these steps were seen: {traced:?}");
     let back = traced.iter().position(|point| point == "network.uplink.return-noted").context("no way back")?;
     for (step, point) in traced.iter().enumerate() {
-        let chat = Chat::begin(&site)?;
+        let chat = BusyConnection::begin(&site)?;
         points.arm(point, Mode::Kill, 1)?;
         world.node.run(&["network", "create", NETWORK, "--uplink", LINK, "--no-wait"])?;
         if step < back {

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use acp_dev_testkit::{Layout, Node, http, node::Said, objects, terminal::Terminal, varlink, wait_for};
+use acp_dev_testkit::{Layout, Node, http, node::CommandOutput, objects, terminal::Terminal, varlink, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ pub(crate) struct World {
 }
 
 /// System as shown by `acpctl`.
-pub(crate) struct Shown {
+pub(crate) struct SystemView {
     pub(crate) uid: String,
     pub(crate) spec: Value,
     pub(crate) status: Value,
@@ -80,7 +80,7 @@ impl World {
     /// Runs a command that must fail with this exit status. Returns its error message.
     pub(crate) fn refused(&self, arguments: &[&str], status: i32) -> Result<String> {
         let said = self.node.acpctl(arguments)?;
-        let Said { status: found, stdout, stderr } = &said;
+        let CommandOutput { status: found, stdout, stderr } = &said;
         ensure!(*found == status, "acpctl {} ended with {found}, not {status}: {stdout}{stderr}", arguments.join(" "));
         ensure!(stdout.is_empty(), "acpctl {} failed and yet printed {stdout:?}", arguments.join(" "));
         Ok(said.stderr)
@@ -107,12 +107,12 @@ impl World {
         self.node.run(&["--yes", "system", "delete", name]).map(drop)
     }
 
-    pub(crate) fn show(&self, name: &str) -> Result<Shown> {
+    pub(crate) fn show(&self, name: &str) -> Result<SystemView> {
         let reply = self.call("cluster", "acp.cluster.Get", json!({ "kind": "system", "name": name }))?;
         let object = &reply["object"];
         let slots = object["slots"].as_array().context("an object without slots")?;
         let status = slots.iter().find(|slot| slot["facet"] == "status").map(|slot| slot["data"].clone());
-        Ok(Shown {
+        Ok(SystemView {
             uid: object["uid"].as_str().context("an object without uid")?.to_owned(),
             spec: object["spec"].clone(),
             status: status.unwrap_or_default(),

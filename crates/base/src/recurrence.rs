@@ -45,7 +45,7 @@ impl Recurrence {
     }
 
     /// Records that the latest occurrence continues.
-    pub fn go_on(&mut self, now: BootInstant) {
+    pub fn extend(&mut self, now: BootInstant) {
         self.seen = now;
     }
 

@@ -9,7 +9,7 @@ use acp_base::{ByteSize, Failure, Name};
 use acp_wire_api::cluster::{Selector, SelectorOp};
 use acp_wire_model::{
     Kind, device::DeviceStatus, job::Job, message::split_condition, pipeline::SourceStatus, repository::BackupStatus,
-    resource::About, snapshot::SnapshotStatus, unit::UnitStats, unit::UnitStatus, volume::VolumeStatus,
+    resource::KindInfo, snapshot::SnapshotStatus, unit::UnitStats, unit::UnitStatus, volume::VolumeStatus,
 };
 use zlink::{
     idl::{Field, Type},
@@ -101,7 +101,7 @@ fn is_similar(word: &str, name: &str) -> bool {
 }
 
 fn parts(kind: Kind) -> Vec<(&'static str, &'static Type<'static>)> {
-    match (About::of(kind), kind) {
+    match (KindInfo::of(kind), kind) {
         (Some(about), _) => vec![("spec", about.spec), ("status", about.status), ("stats", about.stats)],
         (None, Kind::Volume) => vec![("status", VolumeStatus::TYPE)],
         (None, Kind::Snapshot) => vec![("status", SnapshotStatus::TYPE)],

@@ -9,7 +9,7 @@ use acp_base::{Code, Failure, Name};
 use acp_wire_api::{
     cluster::WriteReply,
     hypervisor::{TakeSnapshot, TakeSnapshotRequest},
-    jobs::Started,
+    jobs::StartedJob,
     storage::{ImportImage, ImportImageRequest},
 };
 use acp_wire_model::{
@@ -30,13 +30,13 @@ const STORAGE: &str = "storage";
 const TAKEN_FOR: Duration = Duration::from_secs(3600);
 
 /// State of a system's disks at one point in time.
-struct Frozen {
+struct DiskSnapshot {
     snapshot: Name,
     /// Volumes in the snapshot, as `POOL/VOLUME`. `None` means the volumes of all disks.
     volumes: Option<Vec<String>>,
 }
 
-impl Frozen {
+impl DiskSnapshot {
     fn has(&self, disk: &DiskSpec) -> bool {
         let Some((pool, volume)) = disk.place() else { return false };
         self.volumes.as_ref().is_none_or(|volumes| volumes.contains(&format!("{pool}/{volume}")))
@@ -71,7 +71,7 @@ impl Systems<'_> {
     ///
     /// # Errors
     /// `AlreadyExists` if an image with this name exists, `NotFound` if the snapshot does not exist.
-    pub async fn publish(self, name: &Name, snapshot: Option<Name>, image: Name) -> Result<Started, Failure> {
+    pub async fn publish(self, name: &Name, snapshot: Option<Name>, image: Name) -> Result<StartedJob, Failure> {
         let spec = read_spec(&self.get(name).await?)?;
         let no_disks = || Failure::precondition(format!("system {name} has no disks"));
         let (part, disk) = spec.first_disk().ok_or_else(no_disks)?;
@@ -100,7 +100,7 @@ impl Systems<'_> {
     }
 
     /// Returns the disks of an existing snapshot, or takes a new snapshot.
-    async fn freeze(self, name: &Name, snapshot: Option<Name>) -> Result<Frozen, Failure> {
+    async fn freeze(self, name: &Name, snapshot: Option<Name>) -> Result<DiskSnapshot, Failure> {
         if let Some(snapshot) = snapshot {
             let found = self.connection.objects().get(Kind::Snapshot, &format!("{name}/{snapshot}")).await?;
             let status = found.status_as::<SnapshotStatus>();
@@ -108,13 +108,16 @@ impl Systems<'_> {
                 let text = format!("snapshot {name}/{snapshot} cannot be used: {}", status.reason);
                 return Err(Failure::precondition(text));
             }
-            return Ok(Frozen { snapshot, volumes: Some(status.map(|status| status.volumes).unwrap_or_default()) });
+            return Ok(DiskSnapshot {
+                snapshot,
+                volumes: Some(status.map(|status| status.volumes).unwrap_or_default()),
+            });
         }
         let snapshot = name_by_time();
         let keep_ms = u64::try_from(TAKEN_FOR.as_millis()).ok();
         let request = TakeSnapshotRequest { name: name.clone(), snapshot: snapshot.clone(), keep_ms, memory: false };
         self.connection.call::<TakeSnapshot>(HYPERVISOR, request).await?;
-        Ok(Frozen { snapshot, volumes: None })
+        Ok(DiskSnapshot { snapshot, volumes: None })
     }
 }
 
@@ -130,7 +133,7 @@ fn name_by_time() -> Name {
 }
 
 /// Builds the spec of the copy. Disks that are not part of the snapshot are left out.
-fn copy_of(spec: &SystemSpec, frozen: &Frozen) -> SystemSpec {
+fn copy_of(spec: &SystemSpec, frozen: &DiskSnapshot) -> SystemSpec {
     let disk = |(name, disk): (&Name, &DiskSpec)| {
         let snapshot = Some(frozen.of(disk)?);
         Some((name.clone(), DiskSpec { volume: None, snapshot, ..disk.clone() }))
@@ -179,7 +182,7 @@ mod tests {
             } },
         });
         let spec: SystemSpec = serde_json::from_value(spec).expect("a spec");
-        let then = Frozen { snapshot: name("s"), volumes: Some(vec!["default/web-root".into()]) };
+        let then = DiskSnapshot { snapshot: name("s"), volumes: Some(vec!["default/web-root".into()]) };
         let copy = copy_of(&spec, &then);
         let wanted = json!({
             "node": "n1", "cpus": 2, "memory_bytes": 1 << 30, "autostart": true,
@@ -188,7 +191,7 @@ mod tests {
         });
         assert_eq!(serde_json::to_value(&copy).expect("JSON"), wanted);
         assert_eq!(copy.claims(&name("w2")), [Claim::HostName(name("w2").host_name())]);
-        let now = Frozen { snapshot: name("s"), volumes: None };
+        let now = DiskSnapshot { snapshot: name("s"), volumes: None };
         assert_eq!(copy_of(&spec, &now).disks.0.len(), 2);
     }
 }

@@ -160,7 +160,7 @@ impl NodesWatch {
                         return Ok(NodesNews::Told(reply));
                     }
                 }
-                Err(failure) if self.is_begun && is_passing(&failure) => {
+                Err(failure) if self.is_begun && is_transient(&failure) => {
                     self.replies = None;
                     self.is_lost = true;
                     return Ok(NodesNews::Lost(failure));
@@ -204,6 +204,6 @@ impl NodesWatch {
 }
 
 /// Returns whether a retry with the same or another controller may succeed.
-fn is_passing(failure: &Failure) -> bool {
+fn is_transient(failure: &Failure) -> bool {
     matches!(failure.code, Code::Unavailable | Code::DeadlineExceeded)
 }

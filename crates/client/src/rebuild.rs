@@ -18,7 +18,7 @@ const VOLUMES_MAX: u32 = 100;
 
 /// Result of a rebuild.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rebuilt {
+pub struct RebuildResult {
     /// Reply to the change of the spec.
     pub written: WriteReply,
     /// Image of the new boot disk.
@@ -34,7 +34,7 @@ impl Systems<'_> {
     /// # Errors
     /// `FailedPrecondition` if the system is running, is a container, or was not created from an image and `image` is
     /// `None`.
-    pub async fn rebuild(self, name: &Name, image: Option<Name>) -> Result<Rebuilt, Failure> {
+    pub async fn rebuild(self, name: &Name, image: Option<Name>) -> Result<RebuildResult, Failure> {
         let system = self.get(name).await?;
         let unread = |what: &str, error| Failure::internal(format!("the spec of {what} cannot be read: {error}"));
         let spec: SystemSpec = system.spec_as().map_err(|error| unread("the system", error))?;
@@ -67,7 +67,7 @@ impl Systems<'_> {
         // The new image determines the firmware again.
         let patch = json!({ "disks": { part.as_str(): new }, "firmware": null });
         let written = self.connection.objects().change(Kind::System, system.uid, patch, Some(system.version)).await?;
-        Ok(Rebuilt { written, image, before: format!("{pool}/{volume}") })
+        Ok(RebuildResult { written, image, before: format!("{pool}/{volume}") })
     }
 
     /// Finds a volume name with this prefix that is free in the pool.

@@ -15,7 +15,7 @@ use crate::{ObjectNews, Objects};
 
 /// A node that has not applied an object, or has a problem with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unsettled {
+pub struct PendingNode {
     /// Name of the node.
     pub node: Name,
     /// Reason, as a sentence.
@@ -26,18 +26,18 @@ pub struct Unsettled {
 
 /// A declared object after its nodes have applied it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Settled {
+pub struct AppliedObject {
     /// The object, with the status from its nodes.
     pub object: Object,
     /// Offline nodes, which were not waited for.
-    pub away: Vec<Unsettled>,
+    pub away: Vec<PendingNode>,
 }
 
 /// Maximum number of nodes that a message names.
 const NAMED_MAX: usize = 5;
 
 /// Formats the reasons of nodes for a message: only the first nodes, grouped by reason.
-pub fn in_words(nodes: &[Unsettled]) -> String {
+pub fn in_words(nodes: &[PendingNode]) -> String {
     let said = nodes.iter().take(NAMED_MAX).map(|one| (&one.node, &one.reason));
     let named = by_reason(said).into_iter().map(|(names, reason)| format!("{}: {reason}", listed(&names, NAMED_MAX)));
     let more = nodes.len().saturating_sub(NAMED_MAX);
@@ -52,14 +52,14 @@ impl Objects<'_> {
     /// # Errors
     /// `FailedPrecondition` with the reasons of the nodes that report a problem or have not reported in time; any error
     /// that prevents this node from getting their status. `changed` is always `Partial`.
-    pub async fn settled(self, kind: Kind, uid: Uid, version: u64, within: Duration) -> Result<Settled, Failure> {
+    pub async fn settled(self, kind: Kind, uid: Uid, version: u64, within: Duration) -> Result<AppliedObject, Failure> {
         let unknown = |failure: Failure| {
             failure.context("the change was saved, but its status is unknown").changed(Change::Partial)
         };
-        let (object, unsettled) = self.heard(kind, uid, version, within).await.map_err(unknown)?;
+        let (object, unsettled) = self.wait_for_reports(kind, uid, version, within).await.map_err(unknown)?;
         let (away, troubled): (Vec<_>, Vec<_>) = unsettled.into_iter().partition(|node| node.is_away);
         if troubled.is_empty() {
-            return Ok(Settled { object, away });
+            return Ok(AppliedObject { object, away });
         }
         let (name, words, remedy) = (&object.name, in_words(&troubled), remedy(&object, version));
         let text = format!(
@@ -70,13 +70,13 @@ impl Objects<'_> {
     }
 
     /// Returns the object and its unsettled nodes, as soon as all nodes have reported or the time limit has passed.
-    async fn heard(
+    async fn wait_for_reports(
         self,
         kind: Kind,
         uid: Uid,
         version: u64,
         within: Duration,
-    ) -> Result<(Object, Vec<Unsettled>), Failure> {
+    ) -> Result<(Object, Vec<PendingNode>), Failure> {
         let until = Instant::now() + within;
         let owner = kind.owner().ok_or_else(|| Failure::invalid(format!("{kind} objects cannot be declared")))?;
         // No single service applies the spec of a node, so no reporter can confirm its version.
@@ -85,7 +85,7 @@ impl Objects<'_> {
         let mut newest = None;
         loop {
             if let Some(object) = newest.take() {
-                match look(&object, owner, version, &nodes) {
+                match pending_nodes(&object, owner, version, &nodes) {
                     Ok(unsettled) => return Ok((object, unsettled)),
                     Err(_not_yet) => newest = Some(object),
                 }
@@ -94,7 +94,7 @@ impl Objects<'_> {
                 Err(_elapsed) => {
                     let object = newest
                         .ok_or_else(|| Failure::new(Code::DeadlineExceeded, "no node has reported its status"))?;
-                    let unsettled = look(&object, owner, version, &nodes).unwrap_or_else(|late| late);
+                    let unsettled = pending_nodes(&object, owner, version, &nodes).unwrap_or_else(|late| late);
                     return Ok((object, unsettled));
                 }
                 Ok(Err(failure)) => return Err(failure),
@@ -150,12 +150,12 @@ fn remedy(object: &Object, version: u64) -> String {
 }
 
 /// Returns the nodes with a problem. Returns them as an error while an online node has not applied the version yet.
-fn look(
+fn pending_nodes(
     object: &Object,
     owner: &str,
     version: u64,
     nodes: &BTreeMap<Name, bool>,
-) -> Result<Vec<Unsettled>, Vec<Unsettled>> {
+) -> Result<Vec<PendingNode>, Vec<PendingNode>> {
     let (on, at) = (object.spec["nodes"].as_array(), object.spec["node"].as_str());
     let is_on = |name: &Name| {
         on.is_none_or(|on| on.iter().any(|node| node == name.as_str())) && at.is_none_or(|at| at == name.as_str())
@@ -179,7 +179,7 @@ fn look(
                 if reason.is_empty() { "it has not confirmed the change" } else { reason }
             }
         };
-        unsettled.push(Unsettled { node: node.clone(), reason: reason.to_owned(), is_away: !is_there });
+        unsettled.push(PendingNode { node: node.clone(), reason: reason.to_owned(), is_away: !is_there });
     }
     if is_done { Ok(unsettled) } else { Err(unsettled) }
 }
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn what_several_nodes_say_is_said_once() {
-        let say = |node, reason: &str| Unsettled { node: name(node), reason: reason.to_owned(), is_away: false };
+        let say = |node, reason: &str| PendingNode { node: name(node), reason: reason.to_owned(), is_away: false };
         let all = [say("n1", "no /srv"), say("n2", "full"), say("n3", "no /srv")];
         assert_eq!(in_words(&all), "n1, n3: no /srv; n2: full");
     }
@@ -217,9 +217,9 @@ mod tests {
             spec: json!({"address": "10.0.0.1/24"}),
             slots: vec![slot("n1", json!({"observed": 7})), slot("n2", json!({"observed": 5, "reason": "starting"}))],
         };
-        let said = |object: &Object| look(object, "network", 7, &nodes);
+        let said = |object: &Object| pending_nodes(object, "network", 7, &nodes);
         let words =
-            |all: &[Unsettled]| all.iter().map(|one| format!("{}: {}", one.node, one.reason)).collect::<Vec<_>>();
+            |all: &[PendingNode]| all.iter().map(|one| format!("{}: {}", one.node, one.reason)).collect::<Vec<_>>();
         let away = "n3: it is offline and applies the change when it is back";
         assert_eq!(words(&said(&object).expect_err("n2 works on it")), ["n2: starting", away]);
         object.slots[1] = slot("n2", json!({"observed": 7, "reason": "link eth1 does not exist"}));
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(remedy(&object, 8), "change it: acpctl network set lan ...");
         object.spec = json!({"nodes": ["n1"]});
         assert_eq!(said(&object), Ok(vec![]));
-        assert!(look(&object, "network", 8, &nodes).is_err(), "this is an older version");
+        assert!(pending_nodes(&object, "network", 8, &nodes).is_err(), "this is an older version");
         (object.kind, object.spec) = (Kind::Schedule, json!({"systems": ["db"]}));
         assert_eq!(words(&said(&object).expect("all have spoken")), [away], "a schedule that keeps fewer is applied");
     }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use acp_base::{Change, Code, Failure, Name};
-use acp_io_client::{ServiceClient, Upgraded, until};
+use acp_io_client::{ServiceClient, UpgradedStream, until};
 use acp_wire_api::{
     Empty, Method,
     cluster::{Lease, ListLeases},
     hypervisor::{MoveSystemRequest, PlanMove, PlanMoveReply, StartSystem, StopSystem, SystemRequest},
-    jobs::Started,
+    jobs::StartedJob,
     vmm::{Execute, ExecuteReply, ExecuteRequest, TakeScreenshot},
 };
 use acp_wire_model::{
@@ -41,7 +41,7 @@ pub struct Systems<'a> {
 
 /// Result of a program that was run in a guest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Executed {
+pub struct ProgramOutput {
     /// Exit status, as a shell reports it.
     pub status: u32,
     /// Standard output.
@@ -53,7 +53,7 @@ pub struct Executed {
 }
 
 /// Reads the data that follows a reply.
-async fn read(io: Upgraded, length: u64, what: &str) -> Result<Vec<u8>, Failure> {
+async fn read(io: UpgradedStream, length: u64, what: &str) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     match io.take(length).read_to_end(&mut bytes).await {
         Ok(count) if u64::try_from(count) == Ok(length) => Ok(bytes),
@@ -82,9 +82,9 @@ impl<'a> Systems<'a> {
     }
 
     /// Starts, stops, resets, pauses or resumes a system, with the method for it.
-    pub async fn act<M>(self, name: &Name) -> Result<Started, Failure>
+    pub async fn act<M>(self, name: &Name) -> Result<StartedJob, Failure>
     where
-        M: Method<Request = SystemRequest, Reply = Started>,
+        M: Method<Request = SystemRequest, Reply = StartedJob>,
     {
         self.connection.call::<M>(HYPERVISOR, SystemRequest { name: name.clone() }).await
     }
@@ -154,14 +154,14 @@ impl<'a> Systems<'a> {
         program: String,
         arguments: Vec<String>,
         within: Duration,
-    ) -> Result<Executed, Failure> {
+    ) -> Result<ProgramOutput, Failure> {
         let monitor = self.monitor(name).await?.deadline(within);
         let (reply, io) = monitor.upgrade::<Execute>(ExecuteRequest { program, arguments }).await?;
         let ExecuteReply { status, output_bytes, errors_bytes, is_cut } = reply;
         let length = output_bytes.saturating_add(errors_bytes).min(OUTPUT_BYTES_MAX);
         let mut output = read(io, length, "the output of the program").await?;
         let errors = output.split_off(usize::try_from(output_bytes).unwrap_or(usize::MAX).min(output.len()));
-        Ok(Executed { status, output, errors, is_cut })
+        Ok(ProgramOutput { status, output, errors, is_cut })
     }
 
     /// Returns a client for the monitor of a running system, which provides its console, screen and program execution.

@@ -1,15 +1,15 @@
-//! The daemons that this program is.
+//! The daemons that this program contains.
 
 use std::process::ExitCode;
 
 use acp_io_daemon::{Daemon, main as daemon};
 
-/// What a daemon does when it is called by its name.
+/// Entry point of a daemon.
 type Main = fn() -> ExitCode;
 
-/// The name that each daemon is called by, and its `main`.
+/// The program name of each daemon, and its `main`.
 pub(crate) const DAEMONS: &[(&str, Main)] = &[
-    ("acp-agent", speaking_tls::<acp_agent::Agent>),
+    ("acp-agent", daemon_with_tls::<acp_agent::Agent>),
     ("acp-api", daemon::<acp_api::Api>),
     ("acp-backup", daemon::<acp_backup::Backup>),
     ("acp-cluster", daemon::<acp_cluster::Cluster>),
@@ -26,10 +26,10 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-storage-worker", acp_storage::worker::main),
     ("acp-telemetry", daemon::<acp_telemetry::Telemetry>),
     ("acp-vmm", daemon::<acp_vmm::Vmm>),
-    ("acp-webapi", speaking_tls::<acp_webapi::Webapi>),
+    ("acp-webapi", daemon_with_tls::<acp_webapi::Webapi>),
 ];
 
-fn speaking_tls<D: Daemon>() -> ExitCode {
+fn daemon_with_tls<D: Daemon>() -> ExitCode {
     acp_io_pki::install_provider();
     daemon::<D>()
 }

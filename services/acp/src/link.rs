@@ -1,4 +1,4 @@
-//! The names of the daemons, as hard links beside the program.
+//! Creates a hard link for each daemon name in the directory of the program.
 
 use std::{
     fs, io,
@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Puts every name beside the program; names that are links to it already stay.
+/// Links every name to the program. Existing links to it are left unchanged.
 pub(crate) fn link(names: &[&str]) -> Result<(), String> {
     let program = std::env::current_exe().map_err(|error| format!("cannot find this program's own file: {error}"))?;
     names.iter().try_for_each(|name| {
@@ -15,14 +15,14 @@ pub(crate) fn link(names: &[&str]) -> Result<(), String> {
     })
 }
 
-/// Replaces a name by a rename, so that it is there at every moment and a daemon that runs keeps its file.
+/// Replaces a link by renaming, so that the name always exists and a running daemon keeps its file.
 fn put(program: &Path, name: &Path) -> io::Result<()> {
     let file = |path: &Path| fs::metadata(path).map(|data| (data.dev(), data.ino()));
     if file(name).ok() == Some(file(program)?) {
         return Ok(());
     }
     let aside = PathBuf::from(format!("{}.new", name.display()));
-    // What an earlier call left that was cut off.
+    // Remove the leftover of an interrupted call.
     drop(fs::remove_file(&aside));
     fs::hard_link(program, &aside)?;
     fs::rename(&aside, name)

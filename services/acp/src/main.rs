@@ -7,7 +7,7 @@ use std::{ffi::OsStr, io, path::Path, process::ExitCode};
 
 use daemons::DAEMONS;
 
-/// The exit status for "called wrongly".
+/// Exit status for a usage error.
 const USAGE: u8 = 64;
 
 fn main() -> ExitCode {

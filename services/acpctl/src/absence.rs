@@ -16,10 +16,10 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Returns once the sockets of all daemons have refused every connection since the start of the program. Otherwise
 /// never returns.
-pub(crate) async fn noticed(run_dir: &Path) -> Failure {
+pub(crate) async fn wait_until_detected(run_dir: &Path) -> Failure {
     for _ in 0..TRIES {
         sleep(PAUSE).await;
-        if !is_deserted(run_dir).await {
+        if !has_only_stale_sockets(run_dir).await {
             return pending().await;
         }
     }
@@ -27,7 +27,7 @@ pub(crate) async fn noticed(run_dir: &Path) -> Failure {
 }
 
 /// Returns whether there are sockets, but no daemon listens on any of them.
-async fn is_deserted(run_dir: &Path) -> bool {
+async fn has_only_stale_sockets(run_dir: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(run_dir) else { return false };
     let mut is_any = false;
     for path in
@@ -50,10 +50,10 @@ mod tests {
     #[tokio::test]
     async fn sockets_without_anybody_behind_them_are_told_from_a_daemon() {
         let directory = tempfile::tempdir().expect("a directory");
-        assert!(!is_deserted(directory.path()).await, "nothing is known of an empty one");
+        assert!(!has_only_stale_sockets(directory.path()).await, "nothing is known of an empty one");
         drop(UnixListener::bind(directory.path().join("hub.sock")).expect("bound"));
-        assert!(is_deserted(directory.path()).await);
+        assert!(has_only_stale_sockets(directory.path()).await);
         let _daemon = UnixListener::bind(directory.path().join("cluster.sock")).expect("bound");
-        assert!(!is_deserted(directory.path()).await);
+        assert!(!has_only_stale_sockets(directory.path()).await);
     }
 }

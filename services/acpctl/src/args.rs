@@ -1,6 +1,7 @@
 //! Command line: all commands and options. Parsing has no side effects.
 
 mod alarm;
+mod aliases;
 mod backup;
 mod cluster;
 mod declared;
@@ -18,7 +19,6 @@ mod pipeline;
 mod short;
 mod storage;
 mod system;
-mod usual;
 mod verbs;
 
 use std::path::PathBuf;
@@ -28,6 +28,7 @@ use clap::{ArgMatches, Args, FromArgMatches as _, Parser, Subcommand, ValueEnum}
 
 pub use self::{
     alarm::AlarmVerb,
+    aliases::command,
     backup::{BackupName, BackupPattern, BackupVerb, RepositoryVerb, RestoreArgs},
     cluster::ClusterVerb,
     domain::{DomainVerb, TopArgs},
@@ -39,12 +40,11 @@ pub use self::{
     node::{JoinArgs, NodeListArgs, NodeOrTag, NodeVerb, RejoinArgs, TokenSource},
     object::ObjectVerb,
     pipeline::PipelineVerb,
-    storage::{DiskFormatArg, ImageVerb, SystemThen, VolumeName, VolumeVerb},
+    storage::{DiskFormatArg, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
     system::SystemVerb,
-    usual::command,
     verbs::{KindCommand, Verb},
 };
-pub(crate) use self::{method::has_ids, short::lines as key_lines, usual::instead_of};
+pub(crate) use self::{aliases::instead_of, method::has_ids, short::lines as key_lines};
 
 /// Manage virtual machines, containers, networks and storage on ACP nodes
 #[derive(Clone, Debug, Parser)]
@@ -127,7 +127,7 @@ pub struct Wait {
 
 /// Selects objects of a list, and their fields.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
-pub struct Where {
+pub struct ListFilter {
     /// List only matching objects, like 'state=running,failed memory>=1GiB tag=prod web-*'
     #[arg(long = "where", value_name = "CONDITIONS")]
     pub conditions: Vec<String>,

@@ -1,7 +1,7 @@
 //! Table columns of each kind.
 
 use acp_client::{Field, Fields};
-use acp_wire_model::{Kind, resource::About};
+use acp_wire_model::{Kind, resource::KindInfo};
 
 use crate::output::Column;
 
@@ -150,10 +150,10 @@ pub(crate) fn of(kind: Kind) -> Vec<Column> {
         Kind::Source => ("NAME", SOURCE),
         Kind::Device => ("NAME", DEVICE),
         Kind::Backup => ("NAME", BACKUP),
-        declared => ("NAME", About::of(declared).map_or(&[][..], |about| about.columns)),
+        declared => ("NAME", KindInfo::of(declared).map_or(&[][..], |about| about.columns)),
     };
     // The reason is the last column, because it can be long.
-    let has_why = columns.last().is_some_and(|(heading, path)| Column::of(heading, path).is_why());
+    let has_why = columns.last().is_some_and(|(heading, path)| Column::of(heading, path).is_reason());
     let (rest, why) = columns.split_at(columns.len() - usize::from(has_why));
     let tags: Columns = if kind.is_declared() { &[("TAGS", "/spec/notes/tags")] } else { &[] };
     let all = [&[(name, "/name")][..], rest, tags, &[("HEARD", "/age_ms")], why].concat();

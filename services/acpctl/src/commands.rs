@@ -46,7 +46,7 @@ use serde_json::Value;
 
 use self::in_turn::in_turn;
 use crate::{
-    args::{self, BackupVerb, Command, HaVerb, NetworkVerb, RepositoryVerb, Where},
+    args::{self, BackupVerb, Command, HaVerb, ListFilter, NetworkVerb, RepositoryVerb},
     columns, error,
     output::Column,
     session::Session,
@@ -101,7 +101,7 @@ fn manual(directory: &Path) -> Result<u8, Failure> {
 }
 
 /// Prints the objects of a kind that meet all conditions.
-async fn list(session: &mut Session, kind: Kind, which: &Where) -> Result<u8, Failure> {
+async fn list(session: &mut Session, kind: Kind, which: &ListFilter) -> Result<u8, Failure> {
     let (conditions, fields) = (conditions_on(kind, &which.conditions)?, fields(kind, which)?);
     let tag =
         conditions.iter().find_map(|condition| condition.path.strip_prefix("spec.notes.tags.").map(str::to_owned));
@@ -113,7 +113,7 @@ async fn list(session: &mut Session, kind: Kind, which: &Where) -> Result<u8, Fa
 }
 
 /// Parses the fields of `--fields`.
-fn fields(kind: Kind, which: &Where) -> Result<Fields, Failure> {
+fn fields(kind: Kind, which: &ListFilter) -> Result<Fields, Failure> {
     let fields = which.fields.as_deref().map(|text| Fields::read(kind, text)).transpose();
     fields.map(Option::unwrap_or_default).map_err(|failure| failure.context("--fields"))
 }

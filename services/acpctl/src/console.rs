@@ -6,7 +6,7 @@ pub(crate) mod program;
 use std::{ops::ControlFlow, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_client::{Connection, ServiceClient, Upgraded};
+use acp_client::{Connection, ServiceClient, UpgradedStream};
 use acp_wire_api::vmm::{AttachConsole, AttachConsoleRequest, ScreenRequest};
 use acp_wire_model::{
     Kind, Object,
@@ -18,7 +18,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use self::keyboard::{Keyboard, Typed};
+use self::keyboard::{InputEvent, Keyboard};
 use crate::{
     session::Session,
     terminal::{self, RawMode},
@@ -49,7 +49,7 @@ const AS_BEFORE: &str =
 
 /// Reason for the end of a console connection.
 #[derive(Debug)]
-enum Parting {
+enum DisconnectReason {
     /// The operator left the console, or the input ended.
     Left,
     /// The vmm closed the connection: it is restarting, or the guest has ended.
@@ -163,19 +163,19 @@ impl Console {
         &mut self,
         session: &Session,
         request: AttachConsoleRequest,
-    ) -> Result<(String, Upgraded), Failure> {
+    ) -> Result<(String, UpgradedStream), Failure> {
         let (reply, io) = session.vmm(&self.system.uid)?.upgrade::<AttachConsole>(request).await?;
         self.position = reply.position;
         Ok((reply.screen, io))
     }
 
-    async fn stay(&mut self, session: &mut Session, io: &mut Upgraded) -> Result<(), Failure> {
+    async fn stay(&mut self, session: &mut Session, io: &mut UpgradedStream) -> Result<(), Failure> {
         let mut is_told = false;
         loop {
             let before = self.position;
             match self.converse(session, io).await? {
-                Parting::Left => return Ok(()),
-                Parting::Lost => is_told &= self.position == before,
+                DisconnectReason::Left => return Ok(()),
+                DisconnectReason::Lost => is_told &= self.position == before,
             }
             if !is_told {
                 self.say("connection lost; attaching again, Ctrl-] leaves");
@@ -188,26 +188,26 @@ impl Console {
         }
     }
 
-    async fn converse(&mut self, session: &mut Session, io: &mut Upgraded) -> Result<Parting, Failure> {
+    async fn converse(&mut self, session: &mut Session, io: &mut UpgradedStream) -> Result<DisconnectReason, Failure> {
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             tokio::select! {
                 read = io.read(&mut chunk) => match read {
                     Ok(count @ 1..) => self.show(session, &chunk[..count])?,
-                    Ok(0) | Err(_) => return Ok(Parting::Lost),
+                    Ok(0) | Err(_) => return Ok(DisconnectReason::Lost),
                 },
                 typed = self.keyboard.read() => match typed.map_err(|error| keyboard_failure(&error))? {
-                    Typed::Bytes(bytes) => if io.write_all(&bytes).await.is_err() {
-                        return Ok(Parting::Lost);
+                    InputEvent::Bytes(bytes) => if io.write_all(&bytes).await.is_err() {
+                        return Ok(DisconnectReason::Lost);
                     },
-                    Typed::Leave(bytes) => {
+                    InputEvent::Leave(bytes) => {
                         // An error is ignored, because the console is closed anyway.
                         drop(io.write_all(&bytes).await);
-                        return Ok(Parting::Left);
+                        return Ok(DisconnectReason::Left);
                     }
-                    Typed::End => {
+                    InputEvent::End => {
                         self.show_rest(session, io).await?;
-                        return Ok(Parting::Left);
+                        return Ok(DisconnectReason::Left);
                     }
                 },
                 name = ended(&mut self.signals) => return Err(Failure::new(Code::Cancelled, format!("ended by {name}"))),
@@ -216,7 +216,7 @@ impl Console {
     }
 
     /// Shows the guest's immediate response after the end of input that is not from a terminal.
-    async fn show_rest(&mut self, session: &mut Session, io: &mut Upgraded) -> Result<(), Failure> {
+    async fn show_rest(&mut self, session: &mut Session, io: &mut UpgradedStream) -> Result<(), Failure> {
         if io.shutdown().await.is_err() {
             return Ok(());
         }
@@ -233,7 +233,7 @@ impl Console {
     }
 
     /// Tries to reconnect until the console is available, the system has ended, or the operator leaves.
-    async fn attach_again(&mut self, session: &mut Session) -> Result<ControlFlow<(), Upgraded>, Failure> {
+    async fn attach_again(&mut self, session: &mut Session) -> Result<ControlFlow<(), UpgradedStream>, Failure> {
         let before = session.acp().node().cloned();
         let attempts = async {
             loop {
@@ -316,8 +316,8 @@ async fn wait_for_leave(keyboard: &mut Keyboard) -> Result<(), Failure> {
     loop {
         match keyboard.read().await.map_err(|error| keyboard_failure(&error))? {
             // Input is discarded while there is no connection.
-            Typed::Bytes(_) => {}
-            Typed::Leave(_) | Typed::End => return Ok(()),
+            InputEvent::Bytes(_) => {}
+            InputEvent::Leave(_) | InputEvent::End => return Ok(()),
         }
     }
 }

@@ -66,7 +66,7 @@ fn start(cli: Cli) -> Result<u8, Failure> {
         tokio::select! {
             biased;
             done = work => done,
-            failure = absence::noticed(&run_dir) => Err(failure),
+            failure = absence::wait_until_detected(&run_dir) => Err(failure),
         }
     })
 }

@@ -15,7 +15,7 @@ use acp_base::Failure;
 use serde::Serialize;
 use serde_json::Value;
 
-use self::{age::STALE_MS, table::Paper};
+use self::{age::STALE_MS, table::OutputDevice};
 pub(crate) use self::{
     age::{age, ago, until},
     cell::Style,
@@ -29,7 +29,7 @@ use crate::{args::Format, terminal};
 pub(crate) struct Output {
     format: Format,
     writer: Writer,
-    paper: Paper,
+    paper: OutputDevice,
     /// Results that are collected for one list.
     gathered: Option<Vec<Value>>,
 }
@@ -44,7 +44,7 @@ impl Output {
         Self {
             format,
             writer: Writer::stdout(),
-            paper: Paper { has_colour: wants_colour && is_terminal, width },
+            paper: OutputDevice { has_colour: wants_colour && is_terminal, width },
             gathered: None,
         }
     }

@@ -15,7 +15,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 /// Behaviour if the file already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Existing {
+pub(crate) enum IfExists {
     /// Replace it.
     Replace,
     /// Keep it, and fail with `AlreadyExists`.
@@ -23,8 +23,8 @@ pub(crate) enum Existing {
 }
 
 /// Writes a file with mode 0600: first to a temporary file, which is synced and then renamed.
-pub(crate) fn write(path: &Path, content: &[u8], existing: Existing) -> io::Result<()> {
-    let aside = aside(path);
+pub(crate) fn write(path: &Path, content: &[u8], existing: IfExists) -> io::Result<()> {
+    let aside = temporary_path(path);
     remove(&aside)?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&aside)?;
     let placed = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| place(&aside, path, existing));
@@ -37,16 +37,16 @@ pub(crate) fn write(path: &Path, content: &[u8], existing: Existing) -> io::Resu
 }
 
 /// Returns the path of the temporary file.
-fn aside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(".new");
     name.into()
 }
 
-fn place(aside: &Path, path: &Path, existing: Existing) -> io::Result<()> {
+fn place(aside: &Path, path: &Path, existing: IfExists) -> io::Result<()> {
     match existing {
-        Existing::Replace => fs::rename(aside, path),
-        Existing::Keep => Ok(renameat_with(CWD, aside, CWD, path, RenameFlags::NOREPLACE)?),
+        IfExists::Replace => fs::rename(aside, path),
+        IfExists::Keep => Ok(renameat_with(CWD, aside, CWD, path, RenameFlags::NOREPLACE)?),
     }
 }
 
@@ -68,16 +68,16 @@ mod tests {
     fn a_file_is_private_and_is_replaced_only_if_that_was_meant() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("lab.backup");
-        fs::write(aside(&path), "half").expect("written");
-        write(&path, b"one", Existing::Keep).expect("written");
+        fs::write(temporary_path(&path), "half").expect("written");
+        write(&path, b"one", IfExists::Keep).expect("written");
         assert_eq!(
             (fs::read(&path).expect("there"), fs::metadata(&path).expect("there").mode() & 0o777),
             (b"one".to_vec(), 0o600)
         );
-        let refused = write(&path, b"two", Existing::Keep).expect_err("there is one");
+        let refused = write(&path, b"two", IfExists::Keep).expect_err("there is one");
         assert_eq!(refused.kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(fs::read(&path).expect("kept"), b"one");
-        write(&path, b"two", Existing::Replace).expect("replaced");
+        write(&path, b"two", IfExists::Replace).expect("replaced");
         assert_eq!(fs::read(&path).expect("there"), b"two");
         let names: Vec<_> =
             fs::read_dir(folder.path()).expect("listed").map(|entry| entry.expect("one").file_name()).collect();

@@ -11,7 +11,7 @@ use acp_base::{Failure, to_hex};
 use acp_client::key_file;
 use sha2::{Digest, Sha256};
 
-use crate::private_file::{self, Existing};
+use crate::private_file::{self, IfExists};
 
 /// Size of the secret in bytes. It is stored as hexadecimal digits.
 const SECRET_BYTES: usize = 32;
@@ -22,7 +22,7 @@ pub(crate) fn ensure(path: &Path) -> Result<String, Failure> {
         return Ok(hash(&secret));
     }
     let secret = generate()?;
-    private_file::write(path, format!("{secret}\n").as_bytes(), Existing::Replace)
+    private_file::write(path, format!("{secret}\n").as_bytes(), IfExists::Replace)
         .map_err(|error| failure("cannot write root's key to", path, &error))?;
     Ok(hash(&secret))
 }

@@ -2,7 +2,7 @@
 
 use acp_base::{Change, Code, Failure, Uid};
 use acp_client::{Connection, JOB_LIMIT, JobNews};
-use acp_wire_api::jobs::Started;
+use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::job::Job;
 use serde_json::json;
 use tokio::time::interval;
@@ -18,7 +18,7 @@ use crate::{
 pub(crate) async fn conclude(
     session: &mut Session,
     owner: &str,
-    started: Started,
+    started: StartedJob,
     wait: Wait,
     done: &str,
 ) -> Result<u8, Failure> {
@@ -31,7 +31,7 @@ pub(crate) async fn conclude_there(
     session: &mut Session,
     acp: &Connection,
     owner: &str,
-    started: Started,
+    started: StartedJob,
     wait: Wait,
     done: &str,
 ) -> Result<u8, Failure> {

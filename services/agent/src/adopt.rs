@@ -10,7 +10,7 @@ use acp_wire_api::hub::Directory;
 
 /// Result of receiving a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Adopted {
+pub(crate) enum AdoptOutcome {
     /// The directory is newer and was adopted.
     Newer,
     /// The directory is the same as this node's.

@@ -19,14 +19,14 @@ const KEY_PREFIX: &str = "acpk.";
 
 /// Requirements of an open connection. If one of them ends, the connection is closed.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ground {
+pub(crate) struct AccessBasis {
     /// The other node.
     pub(crate) peer: Option<Uid>,
     /// The API key.
     pub(crate) key: Option<Key>,
 }
 
-impl Ground {
+impl AccessBasis {
     /// Returns whether the requirements are fulfilled now, according to this directory.
     pub(crate) fn holds(&self, directory: &Directory) -> bool {
         let is_in = self.peer.is_none_or(|peer| !directory.removed.contains(&peer));
@@ -34,7 +34,7 @@ impl Ground {
     }
 }
 
-impl Ground {
+impl AccessBasis {
     /// Returns the remaining lifetime of the key, or the maximum if it does not expire.
     pub(crate) fn left(&self) -> Duration {
         let expires = self.key.as_ref().and_then(|key| key.expires_ms);
@@ -197,7 +197,7 @@ mod tests {
     fn a_connection_needs_its_peer_and_its_key() {
         let secret = format!("acpk.{}", "a".repeat(64));
         let mut known = directory(vec![key(1, &secret, None)]);
-        let ground = Ground { peer: Some(Uid::from_u128(7)), key: Some(known.keys[0].clone()) };
+        let ground = AccessBasis { peer: Some(Uid::from_u128(7)), key: Some(known.keys[0].clone()) };
         assert!(ground.holds(&known));
         known.removed.push(Uid::from_u128(7));
         assert!(!ground.holds(&known), "the peer is gone");

@@ -15,8 +15,8 @@ use std::{future::Future, net::SocketAddr, sync::Arc};
 use acp_base::{Code, Failure, Name, Uid, sentence};
 use acp_io_pki::{Fingerprint, PkiError};
 use acp_wire_api::{
-    agent::Joined,
-    hub::{Admitted, Newcomer},
+    agent::JoinReply,
+    hub::{AdmissionReply, Newcomer},
 };
 use tokio::{net::TcpListener, sync::oneshot};
 
@@ -109,7 +109,7 @@ async fn newcomer(
 
 /// Data with which the node has asked to join.
 #[derive(Debug)]
-struct Terms {
+struct JoinTerms {
     /// ID of the node in the request.
     me: Uid,
     address: SocketAddr,
@@ -123,11 +123,11 @@ struct Terms {
 /// Stores the hub's answer, starts the membership, and lets the cluster service switch to the cluster's log.
 async fn settle(
     node: &Arc<Node>,
-    admitted: Admitted,
+    admitted: AdmissionReply,
     listener: Option<TcpListener>,
-    terms: Terms,
-) -> Result<Joined, Failure> {
-    let Admitted { certificate, directory } = admitted;
+    terms: JoinTerms,
+) -> Result<JoinReply, Failure> {
+    let AdmissionReply { certificate, directory } = admitted;
     let (address, entered) = (terms.address.to_string(), terms.has_entered);
     let record = Record { certificate, address, token: terms.token, entered, directory };
     // The answer is verified before it is stored.
@@ -149,7 +149,7 @@ async fn settle(
 /// Stores the membership. Replaces the previous one if there is one.
 async fn keep(node: &Node, record: Record) -> std::io::Result<()> {
     match node.member() {
-        Some(before) => before.give_way(record).await,
+        Some(before) => before.replace_with(record).await,
         None => {
             let store = node.store.clone();
             crate::member::blocking(move || store.write(&record)).await
@@ -158,7 +158,7 @@ async fn keep(node: &Node, record: Record) -> std::io::Result<()> {
 }
 
 /// Completes the membership: the cluster service switches to the cluster's log.
-async fn finish(node: &Arc<Node>, member: &Arc<Member>, root_key_hash: Option<&String>) -> Result<Joined, Failure> {
+async fn finish(node: &Arc<Node>, member: &Arc<Member>, root_key_hash: Option<&String>) -> Result<JoinReply, Failure> {
     database::enter_first(node, member).await.map_err(|failure| {
         let text =
             format!("this node is a member, but its database has not switched to the cluster log yet: {failure}");
@@ -169,10 +169,10 @@ async fn finish(node: &Arc<Node>, member: &Arc<Member>, root_key_hash: Option<&S
 }
 
 /// Returns the reply for the caller that joined the cluster.
-fn joined(member: &Member, root_key_hash: Option<&String>) -> Result<Joined, Failure> {
+fn joined(member: &Member, root_key_hash: Option<&String>) -> Result<JoinReply, Failure> {
     let directory = member.directory();
     let root_key = root_key_hash.is_some_and(|hash| directory.keys.iter().any(|key| key.hash == *hash));
     let missing = || Failure::internal("the cluster has admitted this node, but does not list it");
     let node = member.of(member.me).ok_or_else(missing)?;
-    Ok(Joined { cluster: member.cluster.clone(), node, root_key })
+    Ok(JoinReply { cluster: member.cluster.clone(), node, root_key })
 }

@@ -1,7 +1,7 @@
 //! Data that one agent sends to another when it opens a connection to a service.
 
 use acp_base::{Failure, Uid};
-use acp_io_link::{Conversation, Opening};
+use acp_io_link::{Conversation, ConversationHeader};
 use acp_wire_api::agent::Hop;
 use serde::{Deserialize, Serialize};
 
@@ -42,14 +42,14 @@ impl std::fmt::Debug for Context {
 
 impl Context {
     /// Reads the context of a request to open a connection.
-    pub(crate) fn read(opening: &Opening) -> Result<Self, Failure> {
+    pub(crate) fn read(opening: &ConversationHeader) -> Result<Self, Failure> {
         let bad = |error| Failure::invalid(format!("the conversation's context cannot be read: {error}"));
         serde_json::from_value(opening.context.clone()).map_err(bad)
     }
 
     /// Returns the request to open a connection to this service.
-    pub(crate) fn opening(&self, service: &str, instance: Option<&str>) -> Opening {
-        Opening {
+    pub(crate) fn opening(&self, service: &str, instance: Option<&str>) -> ConversationHeader {
+        ConversationHeader {
             service: service.to_owned(),
             instance: instance.map(str::to_owned),
             context: serde_json::to_value(self).expect("a context is JSON"),
@@ -59,13 +59,13 @@ impl Context {
 
 /// Answer of the agent that accepts the connection.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct AcceptReply {
     /// The following steps of the route, in order.
     #[serde(default)]
     pub(crate) hops: Vec<Hop>,
 }
 
-impl Answer {
+impl AcceptReply {
     /// Reads the answer of this connection. If it is missing or unknown, only the trace is incomplete.
     pub(crate) fn of(conversation: &Conversation) -> Self {
         serde_json::from_value(conversation.answer().clone()).unwrap_or_default()

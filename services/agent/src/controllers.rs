@@ -49,12 +49,12 @@ impl Controllers {
     }
 
     /// Records that a controller has answered.
-    pub(crate) fn came(&self, uid: Uid) {
+    pub(crate) fn answered(&self, uid: Uid) {
         self.shunned.lock().remove(&uid);
     }
 
     /// Sets the controller of this node's session.
-    pub(crate) fn hears(&self, uid: Option<Uid>) {
+    pub(crate) fn set_session_controller(&self, uid: Option<Uid>) {
         *self.heard.lock() = uid;
     }
 
@@ -136,7 +136,7 @@ mod tests {
         known.failed(preferred);
         let order = known.order(&directory, Uid::from_u128(9));
         assert!(order.len() == 3 && order[2].uid == preferred && known.is_shunned(preferred), "{order:?}");
-        known.came(preferred);
+        known.answered(preferred);
         assert_eq!(first(&known, &directory, 9), preferred);
         // This also applies to the node's own hub.
         known.failed(Uid::from_u128(1));
@@ -150,7 +150,7 @@ mod tests {
         for me in 1..=9 {
             assert_eq!(first(&known, &after, me), Uid::from_u128(1), "node {me}");
         }
-        known.came(Uid::from_u128(2));
+        known.answered(Uid::from_u128(2));
         assert_eq!(first(&known, &after, 2), Uid::from_u128(2), "its own hub has spoken");
     }
 }

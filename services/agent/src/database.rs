@@ -44,7 +44,7 @@ pub(crate) async fn follow_name(node: Arc<Node>) {
         // The sender lives as long as the node.
         drop(memberships.wait_for(Option::is_none).await);
         let is_silent = tokio::select! {
-            () = hear_name(&node) => true,
+            () = watch_name_once(&node) => true,
             _member = memberships.wait_for(Option::is_some) => false,
         };
         if is_silent {
@@ -54,7 +54,7 @@ pub(crate) async fn follow_name(node: Arc<Node>) {
 }
 
 /// Follows the name until the cluster service ends the stream.
-async fn hear_name(node: &Node) {
+async fn watch_name_once(node: &Node) {
     let request = WatchRequest {
         kinds: vec![Kind::Node],
         cursor: None,
@@ -146,7 +146,7 @@ fn log(member: &Member, reply: &JoinLogReply) {
 }
 
 /// Retries the switch for a member whose earlier attempt was interrupted or failed, until it succeeds.
-pub(crate) async fn keep_entering(node: Arc<Node>, member: Arc<Member>) {
+pub(crate) async fn retry_join_log(node: Arc<Node>, member: Arc<Member>) {
     let mut pause = PAUSE_MIN;
     while let Err(failure) = enter(&node, &member).await {
         tracing::warn!(reason = %failure, "the cluster service has not switched to the cluster's log yet");
@@ -184,7 +184,7 @@ fn left_as(record: &Record) -> Option<Uid> {
 }
 
 /// Retries the end of a membership that was interrupted, until it succeeds.
-pub(crate) async fn keep_parting(node: Arc<Node>) {
+pub(crate) async fn retry_leave_log(node: Arc<Node>) {
     let mut pause = PAUSE_MIN;
     loop {
         let Err(failure) = ({

@@ -16,7 +16,7 @@ use crate::{config::PORT_DEFAULT, limits::PAUSE_MAX, member::Member};
 
 /// Reason why a member could not be reached.
 #[derive(Clone, Debug)]
-pub(crate) struct Unreached {
+pub(crate) struct DialError {
     pub(crate) failure: Failure,
     /// Whether there was no answer at all, so that another route to the node may work. False if the member has rejected
     /// the connection.
@@ -25,14 +25,14 @@ pub(crate) struct Unreached {
     pub(crate) is_removed: bool,
 }
 
-impl Unreached {
+impl DialError {
     /// Converts the error of a link, and adds the address of the member.
     pub(crate) fn of(error: LinkError, to: &hub::Member) -> Self {
         let is_away = matches!(
             error,
             LinkError::Unreachable(_) | LinkError::TimedOut(_) | LinkError::Closed | LinkError::Handshake(_)
         );
-        let is_removed = matches!(error, LinkError::Unwelcome(acp_io_link::Unwelcome::Removed));
+        let is_removed = matches!(error, LinkError::Unwelcome(acp_io_link::CertificateRejection::Removed));
         let mut failure = error.failure(&format!("{} at {}", to.name, to.address));
         if is_away {
             // Nothing was executed, and the caller's deadline has not expired.
@@ -55,20 +55,20 @@ pub(crate) const fn word(class: Class) -> &'static str {
 }
 
 /// Opens a connection to a member.
-pub(crate) async fn stream(member: &Member, to: &hub::Member, class: Class) -> Result<TlsStream<TcpStream>, Unreached> {
-    let address = to.address.parse::<SocketAddr>().map_err(|error| Unreached {
+pub(crate) async fn stream(member: &Member, to: &hub::Member, class: Class) -> Result<TlsStream<TcpStream>, DialError> {
+    let address = to.address.parse::<SocketAddr>().map_err(|error| DialError {
         failure: Failure::internal(format!("node {}: {:?} is not a valid address: {error}", to.name, to.address)),
         is_away: false,
         is_removed: false,
     })?;
     metrics::counter!("acp_agent_dials_total", "class" => word(class)).increment(1);
-    member.dialer.dial(address, to.uid, class).await.map_err(|error| Unreached::of(error, to))
+    member.dialer.dial(address, to.uid, class).await.map_err(|error| DialError::of(error, to))
 }
 
 /// Opens a link to a member, on which this node can open streams.
-pub(crate) async fn link(member: &Member, to: &hub::Member, class: Class, tasks: &Tasks) -> Result<Link, Unreached> {
+pub(crate) async fn link(member: &Member, to: &hub::Member, class: Class, tasks: &Tasks) -> Result<Link, DialError> {
     let stream = stream(member, to, class).await?;
-    let link = Link::over(stream, tasks).await.map_err(|error| Unreached::of(error, to))?;
+    let link = Link::over(stream, tasks).await.map_err(|error| DialError::of(error, to))?;
     tracing::info!(node = %to.name, address = to.address, class = word(class), "link opened");
     Ok(link)
 }

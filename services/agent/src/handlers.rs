@@ -13,7 +13,7 @@ use acp_wire_api::{
     agent::{self as api, AuthenticateReply},
 };
 
-use crate::{alone, authority, cluster, measure, node::Node, node_assignment, open, report};
+use crate::{authority, cluster, measure, node::Node, node_assignment, open, report, standalone_keys};
 
 /// Registers all methods of `acp.agent`.
 pub(crate) fn router(node: &Arc<Node>) -> Router {
@@ -68,7 +68,7 @@ where
 async fn authenticate(node: Arc<Node>, secret: String) -> Result<AuthenticateReply, Failure> {
     let key = match node.member() {
         Some(member) => authority::find(&member.directory().keys, &secret)?,
-        None => authority::find(&alone::keys(&node).await?, &secret)?,
+        None => authority::find(&standalone_keys::keys(&node).await?, &secret)?,
     };
     Ok(AuthenticateReply { principal: authority::of_key(&key, None) })
 }

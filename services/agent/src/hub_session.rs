@@ -11,9 +11,9 @@ use acp_wire_api::hub::{self, WatchDirectory, WatchDirectoryReply, WatchDirector
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    adopt::{AdoptError, Adopted},
+    adopt::{AdoptError, AdoptOutcome},
     context::Context,
-    dial::{self, Unreached},
+    dial::{self, DialError},
     keep_alive,
     limits::{BETTER_PERIOD, CONTROLLER_LIMIT, HUB_LIMIT, HUB_SILENCE_MAX, PAUSE_MIN},
     local_call::LocalCall,
@@ -72,7 +72,7 @@ impl Session {
     /// Opens a session with this controller, and waits for its first message.
     async fn open(node: &Node, member: &Arc<Member>, with: &hub::Member) -> Result<Self, Failure> {
         let opening = async {
-            let mut local_call = speak_to(node, member, with).await?;
+            let mut local_call = connect_hub_at(node, member, with).await?;
             let directory = member.directory();
             let request = WatchDirectoryRequest { known: Some(directory.revision), epoch: directory.epoch.clone() };
             local_call.ask::<WatchDirectory>(&request).await?;
@@ -82,15 +82,15 @@ impl Session {
                 until: Instant::now() + HUB_SILENCE_MAX,
                 degraded: String::new(),
             };
-            session.hear(node, member).await?;
+            session.process_next(node, member).await?;
             Ok(session)
         };
         let opened = timeout(HUB_SILENCE_MAX, opening).await.unwrap_or_else(|_late| Err(silent(with)));
         match &opened {
             Ok(session) if session.degraded.is_empty() => {
                 tracing::info!(controller = %with.name, "connected to the control plane");
-                member.controllers.came(with.uid);
-                member.controllers.hears(Some(with.uid));
+                member.controllers.answered(with.uid);
+                member.controllers.set_session_controller(Some(with.uid));
             }
             Ok(_) | Err(_) => member.controllers.failed(with.uid),
         }
@@ -113,7 +113,7 @@ impl Session {
                 }
             };
             tracing::warn!(controller = %self.with.name, reason = %failure, "lost the connection to a controller");
-            member.controllers.hears(None);
+            member.controllers.set_session_controller(None);
             member.controllers.failed(self.with.uid);
             // A link that is open but no longer works has to be replaced.
             member.pool.forget(self.with.uid, Class::Control);
@@ -124,7 +124,7 @@ impl Session {
     /// Follows the directory until the controller fails. Returns the reason.
     async fn follow(&mut self, node: &Node, member: &Arc<Member>) -> Failure {
         loop {
-            if let Err(failure) = self.hear(node, member).await {
+            if let Err(failure) = self.process_next(node, member).await {
                 return failure;
             }
             if !member.of(self.with.uid).is_some_and(|with| with.controller) && !member.is_removed() {
@@ -134,7 +134,7 @@ impl Session {
     }
 
     /// Processes the next message of the controller.
-    async fn hear(&mut self, node: &Node, member: &Arc<Member>) -> Result<(), Failure> {
+    async fn process_next(&mut self, node: &Node, member: &Arc<Member>) -> Result<(), Failure> {
         let next = timeout_at(self.until, self.local_call.next::<WatchDirectory>());
         let reply = next.await.map_err(|_late| silent(&self.with))??;
         let WatchDirectoryReply { directory, degraded } = reply;
@@ -144,7 +144,7 @@ impl Session {
         // A hub without a quorum does not know the changes of others, so its message does not confirm that the
         // directory is current.
         if degraded.is_empty() {
-            member.hear();
+            member.note_contact();
         }
         self.until = Instant::now() + HUB_SILENCE_MAX;
         if degraded != self.degraded {
@@ -153,7 +153,7 @@ impl Session {
         if !degraded.is_empty() {
             member.controllers.failed(self.with.uid);
         } else if !self.degraded.is_empty() {
-            member.controllers.came(self.with.uid);
+            member.controllers.answered(self.with.uid);
         }
         self.degraded = degraded;
         Ok(())
@@ -174,11 +174,11 @@ impl Session {
 async fn take(node: &Node, member: &Arc<Member>, from: &hub::Member, directory: hub::Directory) -> Result<(), Failure> {
     let revision = directory.revision;
     let trouble = match member.adopt(directory).await {
-        Ok(Adopted::Older) => {
+        Ok(AdoptOutcome::Older) => {
             tracing::debug!(controller = %from.name, revision, "a controller has sent an older directory");
             return Ok(());
         }
-        Ok(Adopted::Newer | Adopted::Known) => None,
+        Ok(AdoptOutcome::Newer | AdoptOutcome::Known) => None,
         Err(error @ AdoptError::Keep(_)) => Some(sentence(&error)),
         Err(error @ (AdoptError::OtherCluster(_) | AdoptError::OtherEpoch { .. })) => {
             let text = format!("rejected the directory from controller {}: {error}", from.name);
@@ -204,10 +204,10 @@ pub(crate) fn none() -> Failure {
 }
 
 /// Opens this agent's own connection to the first hub that accepts it.
-pub(crate) async fn speak(node: &Node, member: &Arc<Member>) -> Result<LocalCall, Failure> {
+pub(crate) async fn connect_hub(node: &Node, member: &Arc<Member>) -> Result<LocalCall, Failure> {
     let mut failure = none();
     for to in member.controllers() {
-        let speaking = timeout(HUB_LIMIT.min(limit(member)), speak_to(node, member, &to));
+        let speaking = timeout(HUB_LIMIT.min(limit(member)), connect_hub_at(node, member, &to));
         match speaking.await.unwrap_or_else(|_late| Err(silent(&to))) {
             Ok(local_call) => return Ok(local_call),
             Err(error) => failure = error,
@@ -227,7 +227,7 @@ pub(crate) fn limit(member: &Member) -> Duration {
 }
 
 /// Opens this agent's own connection to this hub: through its local socket, or over the control link to its node.
-pub(crate) async fn speak_to(node: &Node, member: &Arc<Member>, to: &hub::Member) -> Result<LocalCall, Failure> {
+pub(crate) async fn connect_hub_at(node: &Node, member: &Arc<Member>, to: &hub::Member) -> Result<LocalCall, Failure> {
     if to.uid == member.me {
         return socket::connect(node, "hub", None).await;
     }
@@ -235,7 +235,7 @@ pub(crate) async fn speak_to(node: &Node, member: &Arc<Member>, to: &hub::Member
     let limits = Limits { time: HUB_LIMIT, has_other_way: false };
     let opening = context.opening("hub", None);
     let opened = route::directly(&node.context.tasks, member, to, Class::Control, &opening, limits).await;
-    let opened = opened.map_err(|unreached: Unreached| {
+    let opened = opened.map_err(|unreached: DialError| {
         if unreached.is_removed {
             member.turned_away();
         }

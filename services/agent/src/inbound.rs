@@ -7,8 +7,8 @@
 use std::{sync::Arc, time::Instant};
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_client::Upgraded;
-use acp_io_link::{Class, Conversation, Handler, Link, Opening, accept_bulk, limits::OPEN_LIMIT};
+use acp_io_client::UpgradedStream;
+use acp_io_link::{Class, Conversation, ConversationHeader, Handler, Link, accept_bulk, limits::OPEN_LIMIT};
 use acp_io_pki::{Certificate, Fingerprint};
 use acp_wire_api::principal::Principal;
 use serde_json::Value;
@@ -19,14 +19,14 @@ use tokio::{
 use tokio_rustls::server::TlsStream;
 
 use crate::{
-    authority::{self, Ground, KeyError},
-    context::{Answer, Context, hop},
+    authority::{self, AccessBasis, KeyError},
+    context::{AcceptReply, Context, hop},
     hub_session,
     member::Member,
     node::Node,
-    peers::{Place, Seat},
-    proxy::carry,
-    route::{self, Limits, Opened},
+    peers::{ConnectionGuard, StreamGuard},
+    proxy::forward,
+    route::{self, Limits, RoutedStream},
     socket,
 };
 
@@ -38,7 +38,7 @@ pub(crate) struct Inbound {
     class: Class,
     peer: Option<(Uid, Fingerprint)>,
     address: String,
-    place: Place,
+    place: ConnectionGuard,
     /// Principal of the last connection. A change is logged.
     last: Mutex<Option<String>>,
 }
@@ -46,26 +46,26 @@ pub(crate) struct Inbound {
 /// Target of a connection.
 #[derive(Debug)]
 pub(crate) struct Target {
-    end: End,
-    ground: Ground,
-    _seat: Seat,
+    end: Destination,
+    ground: AccessBasis,
+    _seat: StreamGuard,
 }
 
 #[derive(Debug)]
-enum End {
+enum Destination {
     /// Socket of a service.
-    Socket(Upgraded),
+    Socket(UpgradedStream),
     /// Stream to the next node.
     Passed(Conversation),
 }
 
 /// A rejected connection, with the label for the metric if it is counted.
-struct Turned {
+struct Rejection {
     reason: Option<&'static str>,
     failure: Failure,
 }
 
-impl From<Failure> for Turned {
+impl From<Failure> for Rejection {
     fn from(failure: Failure) -> Self {
         let reason = match failure.code {
             Code::PermissionDenied => Some("denied"),
@@ -76,7 +76,7 @@ impl From<Failure> for Turned {
     }
 }
 
-impl From<KeyError> for Turned {
+impl From<KeyError> for Rejection {
     fn from(error: KeyError) -> Self {
         Self { reason: Some(error.label()), failure: error.into() }
     }
@@ -89,7 +89,7 @@ impl Inbound {
         class: Class,
         peer: Option<Certificate>,
         address: &str,
-        place: Place,
+        place: ConnectionGuard,
     ) -> Self {
         let peer = peer.map(|peer| (peer.identity.node, peer.key));
         Self { node, member, class, peer, address: address.to_owned(), place, last: Mutex::default() }
@@ -99,7 +99,7 @@ impl Inbound {
     pub(crate) async fn bulk(&self, mut stream: TlsStream<TcpStream>) {
         let accepted = accept_bulk(&mut stream, OPEN_LIMIT, async |opening| self.take(opening).await).await;
         match accepted {
-            Ok((target, _answer)) => self.carry(target, stream).await,
+            Ok((target, _answer)) => self.forward(target, stream).await,
             Err(error) => tracing::debug!(%error, "cannot open a bulk connection"),
         }
     }
@@ -123,43 +123,47 @@ impl Inbound {
         }
     }
 
-    async fn take(&self, opening: Opening) -> Result<(Target, Value), Failure> {
+    async fn take(&self, opening: ConversationHeader) -> Result<(Target, Value), Failure> {
         let context = Context::read(&opening)?;
         let taken = self.lead(&opening, &context).await;
-        if let Err(Turned { reason: Some(reason), failure }) = &taken {
+        if let Err(Rejection { reason: Some(reason), failure }) = &taken {
             self.node.refused.note(reason, &self.from(), &failure.message, &context.id);
         }
         taken.map_err(|turned| turned.failure)
     }
 
     /// Opens the target of a connection.
-    async fn lead(&self, opening: &Opening, context: &Context) -> Result<(Target, Value), Turned> {
-        let seat = self.place.seat()?;
+    async fn lead(&self, opening: &ConversationHeader, context: &Context) -> Result<(Target, Value), Rejection> {
+        let seat = self.place.register_stream()?;
         socket::check(&opening.service, opening.instance.as_deref())?;
         let (principal, ground) = self.principal(opening, context)?;
         let is_here = context.node.is_none_or(|node| node == self.member.me);
         let (end, answer) = if !is_here {
             let opened = self.pass_on(opening, context).await?;
-            (End::Passed(opened.conversation), Answer { hops: opened.hops })
+            (Destination::Passed(opened.conversation), AcceptReply { hops: opened.hops })
         } else if self.class == Class::Join && !self.member.is_controller() {
             let opened = self.pass_newcomer_on(opening, context).await?;
-            (End::Passed(opened.conversation), Answer { hops: opened.hops })
+            (Destination::Passed(opened.conversation), AcceptReply { hops: opened.hops })
         } else {
             self.log(&principal, opening, &context.id);
             let started = Instant::now();
             let local_call = socket::connect_for(&self.node, opening, principal, &context.id).await?;
             let hops = vec![hop(self.node.name(), &opening.service, "socket", started)];
-            (End::Socket(local_call.into_raw()), Answer { hops })
+            (Destination::Socket(local_call.into_raw()), AcceptReply { hops })
         };
         let answer = serde_json::to_value(answer).map_err(|error| Failure::internal(error.to_string()))?;
         Ok((Target { end, ground, _seat: seat }, answer))
     }
 
     /// Identifies the caller.
-    fn principal(&self, opening: &Opening, context: &Context) -> Result<(Principal, Ground), Turned> {
+    fn principal(
+        &self,
+        opening: &ConversationHeader,
+        context: &Context,
+    ) -> Result<(Principal, AccessBasis), Rejection> {
         let directory = self.member.directory();
         let via = self.peer.map(|(uid, _key)| uid);
-        let ground = Ground { peer: via, key: None };
+        let ground = AccessBasis { peer: via, key: None };
         let is_narrow = matches!(self.class, Class::Control | Class::Join | Class::Renewal) || context.newcomer;
         if is_narrow && opening.service != "hub" {
             return Err(denied("this kind of connection can only be used for the hub").into());
@@ -177,7 +181,7 @@ impl Inbound {
         match &context.key {
             Some(secret) => {
                 let key = authority::find(&directory.keys, secret)?;
-                Ok((authority::of_key(&key, via), Ground { key: Some(key), ..ground }))
+                Ok((authority::of_key(&key, via), AccessBasis { key: Some(key), ..ground }))
             }
             None if context.relayed => Err(denied("a connection that another node forwards needs an API key").into()),
             None => {
@@ -188,7 +192,7 @@ impl Inbound {
     }
 
     /// Forwards a connection to its target node, because the caller cannot connect to that directly.
-    async fn pass_on(&self, opening: &Opening, context: &Context) -> Result<Opened, Failure> {
+    async fn pass_on(&self, opening: &ConversationHeader, context: &Context) -> Result<RoutedStream, Failure> {
         let is_asked = context.relayed && self.class == Class::Calls;
         let to = context.node.and_then(|node| self.member.of(node));
         let Some(to) = to.filter(|_| is_asked && self.member.is_controller()) else {
@@ -209,7 +213,7 @@ impl Inbound {
     }
 
     /// Forwards a new node's connection to the control plane.
-    async fn pass_newcomer_on(&self, opening: &Opening, context: &Context) -> Result<Opened, Failure> {
+    async fn pass_newcomer_on(&self, opening: &ConversationHeader, context: &Context) -> Result<RoutedStream, Failure> {
         let mut failure = hub_session::none();
         for to in self.member.controllers() {
             let context = Context { node: Some(to.uid), newcomer: true, id: context.id.clone(), ..Context::default() };
@@ -227,7 +231,7 @@ impl Inbound {
     }
 
     /// Logs when the caller on this link changes.
-    fn log(&self, principal: &Principal, opening: &Opening, id: &str) {
+    fn log(&self, principal: &Principal, opening: &ConversationHeader, id: &str) {
         let name =
             principal.name.as_ref().map(ToString::to_string).or_else(|| principal.uid.map(|uid| uid.to_string()));
         let who = format!("{:?} {}", principal.kind, name.unwrap_or_default());
@@ -245,11 +249,11 @@ impl Inbound {
         self.peer.map_or_else(|| self.address.clone(), |(uid, _key)| self.member.name_of(uid))
     }
 
-    async fn carry<S: AsyncRead + AsyncWrite + Unpin>(&self, target: Target, stream: S) {
+    async fn forward<S: AsyncRead + AsyncWrite + Unpin>(&self, target: Target, stream: S) {
         let drain = &self.node.context.drain;
         match target.end {
-            End::Socket(socket) => carry(stream, socket, &self.member, &target.ground, drain).await,
-            End::Passed(next) => carry(stream, next, &self.member, &target.ground, drain).await,
+            Destination::Socket(socket) => forward(stream, socket, &self.member, &target.ground, drain).await,
+            Destination::Passed(next) => forward(stream, next, &self.member, &target.ground, drain).await,
         }
     }
 }
@@ -261,11 +265,11 @@ fn denied(text: &str) -> Failure {
 impl Handler for Inbound {
     type Target = Target;
 
-    async fn open(&self, opening: Opening) -> Result<(Target, Value), Failure> {
+    async fn open(&self, opening: ConversationHeader) -> Result<(Target, Value), Failure> {
         self.take(opening).await
     }
 
     async fn run(&self, target: Target, conversation: Conversation) {
-        self.carry(target, conversation).await;
+        self.forward(target, conversation).await;
     }
 }

@@ -12,7 +12,7 @@ use acp_wire_api::{
 };
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::{dial, hub_session::speak_to, limits::PAUSE_MIN, member::Member, node::Node};
+use crate::{dial, hub_session::connect_hub_at, limits::PAUSE_MIN, member::Member, node::Node};
 
 /// Interval of the keep-alives: four within the silence after which a node may be considered dead, so two can be lost.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ pub(crate) async fn run(node: &Node, member: &Arc<Member>, with: hub::Member) ->
 
 async fn on_one_conversation(node: &Node, member: &Arc<Member>, with: &hub::Member) -> Result<Infallible, Failure> {
     let late = |_late| Failure::unavailable(format!("the hub on {} did not answer in time", with.name));
-    let mut local_call = timeout(LIMIT, speak_to(node, member, with)).await.map_err(late)??;
+    let mut local_call = timeout(LIMIT, connect_hub_at(node, member, with)).await.map_err(late)??;
     let mut period = interval(PERIOD);
     period.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

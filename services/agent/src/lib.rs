@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 mod adopt;
-mod alone;
 mod authority;
 mod cluster;
 mod config;
@@ -9,7 +8,9 @@ mod context;
 mod controllers;
 mod database;
 mod dial;
+mod duplicate_node;
 mod handlers;
+mod housekeeping;
 mod hub_session;
 mod identity;
 mod inbound;
@@ -28,14 +29,13 @@ mod persist;
 mod pool;
 mod proxy;
 mod readdress;
-mod refused;
+mod rejection_log;
 mod renewal;
 mod report;
 mod reverse;
 mod route;
 mod socket;
-mod tidy;
-mod twin;
+mod standalone_keys;
 
 use std::sync::Arc;
 
@@ -107,8 +107,8 @@ async fn run(config: Config, context: Context) -> Result<(), RunError> {
     let node = Arc::new(Node::new(context.clone(), config, identity));
     // A member knows its id from its certificate, and can be reached before its cluster service is ready.
     match node.store.read()? {
-        Some(record) => match twin::look(&node, &record).await? {
-            Some(failure) => node.stand_aside(failure),
+        Some(record) => match duplicate_node::look(&node, &record).await? {
+            Some(failure) => node.mark_duplicate(failure),
             None => drop(node.begin(record, None)?),
         },
         None => tokio::select! {
@@ -117,7 +117,7 @@ async fn run(config: Config, context: Context) -> Result<(), RunError> {
         },
     }
     if node.member().is_none() && node.store.left()?.is_some() {
-        context.spawn("parting", database::keep_parting(Arc::clone(&node)));
+        context.spawn("parting", database::retry_leave_log(Arc::clone(&node)));
     }
     context.spawn("name", database::follow_name(Arc::clone(&node)));
     let _server = context.serve(handlers::router(&node))?;

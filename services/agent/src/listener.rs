@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use acp_base::sentence;
 use acp_io_daemon::accept;
-use acp_io_link::{Accepted, Class, Link, LinkError, serve};
+use acp_io_link::{AcceptedConnection, Class, Link, LinkError, serve};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::{
@@ -30,17 +30,17 @@ pub(crate) async fn listen(config: &Config) -> std::io::Result<TcpListener> {
 pub(crate) async fn run(node: Arc<Node>, member: Arc<Member>, listener: Option<TcpListener>) {
     let listener = match listener {
         Some(listener) => listener,
-        None => listen_in_the_end(&node).await,
+        None => listen_with_retry(&node).await,
     };
     let welcome = |(tcp, from)| {
-        node.context.tasks.spawn("visit", visit(Arc::clone(&node), Arc::clone(&member), tcp, from));
+        node.context.tasks.spawn("visit", serve_connection(Arc::clone(&node), Arc::clone(&member), tcp, from));
     };
     accept(&node.context.drain, || listener.accept(), welcome).await;
 }
 
 /// Waits until the port is free. Meanwhile this node can connect to others, and is reachable over its links to the
 /// controllers.
-async fn listen_in_the_end(node: &Node) -> TcpListener {
+async fn listen_with_retry(node: &Node) -> TcpListener {
     let mut pause = PAUSE_MIN;
     loop {
         match listen(&node.config).await {
@@ -63,7 +63,7 @@ async fn listen_in_the_end(node: &Node) -> TcpListener {
 }
 
 /// Handles one connection from the handshake to its end.
-async fn visit(node: Arc<Node>, member: Arc<Member>, tcp: TcpStream, from: SocketAddr) {
+async fn serve_connection(node: Arc<Node>, member: Arc<Member>, tcp: TcpStream, from: SocketAddr) {
     let address = from.ip().to_canonical();
     let admitted = tokio::select! {
         () = node.context.drain.cancelled() => return,
@@ -76,8 +76,8 @@ async fn visit(node: Arc<Node>, member: Arc<Member>, tcp: TcpStream, from: Socke
     }
 }
 
-async fn receive(node: Arc<Node>, member: Arc<Member>, accepted: Accepted, address: &str) {
-    let Accepted { class, peer, stream } = accepted;
+async fn receive(node: Arc<Node>, member: Arc<Member>, accepted: AcceptedConnection, address: &str) {
+    let AcceptedConnection { class, peer, stream } = accepted;
     let uid = peer.as_ref().map(|peer| peer.identity.node);
     let place = match member.peers.enter(uid, class) {
         Ok(place) => place,

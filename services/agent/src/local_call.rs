@@ -7,7 +7,7 @@ use std::{io, path::Path, time::Duration};
 use acp_base::{Change, Code, Failure};
 use acp_io_daemon::Tasks;
 use acp_io_link::splice;
-use acp_io_varlink::{CallContext, IncomingReply, OutgoingCall, ReadError, Reader, Upgraded, Writer};
+use acp_io_varlink::{CallContext, IncomingReply, OutgoingCall, ReadError, Reader, UpgradedStream, Writer};
 use acp_wire_api::{Method, error};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -126,7 +126,7 @@ impl LocalCall {
     }
 
     /// Returns the raw stream, starting with the data after the last reply.
-    pub(crate) fn into_raw(self) -> Upgraded {
+    pub(crate) fn into_raw(self) -> UpgradedStream {
         self.reader.into_upgraded(self.writer)
     }
 }

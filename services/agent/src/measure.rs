@@ -3,7 +3,7 @@
 use std::io;
 
 use acp_base::Failure;
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_link::limits::SPLICE_BYTES;
 use acp_wire_api::agent::MeasureRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -21,7 +21,7 @@ pub(crate) fn check(request: &MeasureRequest) -> Result<(), Failure> {
 }
 
 /// Receives the caller's data, then sends the requested number of bytes.
-pub(crate) async fn run(request: MeasureRequest, mut io: Upgraded) {
+pub(crate) async fn run(request: MeasureRequest, mut io: UpgradedStream) {
     let exchange = async {
         take(&mut io, request.send_bytes).await?;
         give(&mut io, request.receive_bytes).await?;
@@ -32,7 +32,7 @@ pub(crate) async fn run(request: MeasureRequest, mut io: Upgraded) {
     }
 }
 
-async fn take(io: &mut Upgraded, mut left: u64) -> io::Result<()> {
+async fn take(io: &mut UpgradedStream, mut left: u64) -> io::Result<()> {
     let mut buffer = vec![0; SPLICE_BYTES];
     while left > 0 {
         let length = io.read(&mut buffer[..most(left)]).await?;
@@ -46,7 +46,7 @@ async fn take(io: &mut Upgraded, mut left: u64) -> io::Result<()> {
     Ok(())
 }
 
-async fn give(io: &mut Upgraded, mut left: u64) -> io::Result<()> {
+async fn give(io: &mut UpgradedStream, mut left: u64) -> io::Result<()> {
     let buffer = vec![0; SPLICE_BYTES];
     while left > 0 {
         let length = io.write(&buffer[..most(left)]).await?;

@@ -15,14 +15,14 @@ use std::{
 
 use acp_base::{Mutex, Name, Uid};
 use acp_io_link::{Dialer, Gate};
-use acp_io_pki::{Certificate, Fingerprint, Held, NodeKey, PkiError, Trust};
+use acp_io_pki::{Certificate, Fingerprint, NodeCredentials, NodeKey, PkiError, Trust};
 use acp_wire_api::hub::{self, Cluster, Directory};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    adopt::{AdoptError, Adopted, compare},
+    adopt::{AdoptError, AdoptOutcome, compare},
     controllers::Controllers,
     peers::Peers,
     persist::{Record, Store},
@@ -37,7 +37,7 @@ pub(crate) struct Member {
     pub(crate) cluster: Cluster,
     /// Address for connections from other nodes.
     pub(crate) address: String,
-    pub(crate) held: Held,
+    pub(crate) held: NodeCredentials,
     pub(crate) gate: Gate,
     pub(crate) dialer: Dialer,
     pub(crate) pool: Pool,
@@ -81,7 +81,7 @@ impl Member {
         }
         let trust = Trust::new(cluster.uid, authority.clone())?;
         trust.revoke(removed(&record.directory));
-        let held = Held::new(key, certificate, &authority)?;
+        let held = NodeCredentials::new(key, certificate, &authority)?;
         Ok(Self {
             me,
             cluster,
@@ -156,7 +156,7 @@ impl Member {
     }
 
     /// Records a contact with the control plane.
-    pub(crate) fn hear(&self) {
+    pub(crate) fn note_contact(&self) {
         self.turned_away.store(false, Ordering::Relaxed);
         *self.heard.lock() = Some(Instant::now());
     }
@@ -167,7 +167,7 @@ impl Member {
     }
 
     /// Adopts and stores a directory if it is newer than the current one.
-    pub(crate) async fn adopt(&self, directory: Directory) -> Result<Adopted, AdoptError> {
+    pub(crate) async fn adopt(&self, directory: Directory) -> Result<AdoptOutcome, AdoptError> {
         let known = self.directory();
         if directory.cluster.uid != self.cluster.uid || directory.authority != known.authority {
             return Err(AdoptError::OtherCluster(directory.cluster.uid));
@@ -175,8 +175,8 @@ impl Member {
         match compare(&directory, &known) {
             None => return Err(AdoptError::OtherEpoch { theirs: directory.epoch, ours: known.epoch.clone() }),
             Some(std::cmp::Ordering::Greater) => {}
-            Some(std::cmp::Ordering::Equal) => return Ok(Adopted::Known),
-            Some(std::cmp::Ordering::Less) => return Ok(Adopted::Older),
+            Some(std::cmp::Ordering::Equal) => return Ok(AdoptOutcome::Known),
+            Some(std::cmp::Ordering::Less) => return Ok(AdoptOutcome::Older),
         }
         self.trust.revoke(removed(&directory));
         self.controllers.appointed(&known, &directory);
@@ -191,7 +191,7 @@ impl Member {
             record.address = own.unwrap_or_else(|| record.address.clone());
         });
         kept.await?;
-        Ok(Adopted::Newer)
+        Ok(AdoptOutcome::Newer)
     }
 
     /// Returns whether the cluster service has switched to this cluster's log.
@@ -233,7 +233,7 @@ impl Member {
     }
 
     /// Replaces the record by that of the next membership, then ends all tasks of this one.
-    pub(crate) async fn give_way(&self, successor: Record) -> io::Result<()> {
+    pub(crate) async fn replace_with(&self, successor: Record) -> io::Result<()> {
         let mut record = self.record.lock().await;
         let store = self.store.clone();
         blocking(move || store.write(&successor)).await?;

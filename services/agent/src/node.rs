@@ -12,13 +12,13 @@ use tokio::{net::TcpListener, sync::watch};
 
 use crate::{
     config::Config,
-    database, hub_session,
+    database, housekeeping, hub_session,
     identity::Identity,
     listener,
     member::{Member, MemberError},
     persist::{Record, Store},
-    refused::Refused,
-    renewal, reverse, tidy,
+    rejection_log::RejectionLog,
+    renewal, reverse,
 };
 
 /// Shared state of the agent.
@@ -28,8 +28,8 @@ pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) identity: Identity,
     pub(crate) store: Store,
-    pub(crate) refused: Refused,
-    pub(crate) troubles: Troubles,
+    pub(crate) refused: RejectionLog,
+    pub(crate) troubles: HealthProblems,
     /// Held while the membership changes. There is one change at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Set if this node runs on another host. Then all calls are rejected.
@@ -48,18 +48,18 @@ impl Node {
             renamed: watch::Sender::new(None),
             uid: Mutex::new(Uid::from_u128(0)),
             store: Store::new(&context.paths.state),
-            troubles: Troubles::new(context.health.clone()),
+            troubles: HealthProblems::new(context.health.clone()),
             context,
             config,
             identity,
-            refused: Refused::default(),
+            refused: RejectionLog::default(),
             changing: tokio::sync::Mutex::default(),
             member: watch::Sender::new(None),
         }
     }
 
     /// Records that this node runs on another host.
-    pub(crate) fn stand_aside(&self, failure: Failure) {
+    pub(crate) fn mark_duplicate(&self, failure: Failure) {
         tracing::error!(%failure, "this node already runs on another host");
         self.troubles.set("identity", Some(failure.message.clone()));
         self.aside.get_or_init(|| failure);
@@ -120,10 +120,10 @@ impl Node {
         self.member.send_replace(Some(Arc::clone(&member)));
         self.run(&member, "listener", listener::run(Arc::clone(self), Arc::clone(&member), listener));
         self.run(&member, "hub session", hub_session::run(Arc::clone(self), Arc::clone(&member)));
-        self.run(&member, "database", database::keep_entering(Arc::clone(self), Arc::clone(&member)));
+        self.run(&member, "database", database::retry_join_log(Arc::clone(self), Arc::clone(&member)));
         self.run(&member, "reverse link", reverse::run(Arc::clone(self), Arc::clone(&member)));
         self.run(&member, "renewal", renewal::run(Arc::clone(self), Arc::clone(&member)));
-        self.run(&member, "tidy", tidy::run(Arc::clone(self), Arc::clone(&member)));
+        self.run(&member, "tidy", housekeeping::run(Arc::clone(self), Arc::clone(&member)));
         tracing::info!(cluster = %member.cluster.name, address = member.address, "started the membership in a cluster");
         Ok(member)
     }
@@ -145,12 +145,12 @@ impl Node {
 
 /// Problems of the node, reported as its health. Each part reports its own.
 #[derive(Debug)]
-pub(crate) struct Troubles {
+pub(crate) struct HealthProblems {
     known: Mutex<BTreeMap<&'static str, String>>,
     health: Health,
 }
 
-impl Troubles {
+impl HealthProblems {
     fn new(health: Health) -> Self {
         Self { known: Mutex::default(), health }
     }

@@ -17,7 +17,7 @@ use acp_wire_api::{
     hub::{Directory, ListNodes, NodeFilter},
 };
 
-use crate::{hub_session::speak_to, limits::HUB_LIMIT, member::Member, node::Node};
+use crate::{hub_session::connect_hub_at, limits::HUB_LIMIT, member::Member, node::Node};
 
 /// Pause before a controller is asked again whether a node that units wait for is online.
 const PRESENCE_PAUSE: Duration = Duration::from_secs(2);
@@ -25,7 +25,7 @@ const PRESENCE_PAUSE: Duration = Duration::from_secs(2);
 /// Sends the settings now, and whenever they change.
 pub(crate) async fn follow(node: Arc<Node>, sink: Sink<WatchNode>) -> Result<WatchNodeReply, Failure> {
     let (mut memberships, mut names) = (node.watch(), node.watch_name());
-    let (mut said, mut present) = (None, Present::default());
+    let (mut said, mut present) = (None, OnlineRoles::default());
     loop {
         let member = memberships.borrow_and_update().clone();
         // The directory is watched before it is read, so that no change is missed.
@@ -58,7 +58,7 @@ fn alone(node: &Node) -> WatchNodeReply {
 
 /// Returns the settings of a member. Returns `None` if the directory does not contain the node, because it was removed.
 /// Then it keeps its last settings.
-fn listed(member: &Member, present: &Present) -> Option<WatchNodeReply> {
+fn listed(member: &Member, present: &OnlineRoles) -> Option<WatchNodeReply> {
     let (own, directory) = (member.of(member.me)?, member.directory());
     let withheld = withheld(&directory, &own.name);
     let begins = |(unit, ways): (Name, Vec<BTreeSet<Name>>)| Bootstrap {
@@ -94,9 +94,9 @@ fn withheld(directory: &Directory, name: &Name) -> Vec<Name> {
 
 /// Roles for which a node has been online since the client started to watch.
 #[derive(Debug, Default)]
-struct Present(BTreeSet<Name>);
+struct OnlineRoles(BTreeSet<Name>);
 
-impl Present {
+impl OnlineRoles {
     /// Waits until a node is online for one of the roles that this node's units wait for. Returns that role.
     async fn wait(&self, node: &Node, member: Option<&Arc<Member>>) -> Name {
         let Some(member) = member else { return std::future::pending().await };
@@ -117,7 +117,7 @@ impl Present {
 async fn is_online(node: &Node, member: &Arc<Member>, role: &Name) -> bool {
     let filter = NodeFilter { online: Some(true), role: Some(role.clone()), ..NodeFilter::default() };
     for controller in member.controllers() {
-        let Ok(mut hub) = speak_to(node, member, &controller).await else { continue };
+        let Ok(mut hub) = connect_hub_at(node, member, &controller).await else { continue };
         if let Ok(reply) = hub.call::<ListNodes>(&filter, "", HUB_LIMIT).await {
             return !reply.nodes.is_empty();
         }

@@ -38,7 +38,7 @@ pub(crate) async fn unless_offline<T>(
 /// Returns why a member cannot be reached, if the control plane answers and knows that it is offline.
 async fn ask(node: &Node, member: &Arc<Member>, to: &Peer) -> Option<Failure> {
     let asked = async {
-        let mut hub = hub_session::speak(node, member).await?;
+        let mut hub = hub_session::connect_hub(node, member).await?;
         hub.call::<ListNodes>(&NodeFilter { online: Some(false), ..NodeFilter::default() }, "", OFFLINE_LIMIT).await
     };
     let offline = timeout(OFFLINE_LIMIT, asked).await.ok()?.ok()?.nodes;
@@ -55,11 +55,12 @@ fn sentence(presence: &NodePresence) -> Option<String> {
         ));
     }
     let for_ms = presence.judged.as_ref()?.for_ms;
-    (for_ms >= crate::millis(OFFLINE_MIN)).then(|| format!("node {name} has been offline for {}", in_words(for_ms)))
+    (for_ms >= crate::millis(OFFLINE_MIN))
+        .then(|| format!("node {name} has been offline for {}", format_duration(for_ms)))
 }
 
 /// Formats a duration in its largest unit.
-fn in_words(ms: u64) -> String {
+fn format_duration(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
         0..120 => format!("{seconds} s"),
@@ -75,7 +76,7 @@ mod tests {
 
     #[test]
     fn durations_are_short() {
-        let words = [5_000, 119_999, 720_000, 7_200_000, 864_000_000].map(in_words);
+        let words = [5_000, 119_999, 720_000, 7_200_000, 864_000_000].map(format_duration);
         assert_eq!(words, ["5 s", "119 s", "12 min", "2 h", "10 days"]);
     }
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Name};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, Caller};
 use acp_io_link::{Class, Conversation, open_bulk};
 use acp_wire_api::{
@@ -20,48 +20,47 @@ use tokio::{net::TcpStream, sync::oneshot};
 use tokio_rustls::client::TlsStream;
 
 use crate::{
-    alone,
-    authority::{self, Ground},
+    authority::{self, AccessBasis},
     context::{Context, hop},
-    dial::{self, Unreached},
+    dial::{self, DialError},
     hub_session,
     limits::{ANSWER_MARGIN, LOOK_PAUSE},
     member::Member,
     node::Node,
     offline::unless_offline,
-    proxy::carry,
-    route::{self, Limits, Opened},
-    socket,
+    proxy::forward,
+    route::{self, Limits, RoutedStream},
+    socket, standalone_keys,
 };
 
 /// Target of a caller's connection.
 #[derive(Debug)]
-enum End {
+enum Destination {
     /// The caller connects to the local socket itself.
     Here,
-    Socket(Upgraded),
+    Socket(UpgradedStream),
     Conversation(Conversation),
     Bulk(Box<TlsStream<TcpStream>>),
 }
 
 /// An open connection, before data is forwarded.
 #[derive(Debug)]
-struct Way {
-    end: End,
+struct OpenConnection {
+    end: Destination,
     node: String,
     hops: Vec<Hop>,
-    ground: Ground,
+    ground: AccessBasis,
 }
 
-type Carrying = Pin<Box<dyn Future<Output = ()> + Send>>;
+type ProxyFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Opens the requested connection. Also returns the future that forwards the caller's data.
 pub(crate) async fn open(
     node: Arc<Node>,
     call: Call<Open>,
-) -> Result<(OpenReply, impl FnOnce(Upgraded) -> Carrying + Send), Failure> {
+) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> ProxyFuture + Send), Failure> {
     let limit = call.context.deadline.saturating_duration_since(tokio::time::Instant::now());
-    let asked = Asked {
+    let asked = OpenAttempt {
         deadline: Instant::now() + time_to_open(limit),
         id: call.context.id,
         daemon: call.caller.daemon().map(str::to_owned),
@@ -72,11 +71,13 @@ pub(crate) async fn open(
     let member = node.member();
     let way = match &member {
         Some(member) => find(&node, member, &asked).await?,
-        None => on_its_own(&node, &asked).await?,
+        None => open_standalone(&node, &asked).await?,
     };
-    let reply = OpenReply { node: way.node, here: matches!(way.end, End::Here), hops: way.hops };
+    let reply = OpenReply { node: way.node, here: matches!(way.end, Destination::Here), hops: way.hops };
     let (end, ground) = (way.end, way.ground);
-    Ok((reply, move |io: Upgraded| -> Carrying { Box::pin(go_on(node, member, end, ground, io)) }))
+    Ok((reply, move |io: UpgradedStream| -> ProxyFuture {
+        Box::pin(forward_connection(node, member, end, ground, io))
+    }))
 }
 
 /// Returns the time for opening a connection, so that the answer still reaches the caller in time. If the time is
@@ -87,7 +88,7 @@ fn time_to_open(limit: Duration) -> Duration {
 
 /// A request with its deadline.
 #[derive(Debug)]
-struct Asked {
+struct OpenAttempt {
     request: OpenRequest,
     /// Name of the calling daemon of this node, if it is one.
     daemon: Option<String>,
@@ -95,7 +96,7 @@ struct Asked {
     deadline: Instant,
 }
 
-impl Asked {
+impl OpenAttempt {
     fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
@@ -120,7 +121,7 @@ fn admit(caller: &Caller, request: &OpenRequest) -> Result<(), Failure> {
 }
 
 /// Opens a connection on a node without a cluster.
-async fn on_its_own(node: &Node, asked: &Asked) -> Result<Way, Failure> {
+async fn open_standalone(node: &Node, asked: &OpenAttempt) -> Result<OpenConnection, Failure> {
     let here = node.name();
     let uid = node.context.node_uid().map(|uid| uid.to_string());
     let is_other = |name: &&Name| **name != here && uid.as_deref() != Some(name.as_str());
@@ -128,17 +129,17 @@ async fn on_its_own(node: &Node, asked: &Asked) -> Result<Way, Failure> {
         let text = format!("there is no node {name}: this node, {here}, is not in a cluster");
         return Err(Failure::not_found(text));
     }
-    let keys = if asked.request.key.is_some() { alone::keys(node).await? } else { Vec::new() };
+    let keys = if asked.request.key.is_some() { standalone_keys::keys(node).await? } else { Vec::new() };
     locally(node, &keys, asked).await
 }
 
-fn here(node: &Node, service: &str) -> Way {
+fn here(node: &Node, service: &str) -> OpenConnection {
     let name = node.name().to_string();
     let hops = vec![hop(&name, service, "socket", Instant::now())];
-    Way { end: End::Here, node: name, hops, ground: Ground::default() }
+    OpenConnection { end: Destination::Here, node: name, hops, ground: AccessBasis::default() }
 }
 
-async fn find(node: &Node, member: &Arc<Member>, asked: &Asked) -> Result<Way, Failure> {
+async fn find(node: &Node, member: &Arc<Member>, asked: &OpenAttempt) -> Result<OpenConnection, Failure> {
     let request = &asked.request;
     let is_single = request.controller || routing::placement(&request.service) == Some(Placement::Single);
     match &request.node {
@@ -162,7 +163,7 @@ async fn find(node: &Node, member: &Arc<Member>, asked: &Asked) -> Result<Way, F
 }
 
 /// Connects to the first controller that answers, and waits for one until the deadline.
-async fn wait_for_single(node: &Node, member: &Arc<Member>, asked: &Asked) -> Result<Way, Failure> {
+async fn wait_for_single(node: &Node, member: &Arc<Member>, asked: &OpenAttempt) -> Result<OpenConnection, Failure> {
     loop {
         let mut failure = hub_session::none();
         // If this node's own hub does not answer, it may not have a log yet, or no longer.
@@ -184,7 +185,7 @@ async fn wait_for_single(node: &Node, member: &Arc<Member>, asked: &Asked) -> Re
             match reach_within(node, member, &to, asked, limit).await {
                 Err(error) if error.code == Code::Unavailable => failure = error,
                 found => {
-                    member.controllers.came(to.uid);
+                    member.controllers.answered(to.uid);
                     return found;
                 }
             }
@@ -207,9 +208,9 @@ async fn reach_within(
     node: &Node,
     member: &Arc<Member>,
     to: &hub::Member,
-    asked: &Asked,
+    asked: &OpenAttempt,
     limit: Duration,
-) -> Result<Way, Failure> {
+) -> Result<OpenConnection, Failure> {
     let late = |_late| {
         let text = format!("{} at {} did not accept a connection within {} ms", to.name, to.address, limit.as_millis());
         Err(Failure::unavailable(text))
@@ -218,7 +219,7 @@ async fn reach_within(
 }
 
 /// Connects on this node. The caller uses the socket itself, unless it has an API key.
-async fn locally(node: &Node, keys: &[hub::Key], asked: &Asked) -> Result<Way, Failure> {
+async fn locally(node: &Node, keys: &[hub::Key], asked: &OpenAttempt) -> Result<OpenConnection, Failure> {
     let Some(secret) = &asked.request.key else { return Ok(here(node, &asked.request.service)) };
     let key = authority::find(keys, secret)?;
     let opening = Context::default().opening(&asked.request.service, asked.request.instance.as_deref());
@@ -226,7 +227,12 @@ async fn locally(node: &Node, keys: &[hub::Key], asked: &Asked) -> Result<Way, F
     let local_call = socket::connect_for(node, &opening, authority::of_key(&key, None), &asked.id).await?;
     let name = node.name().to_string();
     let hops = vec![hop(&name, &asked.request.service, "socket", started)];
-    Ok(Way { end: End::Socket(local_call.into_raw()), node: name, hops, ground: Ground { peer: None, key: Some(key) } })
+    Ok(OpenConnection {
+        end: Destination::Socket(local_call.into_raw()),
+        node: name,
+        hops,
+        ground: AccessBasis { peer: None, key: Some(key) },
+    })
 }
 
 /// Connects to another node over its link, or over the reverse link that it has opened.
@@ -234,19 +240,24 @@ async fn reach(
     node: &Node,
     member: &Arc<Member>,
     to: &hub::Member,
-    asked: &Asked,
+    asked: &OpenAttempt,
     time: Duration,
-) -> Result<Way, Failure> {
+) -> Result<OpenConnection, Failure> {
     let request = &asked.request;
-    let ground = Ground { peer: Some(to.uid), key: None };
+    let ground = AccessBasis { peer: Some(to.uid), key: None };
     let opening = asked.context(to, false).opening(&request.service, request.instance.as_deref());
     if request.bulk {
         let started = Instant::now();
         let mut stream = dial::stream(member, to, Class::Bulk).await?;
         let opened = open_bulk(&mut stream, &opening, time).await;
-        opened.map_err(|error| Unreached::of(error, to).failure)?;
+        opened.map_err(|error| DialError::of(error, to).failure)?;
         let hops = vec![hop(&to.name, "agent", "dialled", started)];
-        return Ok(Way { end: End::Bulk(Box::new(stream)), node: to.name.to_string(), hops, ground });
+        return Ok(OpenConnection {
+            end: Destination::Bulk(Box::new(stream)),
+            node: to.name.to_string(),
+            hops,
+            ground,
+        });
     }
     // Calls between controllers, and from nodes to controllers, are not delayed by other calls.
     let class = if request.service == "hub" && request.key.is_none() { Class::Control } else { Class::Calls };
@@ -255,21 +266,21 @@ async fn reach(
     let limits = Limits { time, has_other_way };
     let opened = match route::directly(&node.context.tasks, member, to, class, &opening, limits).await {
         Ok(opened) => opened,
-        Err(unreached) if unreached.is_away => go_round(node, member, to, asked, unreached).await?,
+        Err(unreached) if unreached.is_away => reach_by_reverse_link(node, member, to, asked, unreached).await?,
         Err(unreached) => return Err(unreached.failure),
     };
-    let Opened { conversation, hops } = opened;
-    Ok(Way { end: End::Conversation(conversation), node: to.name.to_string(), hops, ground })
+    let RoutedStream { conversation, hops } = opened;
+    Ok(OpenConnection { end: Destination::Conversation(conversation), node: to.name.to_string(), hops, ground })
 }
 
 /// Connects to a node that does not accept connections, over its reverse link to this controller or another one.
-async fn go_round(
+async fn reach_by_reverse_link(
     node: &Node,
     member: &Arc<Member>,
     to: &hub::Member,
-    asked: &Asked,
-    unreached: Unreached,
-) -> Result<Opened, Failure> {
+    asked: &OpenAttempt,
+    unreached: DialError,
+) -> Result<RoutedStream, Failure> {
     let request = &asked.request;
     if member.is_controller() {
         let opening = asked.context(to, false).opening(&request.service, request.instance.as_deref());
@@ -304,10 +315,16 @@ async fn go_round(
 
 /// Forwards the caller's data in a separate task. When the agent is drained, it continues as long as the caller waits
 /// for an answer.
-async fn go_on(node: Arc<Node>, member: Option<Arc<Member>>, end: End, ground: Ground, io: Upgraded) {
+async fn forward_connection(
+    node: Arc<Node>,
+    member: Option<Arc<Member>>,
+    end: Destination,
+    ground: AccessBasis,
+    io: UpgradedStream,
+) {
     let Some(member) = member else {
-        return if let (End::Socket(socket), Some(key)) = (end, ground.key) {
-            alone::carry(node, io, socket, key).await;
+        return if let (Destination::Socket(socket), Some(key)) = (end, ground.key) {
+            standalone_keys::forward(node, io, socket, key).await;
         };
     };
     let (over, is_over) = oneshot::channel::<()>();
@@ -316,10 +333,10 @@ async fn go_on(node: Arc<Node>, member: Option<Arc<Member>>, end: End, ground: G
         let _over = over;
         let drain = &node.context.drain;
         match end {
-            End::Here => {}
-            End::Socket(socket) => carry(io, socket, &member, &ground, drain).await,
-            End::Conversation(conversation) => carry(io, conversation, &member, &ground, drain).await,
-            End::Bulk(stream) => carry(io, stream, &member, &ground, drain).await,
+            Destination::Here => {}
+            Destination::Socket(socket) => forward(io, socket, &member, &ground, drain).await,
+            Destination::Conversation(conversation) => forward(io, conversation, &member, &ground, drain).await,
+            Destination::Bulk(stream) => forward(io, stream, &member, &ground, drain).await,
         }
     });
     // Until then, the connection counts towards the limit of the caller.

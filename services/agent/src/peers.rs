@@ -28,11 +28,11 @@ pub(crate) struct Peers {
 #[derive(Debug, Default)]
 struct Inner {
     number: u64,
-    visits: BTreeMap<u64, Visit>,
+    visits: BTreeMap<u64, PeerConnection>,
 }
 
 #[derive(Debug)]
-struct Visit {
+struct PeerConnection {
     /// ID of the peer. `None` for new nodes.
     node: Option<Uid>,
     class: Class,
@@ -46,7 +46,7 @@ struct Visit {
 
 /// Registration of a connection. It ends when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ConnectionGuard {
     peers: Peers,
     number: u64,
     /// Cancelled when the connection has to be closed.
@@ -55,7 +55,7 @@ pub(crate) struct Place {
 
 /// Registration of a stream. It ends when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct StreamGuard {
     _permit: Permit<Option<Uid>>,
     _visit: Arc<()>,
 }
@@ -67,7 +67,7 @@ fn full(text: String) -> Failure {
 impl Peers {
     /// Registers a connection. If there are too many of its kind, the oldest is closed. Only bulk connections are
     /// rejected instead.
-    pub(crate) fn enter(&self, node: Option<Uid>, class: Class) -> Result<Place, Failure> {
+    pub(crate) fn enter(&self, node: Option<Uid>, class: Class) -> Result<ConnectionGuard, Failure> {
         let mut inner = self.inner.lock();
         if inner.visits.len() >= LINKS_MAX {
             return Err(full(format!(
@@ -82,9 +82,9 @@ impl Peers {
         inner.number += 1;
         let (number, over) = (inner.number, CancellationToken::new());
         let (since, conversations) = (Instant::now(), Arc::default());
-        let visit = Visit { node, class, since, over: over.clone(), conversations, reverse: None };
+        let visit = PeerConnection { node, class, since, over: over.clone(), conversations, reverse: None };
         inner.visits.insert(number, visit);
-        Ok(Place { peers: self.clone(), number, over })
+        Ok(ConnectionGuard { peers: self.clone(), number, over })
     }
 
     /// Closes the connections of the removed nodes.
@@ -102,7 +102,7 @@ impl Peers {
 
     /// Returns all connections except those for joining and renewal.
     pub(crate) fn report(&self, name: impl Fn(Uid) -> String) -> Vec<LinkStatus> {
-        let of = |visit: &Visit| {
+        let of = |visit: &PeerConnection| {
             let node = visit.node.filter(|_node| !matches!(visit.class, Class::Join | Class::Renewal))?;
             let conversations = visit.reverse.as_ref().map_or_else(|| visit.conversations(), Link::conversations);
             Some(LinkStatus {
@@ -118,7 +118,7 @@ impl Peers {
     }
 }
 
-impl Visit {
+impl PeerConnection {
     /// Returns the number of open streams.
     fn conversations(&self) -> usize {
         Arc::strong_count(&self.conversations) - 1
@@ -142,7 +142,7 @@ impl Inner {
     /// Closes the oldest connection of a kind if the limit is reached.
     fn displace(&self, node: Option<Uid>, class: Class) {
         let max = if class == Class::Join { JOINS_MAX } else { LINKS_PER_PEER_MAX };
-        let is_open = |visit: &&Visit| !visit.over.is_cancelled();
+        let is_open = |visit: &&PeerConnection| !visit.over.is_cancelled();
         let of_kind =
             || self.visits.values().filter(is_open).filter(|visit| visit.class == class && visit.node == node);
         if of_kind().count() >= max
@@ -153,9 +153,9 @@ impl Inner {
     }
 }
 
-impl Place {
+impl ConnectionGuard {
     /// Registers a stream on this connection.
-    pub(crate) fn seat(&self) -> Result<Seat, Failure> {
+    pub(crate) fn register_stream(&self) -> Result<StreamGuard, Failure> {
         let visit = self
             .peers
             .inner
@@ -173,12 +173,12 @@ impl Place {
                 Full::Total(max) => format!("{max} calls are open, which is the limit of this node"),
             })
         })?;
-        Ok(Seat { _permit: permit, _visit: visit })
+        Ok(StreamGuard { _permit: permit, _visit: visit })
     }
 
     /// Returns the number of open streams on this connection.
     pub(crate) fn conversations(&self) -> usize {
-        self.peers.inner.lock().visits.get(&self.number).map_or(0, Visit::conversations)
+        self.peers.inner.lock().visits.get(&self.number).map_or(0, PeerConnection::conversations)
     }
 
     /// Allows this node to open streams to the peer over this link.
@@ -189,7 +189,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.peers.inner.lock().visits.remove(&self.number);
     }
@@ -203,12 +203,13 @@ mod tests {
     fn exceeded_limits_are_reported_and_a_reconnecting_peer_is_accepted() {
         let peers = Peers::default();
         let node = |number| Some(Uid::from_u128(number));
-        let calls: Vec<Place> =
+        let calls: Vec<ConnectionGuard> =
             (0..=LINKS_PER_PEER_MAX).map(|_| peers.enter(node(1), Class::Calls).expect("the newest gets in")).collect();
         assert!(calls[0].over.is_cancelled() && !calls[1].over.is_cancelled(), "the oldest goes, and no other");
-        let joins: Vec<Place> = (0..=JOINS_MAX).map(|_| peers.enter(None, Class::Join).expect("in")).collect();
+        let joins: Vec<ConnectionGuard> =
+            (0..=JOINS_MAX).map(|_| peers.enter(None, Class::Join).expect("in")).collect();
         assert!(joins[0].over.is_cancelled() && !joins[1].over.is_cancelled());
-        let bulks: Vec<Place> =
+        let bulks: Vec<ConnectionGuard> =
             (0..BULKS_PER_PEER_MAX).map(|_| peers.enter(node(1), Class::Bulk).expect("in")).collect();
         let refused = peers.enter(node(1), Class::Bulk).expect_err("too many");
         assert_eq!(refused.code, Code::ResourceExhausted);
@@ -216,11 +217,12 @@ mod tests {
         drop(bulks);
         peers.enter(node(1), Class::Bulk).expect("again");
 
-        let seats: Vec<Seat> = (0..CONVERSATIONS_PER_PEER_MAX).map(|_| calls[2].seat().expect("a seat")).collect();
-        assert_eq!(calls[1].seat().expect_err("too many").code, Code::ResourceExhausted);
-        joins[3].seat().expect("somebody else");
+        let seats: Vec<StreamGuard> =
+            (0..CONVERSATIONS_PER_PEER_MAX).map(|_| calls[2].register_stream().expect("a seat")).collect();
+        assert_eq!(calls[1].register_stream().expect_err("too many").code, Code::ResourceExhausted);
+        joins[3].register_stream().expect("somebody else");
         drop(seats);
-        calls[1].seat().expect("again");
+        calls[1].register_stream().expect("again");
         peers.cut(|node| node == Uid::from_u128(1));
         assert!(calls.iter().all(|place| place.over.is_cancelled()) && !joins[1].over.is_cancelled());
         drop((calls, joins));

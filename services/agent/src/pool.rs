@@ -16,7 +16,7 @@ use acp_wire_api::{agent::LinkStatus, hub};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use crate::{
-    dial::{self, Unreached},
+    dial::{self, DialError},
     limits::{LINK_IDLE_MAX, PAUSE_MAX, PAUSE_MIN},
     member::Member,
 };
@@ -29,14 +29,14 @@ pub(crate) struct Pool {
 
 #[derive(Debug, Default)]
 struct Slot {
-    standing: Mutex<Option<Standing>>,
-    failed: Mutex<Option<Failed>>,
+    standing: Mutex<Option<OpenLink>>,
+    failed: Mutex<Option<DialBackoff>>,
     /// Held while the link is being opened.
     dialling: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Clone, Debug)]
-struct Standing {
+struct OpenLink {
     link: Link,
     since: Instant,
     used: Instant,
@@ -44,15 +44,15 @@ struct Standing {
 
 /// Result of the last failed attempt.
 #[derive(Clone, Debug)]
-struct Failed {
-    error: Unreached,
+struct DialBackoff {
+    error: DialError,
     pause: Duration,
     again: Instant,
 }
 
 /// A link, and whether it was just opened.
 #[derive(Debug)]
-pub(crate) struct Way {
+pub(crate) struct PooledLink {
     pub(crate) link: Link,
     pub(crate) was_dialled: bool,
 }
@@ -67,10 +67,10 @@ impl Pool {
         class: Class,
         tasks: &Tasks,
         has_other_way: bool,
-    ) -> Result<Way, Unreached> {
+    ) -> Result<PooledLink, DialError> {
         let slot = self.slot(to.uid, class);
         if let Some(link) = slot.standing() {
-            return Ok(Way { link, was_dialled: false });
+            return Ok(PooledLink { link, was_dialled: false });
         }
         if has_other_way && let Some(failed) = slot.failed() {
             if failed.again <= Instant::now()
@@ -98,7 +98,7 @@ impl Pool {
     pub(crate) fn tidy(&self) {
         for slot in self.slots.lock().values() {
             let mut standing = slot.standing.lock();
-            if standing.as_ref().is_some_and(Standing::is_idle) {
+            if standing.as_ref().is_some_and(OpenLink::is_idle) {
                 *standing = None;
             }
         }
@@ -125,7 +125,7 @@ impl Pool {
     }
 }
 
-impl Standing {
+impl OpenLink {
     fn is_idle(&self) -> bool {
         !self.link.is_open() || (self.link.conversations() == 0 && self.used.elapsed() >= LINK_IDLE_MAX)
     }
@@ -139,7 +139,7 @@ impl Slot {
         Some(open.link.clone())
     }
 
-    fn failed(&self) -> Option<Failed> {
+    fn failed(&self) -> Option<DialBackoff> {
         self.failed.lock().clone()
     }
 
@@ -150,16 +150,16 @@ impl Slot {
         to: &hub::Member,
         class: Class,
         tasks: &Tasks,
-    ) -> Result<Way, Unreached> {
+    ) -> Result<PooledLink, DialError> {
         let permit = Arc::clone(&self.dialling).lock_owned().await;
         if let Some(link) = self.standing() {
-            return Ok(Way { link, was_dialled: false });
+            return Ok(PooledLink { link, was_dialled: false });
         }
         if let Some(failed) = self.failed().filter(|failed| failed.again > Instant::now()) {
             return Err(failed.error);
         }
         let dialled = self.begin_dialling(permit, member, to, class, tasks).await;
-        dialled.unwrap_or_else(|_ended| Err(Unreached::of(LinkError::Closed, to)))
+        dialled.unwrap_or_else(|_ended| Err(DialError::of(LinkError::Closed, to)))
     }
 
     /// Opens the link in a separate task. If the caller stops waiting, the result is used for the next one.
@@ -170,7 +170,7 @@ impl Slot {
         to: &hub::Member,
         class: Class,
         tasks: &Tasks,
-    ) -> oneshot::Receiver<Result<Way, Unreached>> {
+    ) -> oneshot::Receiver<Result<PooledLink, DialError>> {
         let (dialled, receiver) = oneshot::channel();
         let (slot, member, to, inner) = (Arc::clone(self), Arc::clone(member), to.clone(), tasks.clone());
         tasks.spawn("dial", async move {
@@ -183,18 +183,18 @@ impl Slot {
     }
 
     /// Stores the new link, or the error and the time of the next attempt.
-    fn note(&self, dialled: Result<Link, Unreached>) -> Result<Way, Unreached> {
+    fn note(&self, dialled: Result<Link, DialError>) -> Result<PooledLink, DialError> {
         let mut failed = self.failed.lock();
         match dialled {
             Ok(link) => {
                 *failed = None;
                 let now = Instant::now();
-                *self.standing.lock() = Some(Standing { link: link.clone(), since: now, used: now });
-                Ok(Way { link, was_dialled: true })
+                *self.standing.lock() = Some(OpenLink { link: link.clone(), since: now, used: now });
+                Ok(PooledLink { link, was_dialled: true })
             }
             Err(error) => {
                 let pause = failed.as_ref().map_or(PAUSE_MIN, |failed| (failed.pause * 2).min(PAUSE_MAX));
-                *failed = Some(Failed { error: error.clone(), pause, again: Instant::now() + pause });
+                *failed = Some(DialBackoff { error: error.clone(), pause, again: Instant::now() + pause });
                 Err(error)
             }
         }
@@ -202,8 +202,8 @@ impl Slot {
 }
 
 /// A failure to reach a node.
-impl From<Unreached> for Failure {
-    fn from(unreached: Unreached) -> Self {
+impl From<DialError> for Failure {
+    fn from(unreached: DialError) -> Self {
         unreached.failure
     }
 }

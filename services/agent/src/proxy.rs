@@ -18,22 +18,27 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    authority::Ground,
+    authority::AccessBasis,
     limits::{CLOCK_LOOK, FIRST_WORD, QUIET},
     member::Member,
 };
 
 /// Forwards data between a caller and a service. The requirements are checked with each new directory.
-pub(crate) async fn carry<C, S>(caller: C, service: S, member: &Member, ground: &Ground, drain: &CancellationToken)
-where
+pub(crate) async fn forward<C, S>(
+    caller: C,
+    service: S,
+    member: &Member,
+    ground: &AccessBasis,
+    drain: &CancellationToken,
+) where
     C: AsyncRead + AsyncWrite + Unpin,
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    carry_until(caller, service, lapsed(member, ground), drain).await;
+    forward_until(caller, service, lapsed(member, ground), drain).await;
 }
 
 /// Does the same with other requirements. They are no longer fulfilled when `lapsed` returns.
-pub(crate) async fn carry_until<C, S>(
+pub(crate) async fn forward_until<C, S>(
     caller: C,
     service: S,
     lapsed: impl Future<Output = ()>,
@@ -42,8 +47,8 @@ pub(crate) async fn carry_until<C, S>(
     C: AsyncRead + AsyncWrite + Unpin,
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let pace = Arc::new(Pace::default());
-    let caller = Paced { stream: caller, pace: Arc::clone(&pace) };
+    let pace = Arc::new(Activity::default());
+    let caller = TrackedStream { stream: caller, pace: Arc::clone(&pace) };
     tokio::select! {
         spliced = splice(caller, service) => {
             if let Err(error) = spliced {
@@ -59,7 +64,7 @@ pub(crate) async fn carry_until<C, S>(
 }
 
 /// Waits until the requirements are no longer fulfilled, or this node has left the cluster.
-async fn lapsed(member: &Member, ground: &Ground) {
+async fn lapsed(member: &Member, ground: &AccessBasis) {
     let mut directories = member.watch();
     loop {
         if !ground.holds(&directories.borrow_and_update()) {
@@ -75,7 +80,7 @@ async fn lapsed(member: &Member, ground: &Ground) {
 }
 
 /// Waits until the agent is drained and no caller waits for an answer.
-async fn drained(pace: &Pace, drain: &CancellationToken) {
+async fn drained(pace: &Activity, drain: &CancellationToken) {
     drain.cancelled().await;
     loop {
         let seen = pace.moves.load(Ordering::Relaxed);
@@ -89,12 +94,12 @@ async fn drained(pace: &Pace, drain: &CancellationToken) {
 
 /// Direction of the last data, and the number of transfers.
 #[derive(Debug, Default)]
-struct Pace {
+struct Activity {
     is_asked: AtomicBool,
     moves: AtomicU64,
 }
 
-impl Pace {
+impl Activity {
     fn moved(&self, is_asked: bool) {
         self.is_asked.store(is_asked, Ordering::Relaxed);
         self.moves.fetch_add(1, Ordering::Relaxed);
@@ -102,12 +107,12 @@ impl Pace {
 }
 
 /// Stream of the caller that records each transfer.
-struct Paced<S> {
+struct TrackedStream<S> {
     stream: S,
-    pace: Arc<Pace>,
+    pace: Arc<Activity>,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TrackedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
@@ -118,7 +123,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Paced<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Paced<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         if matches!(written, Poll::Ready(Ok(_))) {

@@ -8,7 +8,7 @@ use acp_wire_api::hub::{self, Readdress, ReaddressRequest};
 use crate::{
     cluster::with_port,
     dial,
-    hub_session::speak_to,
+    hub_session::connect_hub_at,
     limits::{HUB_LIMIT, RENEWAL_PAUSE_MIN},
     member::Member,
     node::Node,
@@ -21,7 +21,7 @@ pub(crate) async fn run(node: &Node, member: &Arc<Member>, controller: &hub::Mem
     loop {
         let trouble = match wanted(node, member) {
             None => None,
-            Some(Ok(address)) => tell(node, member, controller, address).await.err(),
+            Some(Ok(address)) => report_address(node, member, controller, address).await.err(),
             Some(Err(failure)) => Some(failure),
         };
         let trouble = trouble.map(|failure| format!("the cluster does not use the address in agent.toml: {failure}"));
@@ -41,10 +41,15 @@ fn wanted(node: &Node, member: &Member) -> Option<Result<String, Failure>> {
     (address.as_ref().ok() != Some(&known)).then_some(address)
 }
 
-async fn tell(node: &Node, member: &Arc<Member>, controller: &hub::Member, address: String) -> Result<(), Failure> {
+async fn report_address(
+    node: &Node,
+    member: &Arc<Member>,
+    controller: &hub::Member,
+    address: String,
+) -> Result<(), Failure> {
     let limit: Duration = HUB_LIMIT.min(crate::hub_session::limit(member));
     let late = || Failure::unavailable(format!("the hub on {} does not answer", controller.name));
-    let speaking = tokio::time::timeout(limit, speak_to(node, member, controller));
+    let speaking = tokio::time::timeout(limit, connect_hub_at(node, member, controller));
     let mut hub = speaking.await.map_err(|_late| late())??;
     tracing::info!(address, "the address of this node has changed");
     hub.call::<Readdress>(&ReaddressRequest { name: None, address }, "readdress", limit).await.map(drop)

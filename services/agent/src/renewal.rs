@@ -11,8 +11,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::{
     context::Context,
-    dial::{self, Unreached},
-    hub_session::{none, speak},
+    dial::{self, DialError},
+    hub_session::{connect_hub, none},
     limits::{CLOCK_LOOK, HUB_LIMIT, RENEWAL_PAUSE_MAX, RENEWAL_PAUSE_MIN},
     local_call::LocalCall,
     member::Member,
@@ -67,9 +67,9 @@ async fn renew(node: &Node, member: &Arc<Member>) -> Result<u64, Failure> {
     let request = RenewCertificateRequest { signing_request: acp_base::to_hex(request.der()) };
     let counts = member.held.certificate().counts_at(UnixTime::now());
     let mut local_call = if !counts && !member.is_controller() {
-        speak_for_renewal(node, member).await?
+        connect_for_renewal(node, member).await?
     } else {
-        speak(node, member).await?
+        connect_hub(node, member).await?
     };
     let id = format!("renewal-{}", new_uid().tail(8));
     let reply = local_call.call::<RenewCertificate>(&request, &id, HUB_LIMIT).await;
@@ -91,10 +91,10 @@ pub(crate) fn read(text: &str) -> Result<Certificate, Failure> {
 }
 
 /// Opens the only kind of connection that the control plane accepts from a node with an expired certificate.
-async fn speak_for_renewal(node: &Node, member: &Arc<Member>) -> Result<LocalCall, Failure> {
+async fn connect_for_renewal(node: &Node, member: &Arc<Member>) -> Result<LocalCall, Failure> {
     let mut failure = none();
     for to in member.controllers() {
-        match speak_for_renewal_to(node, member, &to).await {
+        match connect_for_renewal_at(node, member, &to).await {
             Ok(local_call) => return Ok(local_call),
             Err(error) => failure = error,
         }
@@ -102,16 +102,16 @@ async fn speak_for_renewal(node: &Node, member: &Arc<Member>) -> Result<LocalCal
     Err(failure)
 }
 
-async fn speak_for_renewal_to(node: &Node, member: &Arc<Member>, to: &hub::Member) -> Result<LocalCall, Failure> {
+async fn connect_for_renewal_at(node: &Node, member: &Arc<Member>, to: &hub::Member) -> Result<LocalCall, Failure> {
     let tasks = &node.context.tasks;
     let context = Context { node: Some(to.uid), ..Context::default() };
     let opening = async {
-        let unreached = |error| Unreached::of(error, to);
+        let unreached = |error| DialError::of(error, to);
         let stream = dial::stream(member, to, Class::Renewal).await?;
         let link = Link::over(stream, tasks).await.map_err(unreached)?;
         link.open(&context.opening("hub", None), HUB_LIMIT).await.map_err(unreached)
     };
-    let conversation = opening.await.map_err(|unreached: Unreached| {
+    let conversation = opening.await.map_err(|unreached: DialError| {
         if unreached.is_removed {
             member.turned_away();
         }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure};
-use acp_io_link::Opening;
+use acp_io_link::ConversationHeader;
 use acp_wire_api::{
     daemon::{ActFor, ActForRequest},
     framework::{GetUnit, UnitRequest},
@@ -99,7 +99,7 @@ pub(crate) async fn connect(node: &Node, service: &str, instance: Option<&str>) 
 /// Connects to a service so that every call is made on behalf of the principal.
 pub(crate) async fn connect_for(
     node: &Node,
-    opening: &Opening,
+    opening: &ConversationHeader,
     principal: Principal,
     id: &str,
 ) -> Result<LocalCall, Failure> {

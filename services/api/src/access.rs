@@ -49,21 +49,21 @@ impl fmt::Debug for Identity {
 }
 
 /// Identities by the hash of their secret, each with the end of its cache time.
-type Known = BTreeMap<[u8; 32], (Arc<Identity>, Instant)>;
+type IdentityCache = BTreeMap<[u8; 32], (Arc<Identity>, Instant)>;
 
 /// Asks the agent which principal a key belongs to, caches the answer briefly, and delays responses to invalid keys to
 /// slow down guessing.
 #[derive(Debug)]
 pub(crate) struct Authenticator {
     client: Client,
-    known: Mutex<Known>,
+    known: Mutex<IdentityCache>,
     penalties: Semaphore,
-    refusals: Mutex<BTreeMap<&'static str, Refused>>,
+    refusals: Mutex<BTreeMap<&'static str, RefusalLog>>,
 }
 
 /// Log state of one reason for refusals.
 #[derive(Debug)]
-struct Refused {
+struct RefusalLog {
     logged: Instant,
     since: u64,
 }
@@ -137,9 +137,9 @@ impl Authenticator {
                 refused.since += 1;
                 return;
             }
-            Some(refused) => std::mem::replace(refused, Refused { logged: now, since: 0 }).since,
+            Some(refused) => std::mem::replace(refused, RefusalLog { logged: now, since: 0 }).since,
             None => {
-                refusals.insert(reason.name, Refused { logged: now, since: 0 });
+                refusals.insert(reason.name, RefusalLog { logged: now, since: 0 });
                 0
             }
         };

@@ -5,7 +5,7 @@ use acp_io_daemon::{Context, Health, Tasks};
 use axum::body::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use crate::{access::Authenticator, answers::Answers, watches::Watches};
+use crate::{access::Authenticator, idempotency::IdempotencyStore, watches::Watches};
 
 /// Shared state of all requests.
 #[derive(Debug)]
@@ -17,14 +17,14 @@ pub(crate) struct App {
     pub(crate) tasks: Tasks,
     pub(crate) drain: CancellationToken,
     pub(crate) authenticator: Authenticator,
-    pub(crate) answers: Answers,
+    pub(crate) answers: IdempotencyStore,
     pub(crate) watches: Watches,
     /// The serialized OpenAPI document.
     pub(crate) document: Bytes,
 }
 
 impl App {
-    pub(crate) fn new(context: &Context, answers: Answers, document: Bytes) -> Self {
+    pub(crate) fn new(context: &Context, answers: IdempotencyStore, document: Bytes) -> Self {
         Self {
             context: context.clone(),
             client: context.client.clone(),

@@ -5,14 +5,16 @@ use std::{str::FromStr, sync::Arc};
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_client::{Connection, Fields, JOB_LIMIT, conditions, home};
 use acp_io_client::{Client, ServiceClient};
-use acp_wire_api::{Method, MethodDescription, cluster::Selector, jobs::Started};
+use acp_wire_api::{Method, MethodDescription, cluster::Selector, jobs::StartedJob};
 use acp_wire_model::{Kind, Object};
 use axum::body::Bytes;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{access::Identity, answer::Accepted, app::App, derived::noun, json::Strict, limits, serve::Working};
+use crate::{
+    access::Identity, app::App, derived::noun, json::Strict, limits, response::AcceptedResponse, serve::BusyGuard,
+};
 
 /// An authenticated request with its validated parameters.
 #[derive(Debug)]
@@ -21,7 +23,7 @@ pub(crate) struct Call {
     /// Identity of the API key. `None` for operations that need none.
     pub(crate) identity: Option<Arc<Identity>>,
     /// Marks the connection as busy, so that it is not closed in favour of a newer one.
-    pub(crate) working: Option<Working>,
+    pub(crate) working: Option<BusyGuard>,
     /// Client for the requested node, with the rights of the API key and the ID of the request.
     pub(crate) client: Client,
     pub(crate) node: Option<Name>,
@@ -87,7 +89,7 @@ impl Call {
     }
 
     /// Waits for a job until shortly before the timeout of the request. Returns whether it has ended.
-    pub(crate) async fn ended(&self, owner: &str, started: &Started) -> Result<bool, Failure> {
+    pub(crate) async fn ended(&self, owner: &str, started: &StartedJob) -> Result<bool, Failure> {
         let Some(job) = started.job else { return Ok(true) };
         let until = self.until.checked_sub(limits::ANSWER_RESERVE).unwrap_or(self.until);
         match timeout_at(until, self.acp().jobs(owner).follow(job, JOB_LIMIT, |_news| {})).await {
@@ -98,9 +100,9 @@ impl Call {
 
     /// Returns the response for a job, after waiting for it unless the request has `wait=false`. The job continues after
     /// the timeout of the request.
-    pub(crate) async fn accepted(&self, owner: &str, started: &Started) -> Result<Accepted, Failure> {
+    pub(crate) async fn accepted(&self, owner: &str, started: &StartedJob) -> Result<AcceptedResponse, Failure> {
         let has_ended = self.wait()? && self.ended(owner, started).await?;
-        Ok(Accepted::new(self, started, has_ended))
+        Ok(AcceptedResponse::new(self, started, has_ended))
     }
 
     /// Returns the request for the node of the system, unless the request names a node. If that node cannot be

@@ -11,7 +11,7 @@ use std::{
 use acp_base::Failure;
 use acp_wire_api::{
     Empty, Method, MethodDescription, Visitor,
-    jobs::Started,
+    jobs::StartedJob,
     routing::{Placement, placement},
 };
 use axum::http::StatusCode;
@@ -25,19 +25,20 @@ use utoipa::{
 };
 
 use crate::{
-    answer::{
-        Accepted, Answer, Created, Done, Found, JSON, List, Possible, Reply, Schemas, json, list_schema, reference,
-    },
     call::Call,
     limits::BODY_BYTES_MAX,
-    operation::{Operation, TakenBody, Verb},
+    operation::{BodySpec, Operation, Verb},
+    response::{
+        AcceptedResponse, ApiResponse, CreatedResponse, JSON, List, NoContent, OkResponse, Reply, ResponseSpec,
+        Schemas, json, list_schema, reference,
+    },
 };
 
 /// Operations whose handler only calls the method.
 #[derive(Debug, Default)]
-pub(crate) struct Derived(pub(crate) Vec<Operation>);
+pub(crate) struct DerivedOperations(pub(crate) Vec<Operation>);
 
-impl Visitor for Derived {
+impl Visitor for DerivedOperations {
     fn visit<M: Method<Request: Clone + ToSchema, Reply: ToSchema>>(&mut self) {
         let operation = Operation::of::<M, _, _, _>(respond::<M>);
         self.0.push(if list::<M>().is_some() { operation.paged() } else { operation });
@@ -51,7 +52,7 @@ impl Operation {
         M: Method<Request: ToSchema>,
         H: Fn(Call, M::Request) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: Answer,
+        A: ApiResponse,
     {
         let declared = M::VERB.expect("the method declares an operation");
         let verb =
@@ -77,7 +78,7 @@ impl Operation {
 }
 
 /// Describes the body: the fields of the request that are not in the path.
-fn body<M: Method<Request: ToSchema>>(schemas: &mut Schemas) -> Option<TakenBody> {
+fn body<M: Method<Request: ToSchema>>(schemas: &mut Schemas) -> Option<BodySpec> {
     let RefOr::T(Schema::Object(mut object)) = M::Request::schema() else { return None };
     for (_parameter, field) in MethodDescription::of::<M>().path_fields() {
         object.properties.remove(field);
@@ -93,7 +94,7 @@ fn body<M: Method<Request: ToSchema>>(schemas: &mut Schemas) -> Option<TakenBody
     M::Request::schemas(schemas);
     let schema = reference::<M::Request>();
     let media_type = Verb::Post.media_type();
-    Some(TakenBody { schema, is_required, bytes_max: BODY_BYTES_MAX, media_type, is_of_any_type: false })
+    Some(BodySpec { schema, is_required, bytes_max: BODY_BYTES_MAX, media_type, is_of_any_type: false })
 }
 
 /// Returns the service that a method's interface is named after.
@@ -154,18 +155,18 @@ pub(crate) async fn respond<M: Method<Request: Clone, Reply: ToSchema>>(
         (call, reply)
     };
     let any: &dyn Any = &reply;
-    let reply = if let Some(started) = any.downcast_ref::<Started>() {
+    let reply = if let Some(started) = any.downcast_ref::<StartedJob>() {
         call.accepted(noun::<M>(), started).await?.into_reply()
     } else if any.is::<Empty>() {
-        Done.into_reply()
+        NoContent.into_reply()
     } else if let Some(field) = MethodDescription::of::<M>().list() {
         let reply = serde_json::to_value(reply).map_err(|error| Failure::internal(error.to_string()))?;
         let items = reply[field].as_array().cloned().unwrap_or_default();
         json(StatusCode::OK, None, &List::part(&call, items, key)?)
     } else if creates::<M>() {
-        Created(location, reply).into_reply()
+        CreatedResponse(location, reply).into_reply()
     } else {
-        Found(reply).into_reply()
+        OkResponse(reply).into_reply()
     };
     reply.map(|reply| Response(reply, PhantomData))
 }
@@ -179,30 +180,30 @@ fn is<T: 'static, U: 'static>() -> bool {
     TypeId::of::<T>() == TypeId::of::<U>()
 }
 
-impl<M: Method<Reply: ToSchema>> Answer for Response<M> {
-    fn possible() -> Vec<Possible> {
+impl<M: Method<Reply: ToSchema>> ApiResponse for Response<M> {
+    fn possible() -> Vec<ResponseSpec> {
         if is::<M::Reply, Empty>() {
-            Done::possible()
-        } else if is::<M::Reply, Started>() {
-            Accepted::possible()
+            NoContent::possible()
+        } else if is::<M::Reply, StartedJob>() {
+            AcceptedResponse::possible()
         } else if let Some((name, _schema)) = list::<M>() {
             let content = Some((JSON, Ref::from_schema_name(name).into()));
-            vec![Possible { content, ..Found::<M::Reply>::possible().remove(0) }]
+            vec![ResponseSpec { content, ..OkResponse::<M::Reply>::possible().remove(0) }]
         } else if creates::<M>() {
-            Created::<M::Reply>::possible()
+            CreatedResponse::<M::Reply>::possible()
         } else {
-            Found::<M::Reply>::possible()
+            OkResponse::<M::Reply>::possible()
         }
     }
 
     fn schemas(schemas: &mut Schemas) {
-        if is::<M::Reply, Started>() {
-            <Accepted as Answer>::schemas(schemas);
+        if is::<M::Reply, StartedJob>() {
+            <AcceptedResponse as ApiResponse>::schemas(schemas);
         } else if let Some(list) = list::<M>() {
             schemas.push(list);
             M::Reply::schemas(schemas);
         } else if !is::<M::Reply, Empty>() {
-            <Found<M::Reply> as Answer>::schemas(schemas);
+            <OkResponse<M::Reply> as ApiResponse>::schemas(schemas);
         }
     }
 

@@ -20,11 +20,11 @@ use utoipa::{
 };
 
 use crate::{
-    answer::{JSON, Possible, Schemas, collect, reference},
     limits::{EVENT_ID_MAX, IDEMPOTENCY_KEY_MAX, TIMEOUT_MS_MAX},
-    operation::{Operation, Place, Verb},
+    operation::{Operation, OperationPath, Verb},
     parameter,
     problem::{self, Problem},
+    response::{JSON, ResponseSpec, Schemas, collect, reference},
 };
 
 /// Path of the document.
@@ -90,7 +90,7 @@ fn tags(operations: &[Operation]) -> Vec<utoipa::openapi::Tag> {
     names.into_iter().map(|name| TagBuilder::new().name(name).build()).collect()
 }
 
-fn described(operation: &Operation, place: &Place) -> Documented {
+fn described(operation: &Operation, place: &OperationPath) -> Documented {
     let id = if place.names_node { format!("{}OfNode", operation.id) } else { operation.id.to_owned() };
     let mut builder =
         OperationBuilder::new().operation_id(Some(id)).tag(operation.tag()).summary(Some(&operation.about));
@@ -152,7 +152,7 @@ fn timeout() -> RefOr<Schema> {
     ObjectBuilder::new().schema_type(Type::Integer).minimum(Some(1u64)).maximum(Some(TIMEOUT_MS_MAX)).into()
 }
 
-fn responses(possible: &[Possible]) -> utoipa::openapi::Responses {
+fn responses(possible: &[ResponseSpec]) -> utoipa::openapi::Responses {
     let mut responses = ResponsesBuilder::new();
     for answer in possible {
         let mut response = ResponseBuilder::new().description(answer.about);
@@ -173,7 +173,7 @@ fn responses(possible: &[Possible]) -> utoipa::openapi::Responses {
 fn of_the_document() -> Documented {
     let content = Some((JSON, ObjectBuilder::new().into()));
     let status = axum::http::StatusCode::OK;
-    let possible = Possible { status, about: "This document.", content, has_location: false };
+    let possible = ResponseSpec { status, about: "This document.", content, has_location: false };
     let builder = OperationBuilder::new().operation_id(Some("getDocument")).tag("openapi.json");
     builder.summary(Some("Returns this document. Needs no API key.")).responses(responses(&[possible])).build()
 }

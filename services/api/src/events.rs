@@ -16,11 +16,11 @@ use tokio_util::sync::CancellationToken;
 use utoipa::PartialSchema as _;
 
 use crate::{
-    answer::{Answer, Content, Possible, Reply, Schemas},
     call::Call,
     limits::{KEEP_ALIVE, REFUSAL_TIMEOUT},
     problem::Refusal,
-    serve::Working,
+    response::{ApiResponse, Content, Reply, ResponseSpec, Schemas},
+    serve::BusyGuard,
     watches::Permit,
 };
 
@@ -33,9 +33,9 @@ pub(crate) struct Events(Body);
 
 /// Events in their text format.
 #[derive(Debug, Default)]
-pub(crate) struct Rendered(String);
+pub(crate) struct EventText(String);
 
-impl Rendered {
+impl EventText {
     /// Adds an event. The data is JSON on one line, so it cannot contain a line break that would end the field.
     pub(crate) fn event<T: Serialize>(&mut self, name: &str, id: Option<&str>, data: &T) {
         let data =
@@ -50,17 +50,17 @@ impl Rendered {
 }
 
 /// Converts a reply into events.
-type Render<M> = fn(&<M as Method>::Reply, &mut Rendered);
+type Render<M> = fn(&<M as Method>::Reply, &mut EventText);
 
 /// State of a running event stream.
-struct Telling<M: Method> {
+struct EventStreamState<M: Method> {
     replies: Replies<M>,
     first: Option<M::Reply>,
     render: Render<M>,
     drain: CancellationToken,
     request_id: String,
     _permit: Permit,
-    _working: Option<Working>,
+    _working: Option<BusyGuard>,
     is_over: bool,
 }
 
@@ -74,7 +74,7 @@ impl Events {
         render: Render<M>,
     ) -> Result<Self, Failure> {
         let first = first(&mut replies).await?;
-        Ok(Self::tell(call, permit, replies, Some(first), render))
+        Ok(Self::from_replies(call, permit, replies, Some(first), render))
     }
 
     /// Same as [`Self::start`], for methods that only reply when there is news. Waits briefly for an error and then
@@ -89,17 +89,17 @@ impl Events {
             Ok(first) => Some(first?),
             Err(_nothing_new) => None,
         };
-        Ok(Self::tell(call, permit, replies, first, render))
+        Ok(Self::from_replies(call, permit, replies, first, render))
     }
 
-    fn tell<M: Method>(
+    fn from_replies<M: Method>(
         call: &Call,
         permit: Permit,
         replies: Replies<M>,
         first: Option<M::Reply>,
         render: Render<M>,
     ) -> Self {
-        let telling = Telling {
+        let telling = EventStreamState {
             replies,
             first,
             render,
@@ -109,7 +109,7 @@ impl Events {
             _working: call.working.clone(),
             is_over: false,
         };
-        Self(Body::from_stream(stream::unfold(telling, Telling::next)))
+        Self(Body::from_stream(stream::unfold(telling, EventStreamState::next)))
     }
 }
 
@@ -117,7 +117,7 @@ async fn first<M: Method>(replies: &mut Replies<M>) -> Result<M::Reply, Failure>
     replies.next().await.unwrap_or_else(|| Err(Failure::unavailable("the watch ended at once")))
 }
 
-impl<M: Method> Telling<M> {
+impl<M: Method> EventStreamState<M> {
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
         if self.is_over {
             return None;
@@ -132,7 +132,7 @@ impl<M: Method> Telling<M> {
                 },
             },
         };
-        let mut out = Rendered::default();
+        let mut out = EventText::default();
         match reply? {
             Ok(reply) => (self.render)(&reply, &mut out),
             Err(failure) => {
@@ -144,12 +144,12 @@ impl<M: Method> Telling<M> {
     }
 }
 
-impl Answer for Events {
-    fn possible() -> Vec<Possible> {
+impl ApiResponse for Events {
+    fn possible() -> Vec<ResponseSpec> {
         let content = Some((MEDIA_TYPE, String::schema()));
         let about = "Server-sent events, with comments to keep the connection open. An event `problem` gives the \
             reason if the stream ends early.";
-        vec![Possible { status: StatusCode::OK, about, content, has_location: false }]
+        vec![ResponseSpec { status: StatusCode::OK, about, content, has_location: false }]
     }
 
     fn schemas(_schemas: &mut Schemas) {}

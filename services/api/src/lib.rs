@@ -1,8 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 mod access;
-mod answer;
-mod answers;
 mod app;
 mod call;
 mod config;
@@ -10,6 +8,7 @@ mod derived;
 mod document;
 mod events;
 mod host;
+mod idempotency;
 mod json;
 mod limits;
 mod metrics;
@@ -20,6 +19,7 @@ mod picture;
 mod problem;
 mod request;
 mod resources;
+mod response;
 mod routes;
 mod serve;
 mod watches;
@@ -32,7 +32,7 @@ use acp_wire_api::{Empty, Interface, daemon::GetHealth};
 
 pub use config::Config;
 
-use crate::{answers::Answers, app::App};
+use crate::{app::App, idempotency::IdempotencyStore};
 
 /// The HTTP API daemon.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl Daemon for Api {
 /// # Errors
 /// If the configuration is wrong, the address is in use, or the stored responses cannot be read.
 pub async fn start(config: &Config, context: &Context) -> Result<SocketAddr, Fatal> {
-    let answers = Answers::open(context.paths.state.join("answers"))
+    let answers = IdempotencyStore::open(context.paths.state.join("answers"))
         .map_err(|error| Fatal::of_state(format!("the stored responses cannot be read: {error}"), error))?;
     let operations = resources::all();
     let document = serde_json::to_vec(&document::of(&operations));

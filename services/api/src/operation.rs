@@ -14,10 +14,10 @@ use utoipa::{
 };
 
 use crate::{
-    answer::{Answer, JSON, Possible, Reply, Schemas, collect, reference},
     call::Call,
     limits::BODY_BYTES_MAX,
     parameter::{self, Parameter},
+    response::{ApiResponse, JSON, Reply, ResponseSpec, Schemas, collect, reference},
 };
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -84,14 +84,14 @@ pub(crate) const METRICS_PATH: &str = "/metrics";
 
 /// One of the paths of an operation.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct OperationPath {
     pub(crate) path: String,
     /// Whether the path contains the node.
     pub(crate) names_node: bool,
 }
 
 /// Request body of an operation.
-pub(crate) struct TakenBody {
+pub(crate) struct BodySpec {
     pub(crate) schema: RefOr<Schema>,
     pub(crate) is_required: bool,
     /// Maximum size in bytes.
@@ -116,8 +116,8 @@ pub(crate) struct Operation {
     /// Whether the request can name a node, with `?node=` or with the path prefix `/nodes/{node}`.
     pub(crate) is_of_node: bool,
     pub(crate) query: Vec<&'static Parameter>,
-    pub(crate) body: Option<TakenBody>,
-    pub(crate) possible: Vec<Possible>,
+    pub(crate) body: Option<BodySpec>,
+    pub(crate) possible: Vec<ResponseSpec>,
     pub(crate) schemas: Schemas,
     /// Whether the response contains a secret, which is shown once and not stored.
     pub(crate) is_secret: bool,
@@ -138,7 +138,7 @@ impl Operation {
     where
         H: Fn(Call) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: Answer,
+        A: ApiResponse,
     {
         let mut schemas = Schemas::new();
         A::schemas(&mut schemas);
@@ -170,7 +170,7 @@ impl Operation {
     where
         H: Fn(Call) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: Answer,
+        A: ApiResponse,
     {
         Self::new(Verb::Get, path, id, about, handler)
     }
@@ -180,7 +180,7 @@ impl Operation {
     where
         H: Fn(Call) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: Answer,
+        A: ApiResponse,
     {
         Self::new(Verb::Delete, path, id, about, handler)
     }
@@ -190,7 +190,7 @@ impl Operation {
     where
         H: Fn(Call) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: Answer,
+        A: ApiResponse,
     {
         Self::new(Verb::Post, path, id, about, handler)
     }
@@ -201,7 +201,7 @@ impl Operation {
         B: DeserializeOwned + ToSchema,
         H: Fn(Call, B) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: Answer,
+        A: ApiResponse,
     {
         Self::taking(Verb::Post, path, id, about, handler)
     }
@@ -212,7 +212,7 @@ impl Operation {
         B: DeserializeOwned + ToSchema,
         H: Fn(Call, B) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: Answer,
+        A: ApiResponse,
     {
         Self::taking(Verb::Patch, path, id, about, handler)
     }
@@ -222,7 +222,7 @@ impl Operation {
         B: DeserializeOwned + ToSchema,
         H: Fn(Call, B) -> F + Send + Sync + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: Answer,
+        A: ApiResponse,
     {
         let handler = Arc::new(handler);
         let mut operation = Self::new(verb, path, id, about, move |call: Call| {
@@ -232,7 +232,7 @@ impl Operation {
         });
         collect::<B>(&mut operation.schemas);
         let is_required = serde_json::from_str::<B>("{}").is_err();
-        operation.body = Some(TakenBody {
+        operation.body = Some(BodySpec {
             schema: reference::<B>(),
             is_required,
             bytes_max: BODY_BYTES_MAX,
@@ -280,10 +280,10 @@ impl Operation {
     }
 
     /// Returns all paths of the operation, both for the routes and for the document.
-    pub(crate) fn places(&self) -> Vec<Place> {
+    pub(crate) fn places(&self) -> Vec<OperationPath> {
         let root = if self.path == METRICS_PATH { "" } else { ROOT };
-        let here = Place { path: format!("{root}{}", self.path), names_node: false };
-        let there = || Place { path: format!("{OF_NODE}{}", self.path), names_node: true };
+        let here = OperationPath { path: format!("{root}{}", self.path), names_node: false };
+        let there = || OperationPath { path: format!("{OF_NODE}{}", self.path), names_node: true };
         std::iter::once(here).chain(self.is_of_node.then(there)).collect()
     }
 

@@ -22,10 +22,9 @@ use tokio::{
 
 use crate::{
     access::Identity,
-    answer::{Content, JSON, Reply},
-    answers::{Begun, Fingerprint, Kept, Ticket},
     app::App,
     call::Call,
+    idempotency::{BeginOutcome, Fingerprint, StoredResponse, Ticket},
     limits::{
         AFTER_MAX, ANSWER_BYTES_MAX, BODY_BYTES_MAX, BODY_TIMEOUT, DEADLINE_DEFAULT, EVENT_ID_MAX, IDEMPOTENCY_KEY_MAX,
         REQUEST_ID_MAX, TIMEOUT_MS_MAX,
@@ -34,6 +33,7 @@ use crate::{
     operation::{Operation, Verb},
     parameter,
     problem::Refusal,
+    response::{Content, JSON, Reply},
     routes::REQUEST_ID,
     serve::Connection,
 };
@@ -260,11 +260,11 @@ async fn once(operation: Arc<Operation>, call: Call, key: &str, parts: &Parts) -
     let target = parts.uri.path_and_query().map_or("/", |target| target.as_str());
     let app = Arc::clone(&call.app);
     match app.answers.begin(ticket, Fingerprint::new(operation.verb.name(), target, &call.body)).await? {
-        Begun::Answered(kept) => {
+        BeginOutcome::Answered(kept) => {
             metrics::replayed();
             return Ok((replayed(kept)?, true));
         }
-        Begun::Fresh => {}
+        BeginOutcome::Fresh => {}
     }
     let (answered, is_answered) = oneshot::channel();
     let running = Arc::clone(&app);
@@ -284,7 +284,7 @@ async fn once(operation: Arc<Operation>, call: Call, key: &str, parts: &Parts) -
 }
 
 /// Returns the response to store. Returns `None` if nothing was changed and a retry can succeed.
-fn kept(operation: &Operation, result: &Result<Reply, Refusal>, request_id: &str) -> Option<Kept> {
+fn kept(operation: &Operation, result: &Result<Reply, Refusal>, request_id: &str) -> Option<StoredResponse> {
     let (status, media_type, location, bytes) = match result {
         Ok(Reply { content: Content::Events(_), .. }) => return None,
         Ok(Reply { status, media_type, location, content: Content::Whole(bytes), .. }) => {
@@ -306,7 +306,13 @@ fn kept(operation: &Operation, result: &Result<Reply, Refusal>, request_id: &str
         ""
     };
     let body = why.is_empty().then(|| without_secrets(&bytes));
-    Some(Kept { status: status.as_u16(), media_type: media_type.to_owned(), location, body, why: why.to_owned() })
+    Some(StoredResponse {
+        status: status.as_u16(),
+        media_type: media_type.to_owned(),
+        location,
+        body,
+        why: why.to_owned(),
+    })
 }
 
 /// Removes secrets from a response before it is stored.
@@ -323,7 +329,7 @@ fn without_secrets(body: &[u8]) -> String {
     }
 }
 
-fn replayed(kept: Kept) -> Result<Reply, Failure> {
+fn replayed(kept: StoredResponse) -> Result<Reply, Failure> {
     let status =
         StatusCode::from_u16(kept.status).map_err(|error| Failure::internal(format!("a kept answer: {error}")))?;
     let media_type = if kept.media_type == crate::problem::MEDIA_TYPE { crate::problem::MEDIA_TYPE } else { JSON };

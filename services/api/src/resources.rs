@@ -5,11 +5,11 @@ mod declared;
 mod exec;
 mod health;
 mod history;
+mod introspection;
 mod jobs;
 mod messages;
 mod nodes;
 mod objects;
-mod own;
 mod scrape;
 mod services;
 mod storage;
@@ -18,12 +18,12 @@ mod uploads;
 mod views;
 mod watch;
 
-use crate::{derived::Derived, operation::Operation};
+use crate::{derived::DerivedOperations, operation::Operation};
 
 /// Returns all operations: those written here, and the derived ones of all other methods that declare one.
 pub(crate) fn all() -> Vec<Operation> {
     let parts = [
-        own::operations(),
+        introspection::operations(),
         nodes::operations(),
         health::operations(),
         scrape::operations(),
@@ -38,7 +38,7 @@ pub(crate) fn all() -> Vec<Operation> {
         watch::operations(),
     ];
     let mut all: Vec<_> = parts.into_iter().flatten().collect();
-    let mut derived = Derived::default();
+    let mut derived = DerivedOperations::default();
     acp_wire_api::visit(&mut derived);
     derived.0.retain(|operation| all.iter().all(|written| written.id != operation.id));
     all.extend(derived.0);

@@ -12,7 +12,6 @@ use axum::{
 use tokio::time::Instant;
 
 use crate::{
-    answer::{Content, JSON, Reply},
     app::App,
     document::DOCUMENT_PATH,
     host, metrics,
@@ -20,6 +19,7 @@ use crate::{
     page,
     problem::Refusal,
     request::{self, RequestId},
+    response::{Content, JSON, Reply},
     serve::Connection,
 };
 
@@ -131,7 +131,7 @@ where
         hyper::service::Service::call(&router, request.map(Body::new)).await?
     };
     say(&mut response, &id);
-    told(method, &path, response.status(), begun.elapsed(), &id);
+    record_request(method, &path, response.status(), begun.elapsed(), &id);
     Ok(response)
 }
 
@@ -157,7 +157,7 @@ fn say(response: &mut Response<Body>, id: &RequestId) {
     }
 }
 
-fn told(method: &'static str, path: &str, status: StatusCode, took: Duration, id: &RequestId) {
+fn record_request(method: &'static str, path: &str, status: StatusCode, took: Duration, id: &RequestId) {
     metrics::answered(method, status.as_u16(), took);
     let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
     tracing::debug!(method, path, status = status.as_u16(), took_us, request = id.as_str(), "request answered");

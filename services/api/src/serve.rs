@@ -38,13 +38,13 @@ pub(crate) struct Connection {
 
 /// Marks a connection as busy with an authenticated request while this value exists.
 #[derive(Clone, Debug)]
-pub(crate) struct Working {
+pub(crate) struct BusyGuard {
     _work: Arc<()>,
 }
 
 impl Connection {
-    pub(crate) fn work(self: &Arc<Self>) -> Working {
-        Working { _work: Arc::clone(&self.work) }
+    pub(crate) fn work(self: &Arc<Self>) -> BusyGuard {
+        BusyGuard { _work: Arc::clone(&self.work) }
     }
 
     fn is_working(&self) -> bool {
@@ -54,13 +54,13 @@ impl Connection {
 
 /// The open connections, oldest first.
 #[derive(Debug)]
-struct Open {
+struct OpenConnections {
     max: usize,
     connections: BTreeMap<u64, (Weak<Connection>, Option<AbortHandle>)>,
     next: u64,
 }
 
-impl Open {
+impl OpenConnections {
     /// Reserves a place for a new connection. If all are taken, closes the oldest connection without an authenticated
     /// request, so that clients without a key cannot block others.
     fn admit(&mut self, connection: &Arc<Connection>) -> Option<u64> {
@@ -83,12 +83,12 @@ impl Open {
 
 /// Place of a connection. It is released on drop.
 #[derive(Debug)]
-struct Place {
-    open: Arc<Mutex<Open>>,
+struct ConnectionSlot {
+    open: Arc<Mutex<OpenConnections>>,
     number: u64,
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut open = self.open.lock();
         open.connections.remove(&self.number);
@@ -101,7 +101,7 @@ impl Drop for Place {
 struct Server {
     router: TowerToHyperService<Router>,
     http: http1::Builder,
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<OpenConnections>>,
     tasks: Tasks,
     drain: CancellationToken,
 }
@@ -121,7 +121,7 @@ pub(crate) async fn start(
     let cannot = |error: std::io::Error| Fatal::temporary(format!("cannot listen on {address}: {error}"));
     let listener = TcpListener::bind(address).await.map_err(cannot)?;
     let bound = listener.local_addr().map_err(cannot)?;
-    let open = Open { max: CONNECTIONS_MAX, connections: BTreeMap::new(), next: 0 };
+    let open = OpenConnections { max: CONNECTIONS_MAX, connections: BTreeMap::new(), next: 0 };
     let server = Server {
         router: TowerToHyperService::new(router),
         http: http(),
@@ -152,32 +152,32 @@ fn http() -> http1::Builder {
 
 impl Server {
     async fn accept(self, listener: TcpListener) {
-        accept(&self.drain, || listener.accept(), |(stream, _peer)| self.welcome(prepared(stream))).await;
+        accept(&self.drain, || listener.accept(), |(stream, _peer)| self.spawn_connection(prepared(stream))).await;
     }
 
     async fn accept_local(self, listener: UnixListener) {
-        accept(&self.drain, || listener.accept(), |(stream, _peer)| self.welcome(stream)).await;
+        accept(&self.drain, || listener.accept(), |(stream, _peer)| self.spawn_connection(stream)).await;
     }
 
-    fn welcome<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&self, stream: S) {
+    fn spawn_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&self, stream: S) {
         let connection = Arc::<Connection>::default();
         let Some(number) = self.open.lock().admit(&connection) else { return };
-        let place = Place { open: Arc::clone(&self.open), number };
+        let place = ConnectionSlot { open: Arc::clone(&self.open), number };
         let server = self.clone();
         let task = self.tasks.spawn("HTTP connection", async move {
             let _place = place;
-            server.converse(stream, connection).await;
+            server.serve_connection(stream, connection).await;
         });
         if let Some((_, handle)) = self.open.lock().connections.get_mut(&number) {
             *handle = Some(task);
         }
     }
 
-    async fn converse<S: AsyncRead + AsyncWrite + Unpin>(self, stream: S, connection: Arc<Connection>) {
+    async fn serve_connection<S: AsyncRead + AsyncWrite + Unpin>(self, stream: S, connection: Arc<Connection>) {
         let router = self.router.clone();
         let service =
             hyper::service::service_fn(move |request| routes::serve(router.clone(), Arc::clone(&connection), request));
-        let io = TokioIo::new(stream::Impatient::new(stream, WRITE_TIMEOUT));
+        let io = TokioIo::new(stream::WriteTimeoutStream::new(stream, WRITE_TIMEOUT));
         let mut serving = std::pin::pin!(self.http.serve_connection(io, service));
         let ended = tokio::select! {
             ended = serving.as_mut() => ended,
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn who_only_connects_gives_way_and_who_works_does_not() {
-        let mut open = Open { max: 2, connections: BTreeMap::new(), next: 0 };
+        let mut open = OpenConnections { max: 2, connections: BTreeMap::new(), next: 0 };
         let (one, two, three) = (Arc::default(), Arc::default(), Arc::default());
         let working = Connection::work(&one);
         assert_eq!((open.admit(&one), open.admit(&two)), (Some(0), Some(1)));

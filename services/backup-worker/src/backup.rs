@@ -22,7 +22,7 @@ use rustic_core::{
 use crate::{
     abort::Abort,
     chunks::StoredChunk,
-    completeness::{self, Missing},
+    completeness::{self, MissingData},
     differences::stored_chunks,
     error::WorkerError,
     lock::check_not_pruned,
@@ -87,7 +87,7 @@ impl Run {
                 Some(missing) => {
                     tracing::warn!(?missing, "data of this backup has disappeared; storing it again");
                     // Without a parent, everything is read again.
-                    parents = if missing == Missing::Directories { Vec::new() } else { vec![id(&new.id)] };
+                    parents = if missing == MissingData::Directories { Vec::new() } else { vec![id(&new.id)] };
                 }
             }
         }
@@ -135,9 +135,9 @@ impl Run {
         until(deadline, PRUNE_PAUSE, "the end of a prune", check).await
     }
 
-    fn verify(&self, plan: &Plan, new: &SnapshotFile) -> Result<Option<Missing>, WorkerError> {
+    fn verify(&self, plan: &Plan, new: &SnapshotFile) -> Result<Option<MissingData>, WorkerError> {
         let missing = completeness::check(&self.access, new, plan.files())?;
-        if missing == Some(Missing::Packs) {
+        if missing == Some(MissingData::Packs) {
             // Removes the missing files from the index. Otherwise, their data would count as stored.
             self.access.repository(None)?.repair_index(&RepairIndexOptions::default(), false)?;
         }

@@ -11,7 +11,7 @@ use crate::{directory::Kind, error::WorkerError, repository::Access};
 
 /// Data that a backup lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Missing {
+pub(crate) enum MissingData {
     /// Content of files. An increment of the same backup adds it.
     Content,
     /// Directories. `rustic_core` only adds them to a full backup.
@@ -29,27 +29,27 @@ pub(crate) struct Contents {
 
 impl Contents {
     /// Looks up all data of a backup in the index.
-    pub(crate) fn find(repository: &Repository<IndexedFullStatus>, root: TreeId) -> Result<Self, Missing> {
+    pub(crate) fn find(repository: &Repository<IndexedFullStatus>, root: TreeId) -> Result<Self, MissingData> {
         let (mut found, mut trees, mut seen) = (Self::default(), vec![root], BTreeSet::new());
         while let Some(id) = trees.pop() {
             if !seen.insert(id) {
                 continue;
             }
-            let entry = repository.get_index_entry(&id).map_err(|_missing| Missing::Directories)?;
+            let entry = repository.get_index_entry(&id).map_err(|_missing| MissingData::Directories)?;
             found.packs.insert(entry.pack);
-            let tree = repository.get_tree(&id).map_err(|_unreadable| Missing::Directories)?;
+            let tree = repository.get_tree(&id).map_err(|_unreadable| MissingData::Directories)?;
             for node in tree.nodes {
                 trees.extend(node.subtree);
                 let mut bytes = 0;
                 for blob in node.content.iter().flatten() {
-                    let entry = repository.get_index_entry(blob).map_err(|_missing| Missing::Content)?;
+                    let entry = repository.get_index_entry(blob).map_err(|_missing| MissingData::Content)?;
                     found.packs.insert(entry.pack);
                     bytes += u64::from(entry.data_length());
                 }
                 if node.node_type == NodeType::File {
                     found.files += 1;
                     if bytes != node.meta.size {
-                        return Err(Missing::Content);
+                        return Err(MissingData::Content);
                     }
                 }
             }
@@ -59,15 +59,15 @@ impl Contents {
 }
 
 /// Returns the data that a backup with this number of files lacks.
-pub(crate) fn check(access: &Access, snapshot: &SnapshotFile, files: usize) -> Result<Option<Missing>, WorkerError> {
+pub(crate) fn check(access: &Access, snapshot: &SnapshotFile, files: usize) -> Result<Option<MissingData>, WorkerError> {
     let repository = access.repository(None)?.to_indexed()?;
     let contents = match Contents::find(&repository, snapshot.tree) {
         Ok(contents) if contents.files == files => contents,
-        Ok(_too_few) => return Ok(Some(Missing::Directories)),
+        Ok(_too_few) => return Ok(Some(MissingData::Directories)),
         Err(missing) => return Ok(Some(missing)),
     };
     let absent = absent_packs(access, &repository)?;
-    Ok((!contents.packs.is_disjoint(&absent)).then_some(Missing::Packs))
+    Ok((!contents.packs.is_disjoint(&absent)).then_some(MissingData::Packs))
 }
 
 /// Lists packs in the index whose files are missing or have another size.

@@ -3,7 +3,7 @@
 use std::{os::fd::OwnedFd, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Failure, Mutex};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, Context, Router, Sink};
 use acp_wire_api::{Empty, backup::worker as api};
 use acp_wire_model::job::JobError;
@@ -194,7 +194,7 @@ impl Worker {
     async fn read(
         self,
         request: api::ReadRequest,
-    ) -> Result<(api::ReadReply, impl FnOnce(Upgraded) -> Pin<Box<dyn Future<Output = ()> + Send>>), WorkerError> {
+    ) -> Result<(api::ReadReply, impl FnOnce(UpgradedStream) -> Pin<Box<dyn Future<Output = ()> + Send>>), WorkerError> {
         let differences = self.run(move |access| Differences::find(access, &request)).await?;
         let reply = differences.reply();
         let rest = move |stream| -> Pin<Box<dyn Future<Output = ()> + Send>> { Box::pin(send(differences, stream)) };
@@ -235,7 +235,7 @@ impl Drop for Attempt {
 }
 
 /// Sends differences to a receiver.
-async fn send(differences: Differences, mut stream: Upgraded) {
+async fn send(differences: Differences, mut stream: UpgradedStream) {
     let (changes, mut incoming) = mpsc::channel::<Vec<u8>>(CHANGES_AHEAD_MAX);
     let reading = in_thread(move || differences.send(&changes));
     // Dropping the receiver of the channel stops the thread.

@@ -15,7 +15,7 @@ use acp_wire_api::{
         worker::{Backup, BackupDisk, BackupRequest, Forget, ForgetRequest, StoredBackup},
     },
     hypervisor::{TakeRestorePoint, TakeRestorePointRequest},
-    jobs::Started,
+    jobs::StartedJob,
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, OPEN_LAYER_MAX, OpenLayer, OpenLayerRequest, SetBase,
         SetBaseRequest,
@@ -32,9 +32,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     api::Api,
     files::to_file,
+    maintenance::prune,
     parents::{Disk, common},
     repository::Repository,
-    upkeep::prune,
 };
 
 pub(crate) const VERB: &str = "backup-create";
@@ -54,7 +54,7 @@ const BACKUP_LIMIT: Duration = Duration::from_secs(6 * 24 * 3600);
 
 /// Stored detail of the job. It starts again after a restart of the daemon.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct JobDetail {
     pub(crate) repository: Uid,
     pub(crate) system: Uid,
     /// The schedule that has requested it.
@@ -63,16 +63,21 @@ pub(crate) struct Order {
 }
 
 /// Starts the job.
-pub(crate) fn start(api: &Api, repository: &Repository, system: &Name, order: Order) -> Result<Started, Failure> {
+pub(crate) fn start(
+    api: &Api,
+    repository: &Repository,
+    system: &Name,
+    order: JobDetail,
+) -> Result<StartedJob, Failure> {
     let detail = serde_json::to_value(&order).map_err(|error| Failure::internal(error.to_string()))?;
     let job = api.jobs.begin(VERB, Kind::Backup, &format!("{}/{system}", repository.name), detail, true)?;
-    let started = Started { job: Some(job.id()), ..Started::default() };
+    let started = StartedJob { job: Some(job.id()), ..StartedJob::default() };
     api.context.spawn("backup", run(api.clone(), job, order));
     Ok(started)
 }
 
 /// Performs the job. If the daemon shuts down, the job is started again afterwards.
-pub(crate) async fn run(api: Api, job: JobHandle, order: Order) {
+pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
     let result = tokio::select! {
         () = job.cancelled() => Err(Failure::new(Code::Cancelled, "the backup was cancelled")),
         result = perform(&api, &job, &order) => result,
@@ -83,7 +88,7 @@ pub(crate) async fn run(api: Api, job: JobHandle, order: Order) {
     job.finish(result);
 }
 
-async fn perform(api: &Api, job: &JobHandle, order: &Order) -> Result<(), Failure> {
+async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Failure> {
     let shared = Arc::clone(&api.repository_by_id(order.repository).await?.shared);
     job.step("waiting for another backup or restore", None);
     let _turn = shared.turn().await;
@@ -168,7 +173,7 @@ fn hide_secrets(object: &mut Object) {
 struct Attempt<'a> {
     api: &'a Api,
     job: &'a JobHandle,
-    order: &'a Order,
+    order: &'a JobDetail,
     repository: &'a Arc<Repository>,
     system: System,
     /// Earlier backups of the system.

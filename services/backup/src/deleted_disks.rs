@@ -19,7 +19,7 @@ use crate::{
 /// The deleted disks of a system.
 #[derive(Debug, Default)]
 pub(crate) struct DeletedDisks {
-    /// Those that can be created again.
+    /// Disks that can be created again.
     pub(crate) disks: Vec<(Disk, DiskSpec)>,
     /// The others, with the reason.
     pub(crate) impossible: Vec<(Name, String)>,

@@ -12,7 +12,7 @@ use acp_wire_api::{
         ListBackupsReply, PlanRestore, RestoreBackup,
         worker::{Forget, ForgetRequest},
     },
-    jobs::Started,
+    jobs::StartedJob,
 };
 use serde_json::Value;
 
@@ -54,11 +54,11 @@ pub(crate) async fn resume(api: Api, job: JobHandle, detail: Value) {
     job.finish(result);
 }
 
-async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<Started, Failure> {
+async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<StartedJob, Failure> {
     let repository = api.repository(&request.repository).await?;
     let system = api.system(request.system.as_str()).await?;
     let until_ms = request.keep_ms.map(|keep| wall_now().0.saturating_add(keep));
-    let order = create::Order { repository: repository.uid, system: system.uid, schedule: None, until_ms };
+    let order = create::JobDetail { repository: repository.uid, system: system.uid, schedule: None, until_ms };
     create::start(&api, &repository, &request.system, order)
 }
 
@@ -67,10 +67,10 @@ async fn list(api: Api, request: BackupsRequest) -> Result<ListBackupsReply, Fai
     backups(&api, &repository, &request.system).await.map(|(_system, backups)| ListBackupsReply { backups })
 }
 
-async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<Started, Failure> {
+async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJob, Failure> {
     let (by, request) = (call.caller.actor(), call.request);
     let Selection { repository, backup, new } = Selection::find(&api, &request).await?;
-    let order = restore::Order {
+    let order = restore::JobDetail {
         repository: repository.uid,
         system: backup.state.system,
         backup: backup.id,

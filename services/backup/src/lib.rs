@@ -6,6 +6,7 @@ mod create;
 mod deleted_disks;
 mod files;
 mod handlers;
+mod maintenance;
 mod monitor;
 mod new_system;
 mod parents;
@@ -15,7 +16,6 @@ mod restore;
 mod schedules;
 mod selection;
 mod service;
-mod upkeep;
 
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_io_jobs::Jobs;

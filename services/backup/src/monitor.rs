@@ -20,7 +20,7 @@ use acp_wire_model::{
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
-use crate::{api::Api, repository::Repository, upkeep};
+use crate::{api::Api, maintenance, repository::Repository};
 
 /// First and longest pause after a failure.
 const RETRY: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(300)];
@@ -126,7 +126,7 @@ async fn look(api: &Api, repository: &Arc<Repository>) -> Result<OpenReply, Fail
         api.reporter.put(Kind::Backup, uid, Some(name.clone()), Facet::Status, &status);
         api.reporter.put(Kind::Backup, uid, Some(name), Facet::Stats, &BackupDays::of(own));
     }
-    upkeep::begin(api, repository, &backups);
+    maintenance::begin(api, repository, &backups);
     Ok(opened)
 }
 

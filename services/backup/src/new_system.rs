@@ -31,7 +31,7 @@ use crate::{
     files::from_file,
     parents::Disk,
     repository::Repository,
-    restore::{Order, fetch_all, name_snapshot},
+    restore::{JobDetail, fetch_all, name_snapshot},
     selection::NewSystem,
 };
 
@@ -45,7 +45,7 @@ pub(crate) async fn create(
     api: &Api,
     job: &JobHandle,
     repository: &Repository,
-    order: &Order,
+    order: &JobDetail,
     new: &NewSystem,
     backup: &StoredBackup,
 ) -> Result<(), Failure> {
@@ -68,7 +68,7 @@ pub(crate) async fn create(
 }
 
 /// Gives up the disks that were fetched for a system that is not created after all. Nobody would miss them, or delete them.
-pub(crate) async fn discard(api: &Api, order: &Order, new: &NewSystem) {
+pub(crate) async fn discard(api: &Api, order: &JobDetail, new: &NewSystem) {
     let discarded = async {
         if api.exists(&new.uid.to_string()).await? {
             return Ok(());
@@ -86,7 +86,7 @@ async fn declare(
     api: &Api,
     job: &JobHandle,
     repository: &Repository,
-    order: &Order,
+    order: &JobDetail,
     new: &NewSystem,
     backup: &StoredBackup,
 ) -> Result<u64, Failure> {

@@ -19,10 +19,10 @@ use acp_wire_api::{
     cluster::GetStatus,
     framework::SpawnUnitRequest,
 };
-use acp_wire_model::{object::Declared, repository::RepositorySpec};
+use acp_wire_model::{object::DeclaredObject, repository::RepositorySpec};
 use tokio::sync::{MutexGuard, Notify};
 
-use crate::upkeep::Record;
+use crate::maintenance::Record;
 
 /// Template of the worker's unit.
 const TEMPLATE: &str = "backup-worker";
@@ -86,8 +86,8 @@ impl Shared {
 
 impl Repository {
     /// `shared` comes from the previous version of the spec, if there is one.
-    pub(crate) fn new(context: &Context, declared: Declared<RepositorySpec>, shared: Arc<Shared>) -> Self {
-        let Declared { uid, name, version, spec } = declared;
+    pub(crate) fn new(context: &Context, declared: DeclaredObject<RepositorySpec>, shared: Arc<Shared>) -> Self {
+        let DeclaredObject { uid, name, version, spec } = declared;
         Self { uid, name, version, spec, context: context.clone(), shared }
     }
 

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid, WallTime};
-use acp_io_client::{Backoff, Upgraded, while_passing};
+use acp_io_client::{Backoff, UpgradedStream, while_passing};
 use acp_io_daemon::wall_now;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
@@ -12,7 +12,7 @@ use acp_io_pieces::{deliver, pass_changes};
 use acp_wire_api::{
     backup::worker::{Read, ReadReply, ReadRequest, StoredBackup},
     hypervisor::{RevertSystem, RevertSystemRequest},
-    jobs::{JobRequest, Started, Watch},
+    jobs::{JobRequest, StartedJob, Watch},
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, NameSnapshot, NameSnapshotRequest, WriteLayer, WriteLayerRequest,
         WriteVolumeEnd,
@@ -65,7 +65,7 @@ const DIGITS: usize = 14;
 
 /// Stored detail of the job. It starts again after a restart of the daemon, and finds the disks that are already there.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct JobDetail {
     pub(crate) repository: Uid,
     /// The system that was backed up.
     pub(crate) system: Uid,
@@ -76,12 +76,17 @@ pub(crate) struct Order {
     pub(crate) restart: bool,
     /// The system to create; absent: the existing one is restored in place.
     pub(crate) new: Option<NewSystem>,
-    /// Who has requested it.
+    /// User who requested the restore.
     pub(crate) by: String,
 }
 
 /// Starts the job.
-pub(crate) fn start(api: &Api, repository: &Repository, system: &Name, order: Order) -> Result<Started, Failure> {
+pub(crate) fn start(
+    api: &Api,
+    repository: &Repository,
+    system: &Name,
+    order: JobDetail,
+) -> Result<StartedJob, Failure> {
     let detail = serde_json::to_value(&order).map_err(|error| Failure::internal(error.to_string()))?;
     // Only one job works on an object. A copy can be created during a backup of the original.
     let (kind, name) = match &order.new {
@@ -89,13 +94,13 @@ pub(crate) fn start(api: &Api, repository: &Repository, system: &Name, order: Or
         None => (Kind::Backup, format!("{}/{system}", repository.name)),
     };
     let job = api.jobs.begin(VERB, kind, &name, detail, true)?;
-    let started = Started { job: Some(job.id()), ..Started::default() };
+    let started = StartedJob { job: Some(job.id()), ..StartedJob::default() };
     api.context.spawn("restore", run(api.clone(), job, order));
     Ok(started)
 }
 
 /// Performs the job. If the daemon shuts down, the job is started again afterwards.
-pub(crate) async fn run(api: Api, job: JobHandle, order: Order) {
+pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
     let result = tokio::select! {
         () = job.cancelled() => Err(Failure::new(Code::Cancelled, "the restore was cancelled; the system has not changed")),
         result = perform(&api, &job, &order) => result,
@@ -106,7 +111,7 @@ pub(crate) async fn run(api: Api, job: JobHandle, order: Order) {
     job.finish(result);
 }
 
-async fn perform(api: &Api, job: &JobHandle, order: &Order) -> Result<(), Failure> {
+async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Failure> {
     let shared = Arc::clone(&api.repository_by_id(order.repository).await?.shared);
     job.step("waiting for another restore", None);
     let _turn = shared.restoring.lock().await;
@@ -130,7 +135,7 @@ async fn restore_in_place(
     api: &Api,
     job: &JobHandle,
     repository: &Repository,
-    order: &Order,
+    order: &JobDetail,
     backup: &StoredBackup,
     stored: &[StoredBackup],
 ) -> Result<(), Failure> {
@@ -244,7 +249,7 @@ pub(crate) async fn read(
     backup: &StoredBackup,
     disk: &Name,
     base: Option<&StoredBackup>,
-) -> Result<(ReadReply, Upgraded), Failure> {
+) -> Result<(ReadReply, UpgradedStream), Failure> {
     let base = base.map(|base| base.id.clone());
     repository.worker().upgrade::<Read>(ReadRequest { backup: backup.id.clone(), disk: disk.clone(), base }).await
 }

@@ -9,7 +9,7 @@ use acp_io_client::Mirror;
 use acp_io_daemon::{Pace, wall_now};
 use acp_wire_model::{
     Kind, Object,
-    object::Declared,
+    object::DeclaredObject,
     schedule::ScheduleSpec,
     system::{SystemSpec, SystemState, SystemStatus},
 };
@@ -31,7 +31,7 @@ pub(crate) async fn run(api: Api) {
     }
 }
 
-async fn start_due(api: &Api, schedules: &[Declared<ScheduleSpec>]) -> Result<(), Failure> {
+async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Result<(), Failure> {
     for schedule in schedules {
         let Some(name) = &schedule.spec.backup else { continue };
         let repositories = api.repositories().await?;
@@ -49,7 +49,7 @@ async fn start_due(api: &Api, schedules: &[Declared<ScheduleSpec>]) -> Result<()
                 continue;
             }
             let Ok(system_name) = system.name.parse::<Name>() else { continue };
-            let order = create::Order {
+            let order = create::JobDetail {
                 repository: repository.uid,
                 system: system.uid,
                 schedule: Some(schedule.uid),

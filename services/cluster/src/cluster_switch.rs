@@ -27,7 +27,7 @@ use acp_wire_api::{
 use acp_wire_model::unit::UnitState;
 use tokio::{sync::oneshot, time::Instant};
 
-use self::{candidate::Candidate, declare::Declared};
+use self::{candidate::Candidate, declare::DeclareOutcome};
 use crate::{
     entry_verifier::Position,
     epoch::Epoch,
@@ -49,30 +49,30 @@ const ALONE_BYTES_MAX: usize = 740 << 10;
 #[derive(Debug)]
 pub(crate) enum Switch {
     /// Follow the log of another cluster.
-    JoinLog { request: JoinLogRequest, answer: Answer },
+    JoinLog { request: JoinLogRequest, answer: SwitchReplySender },
     /// Start a log of its own.
-    LeaveLog { answer: Answer },
+    LeaveLog { answer: SwitchReplySender },
 }
 
 /// Receives the result of a switch.
-pub(crate) type Answer = oneshot::Sender<Result<JoinLogReply, Failure>>;
+pub(crate) type SwitchReplySender = oneshot::Sender<Result<JoinLogReply, Failure>>;
 
 /// Reason why an attempt failed.
 #[derive(Debug)]
-enum Halt {
+enum SwitchError {
     /// The attempt can be repeated.
     Failure(Failure),
     /// The store can no longer be written.
     Store(StoreError),
 }
 
-impl From<Failure> for Halt {
+impl From<Failure> for SwitchError {
     fn from(failure: Failure) -> Self {
         Self::Failure(failure)
     }
 }
 
-impl From<StoreError> for Halt {
+impl From<StoreError> for SwitchError {
     fn from(error: StoreError) -> Self {
         match error {
             error @ (StoreError::Full | StoreError::Sqlite { .. }) => {
@@ -129,28 +129,28 @@ impl ClusterSwitch {
         let done = match self.asked.take() {
             Some(Switch::JoinLog { request, answer }) => {
                 let done = self.enter(request, replica, around).await;
-                return self.told(done, Some(answer), around);
+                return self.finish_attempt(done, Some(answer), around);
             }
             Some(Switch::LeaveLog { answer }) => {
                 let done = self.part(replica, around).await;
-                return self.told(done, Some(answer), around);
+                return self.finish_attempt(done, Some(answer), around);
             }
             None => self.resume(replica, around).await,
         };
-        self.told(done, None, around)
+        self.finish_attempt(done, None, around)
     }
 
-    fn told(
+    fn finish_attempt(
         &mut self,
-        done: Result<(JoinLogReply, bool), Halt>,
-        answer: Option<Answer>,
+        done: Result<(JoinLogReply, bool), SwitchError>,
+        answer: Option<SwitchReplySender>,
         around: &Dependencies,
     ) -> Result<bool, StoreError> {
         around.following.close(None);
         let (result, moved) = match done {
             Ok((reply, moved)) => (Ok(reply), moved),
-            Err(Halt::Store(error)) => return Err(error),
-            Err(Halt::Failure(failure)) => {
+            Err(SwitchError::Store(error)) => return Err(error),
+            Err(SwitchError::Failure(failure)) => {
                 tracing::warn!(reason = %failure.message, "cannot switch to the other log yet");
                 self.next = Instant::now() + RETRY_EVERY;
                 (Err(failure), false)
@@ -167,7 +167,11 @@ impl ClusterSwitch {
         Ok(moved)
     }
 
-    async fn resume(&mut self, replica: &mut Replica, around: &Dependencies) -> Result<(JoinLogReply, bool), Halt> {
+    async fn resume(
+        &mut self,
+        replica: &mut Replica,
+        around: &Dependencies,
+    ) -> Result<(JoinLogReply, bool), SwitchError> {
         match self.identity.intent.clone() {
             Some(Intent::JoinLog { cluster, epoch }) => self.move_in(cluster, &epoch, replica, around).await,
             Some(Intent::LeaveLog { cluster, epoch }) => self.move_out(cluster, epoch, replica, around).await,
@@ -184,7 +188,7 @@ impl ClusterSwitch {
         request: JoinLogRequest,
         replica: &mut Replica,
         around: &Dependencies,
-    ) -> Result<(JoinLogReply, bool), Halt> {
+    ) -> Result<(JoinLogReply, bool), SwitchError> {
         self.check(&request)?;
         let JoinLogRequest { cluster, epoch, controllers, node: _ } = request;
         let at = replica.database().look(Position::of).await?;
@@ -228,7 +232,7 @@ impl ClusterSwitch {
         epoch: &str,
         replica: &mut Replica,
         around: &Dependencies,
-    ) -> Result<(JoinLogReply, bool), Halt> {
+    ) -> Result<(JoinLogReply, bool), SwitchError> {
         let sources: Vec<_> =
             self.identity.controllers.iter().map(|controller| Source::Hub(controller.name.clone())).collect();
         let start = Position::start(cluster, Epoch::parse(epoch));
@@ -259,12 +263,16 @@ impl ClusterSwitch {
             self.next = Instant::now() + RETRY_EVERY;
             tracing::warn!(reason = %failure.message, "this node's hub has not deleted the old log yet; retrying");
         }
-        let Declared { taken, orphans } = declared;
+        let DeclareOutcome { taken, orphans } = declared;
         tracing::info!(%cluster, taken, orphans = orphans.len(), "joined the cluster");
         Ok((JoinLogReply { index, taken, orphans }, true))
     }
 
-    async fn part(&mut self, replica: &mut Replica, around: &Dependencies) -> Result<(JoinLogReply, bool), Halt> {
+    async fn part(
+        &mut self,
+        replica: &mut Replica,
+        around: &Dependencies,
+    ) -> Result<(JoinLogReply, bool), SwitchError> {
         let (index, is_alone) = replica
             .database()
             .look(|state| (state.index(), state.identity().is_some() && state.members().founded().is_none()))
@@ -288,7 +296,7 @@ impl ClusterSwitch {
         epoch: Uid,
         replica: &mut Replica,
         around: &Dependencies,
-    ) -> Result<(JoinLogReply, bool), Halt> {
+    ) -> Result<(JoinLogReply, bool), SwitchError> {
         around.following.close(Some(Failure::unavailable(
             "this node is leaving its cluster; it accepts no changes until it has left",
         )));
@@ -312,7 +320,7 @@ impl ClusterSwitch {
     }
 
     /// Replaces the replica's state. Returns the index of the new state.
-    async fn change_over(&self, state: State, replica: &mut Replica) -> Result<u64, Halt> {
+    async fn change_over(&self, state: State, replica: &mut Replica) -> Result<u64, SwitchError> {
         let index = state.index();
         let encoded = tokio::task::spawn_blocking(move || encoded(state)).await;
         let restored = encoded.ok().flatten().ok_or_else(|| Failure::internal("cannot encode the state of the log"))?;

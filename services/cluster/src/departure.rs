@@ -10,20 +10,20 @@ use acp_base::{Failure, Uid};
 use acp_core_cdb::State;
 use acp_wire_model::entry::{Action, Entry};
 
-use crate::{entry_verifier::ProvenEntry, service::Handle};
+use crate::{entry_verifier::VerifiedEntry, service::Handle};
 
 /// Membership commands that remove a node.
 const DEPARTURES: [&str; 2] = ["leave", "remove"];
 
 /// Returns the number of entries before the one that removes this node, or `None` if there is no such entry.
-pub(crate) async fn before(database: &Handle, node: Uid, entries: &[ProvenEntry]) -> Result<Option<usize>, Failure> {
+pub(crate) async fn before(database: &Handle, node: Uid, entries: &[VerifiedEntry]) -> Result<Option<usize>, Failure> {
     if !entries.iter().any(may_depart) {
         return Ok(None);
     }
     let (mut state, entries) = (database.look(Clone::clone).await?, entries.to_vec());
     let looked = tokio::task::spawn_blocking(move || {
         let is_here = |state: &State| state.get(node).is_some();
-        entries.into_iter().position(|ProvenEntry { entry, hash, .. }| {
+        entries.into_iter().position(|VerifiedEntry { entry, hash, .. }| {
             let was_here = is_here(&state);
             drop(state.follow(entry, hash));
             was_here && !is_here(&state)
@@ -48,7 +48,7 @@ pub(crate) async fn is_in(database: &Handle, node: Uid, next: &State) -> Result<
 }
 
 /// Returns whether an entry can remove a node.
-fn may_depart(proven: &ProvenEntry) -> bool {
+fn may_depart(proven: &VerifiedEntry) -> bool {
     let Ok(Entry { action: Action::Membership { command }, .. }) = &proven.entry else { return false };
     DEPARTURES.iter().any(|kind| command["type"] == *kind)
 }

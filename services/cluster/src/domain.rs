@@ -14,7 +14,7 @@ mod inter_domain;
 mod keys;
 mod links;
 mod outbound_slots;
-mod question;
+mod request;
 mod rollup;
 mod roster;
 mod sockets;
@@ -24,12 +24,12 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use acp_base::{BootInstant, EpochId, Uid};
 use acp_core_swim::{Output as RingOutput, Ring, State};
-use acp_core_sync::{Config, Effect, Mode, Origin, Sync, To};
+use acp_core_sync::{Config, Effect, Mode, Origin, Recipient, Sync};
 use acp_io_client::Client;
 use acp_io_daemon::{Tasks, boot_now, wall_now};
 use acp_io_datagram::{
     Batch, Channel, Path, Refusal,
-    selftest::{self, Input, Now, SelfTest},
+    selftest::{self, ClockReading, Input, SelfTest},
 };
 use acp_wire_api::hub::{ReportRingRequest, RingState, RingStateKind};
 use tokio::{
@@ -38,12 +38,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::question::Questions;
+pub(crate) use self::request::DomainHandle;
 use self::{
     inbound_slots::InboundSlots,
     inter_domain::InterDomain,
     keys::{KeyFetcher, KeySet},
-    question::Question,
+    request::DomainRequest,
     rollup::RollUps,
     roster::Roster,
     sockets::Sockets,
@@ -77,7 +77,7 @@ pub(crate) struct Domain {
     peers: watch::Receiver<Arc<Peers>>,
     keys: watch::Receiver<Option<KeySet>>,
     hurry: Arc<Notify>,
-    questions: mpsc::Receiver<Question>,
+    questions: mpsc::Receiver<DomainRequest>,
     held: watch::Sender<Option<Arc<ReportRingRequest>>>,
     incarnation: u64,
     cluster: Option<Uid>,
@@ -99,7 +99,7 @@ pub(crate) struct Domain {
 impl Domain {
     /// Starts the task, and the tasks that fetch keys and report failure detection results to the hub. They run until
     /// the daemon is drained.
-    pub(crate) fn start(around: Dependencies, tasks: &Tasks, drain: &CancellationToken) -> Questions {
+    pub(crate) fn start(around: Dependencies, tasks: &Tasks, drain: &CancellationToken) -> DomainHandle {
         let Dependencies { node, incarnation, client, database, hubs, peers } = around;
         let hurry = Arc::new(Notify::new());
         let (told, keys) = watch::channel(None);
@@ -140,7 +140,7 @@ impl Domain {
         tasks.spawn("keys for datagrams", keeper.run(drain.clone()));
         tasks.spawn("evidence", evidence::run(hubs, reports, drain.clone()));
         tasks.spawn("domain", domain.run(drain.clone()));
-        Questions::new(asked)
+        DomainHandle::new(asked)
     }
 
     async fn run(mut self, drain: CancellationToken) {
@@ -158,7 +158,7 @@ impl Domain {
                     Err(_gone) => return,
                 },
                 Some(question) = self.questions.recv() => self.answer(question),
-                () = self.database.has_said() => self.take_said().await,
+                () = self.database.wait_for_pending_slots() => self.replicate_pending_slots().await,
                 Some(news) = self.inter_domain.next() => self.inter_domain.take(boot_now(), &mut self.sync, news),
                 received = self.sockets.receive(&mut batch) => self.receive(received, &mut batch),
                 () = sleep(pause) => {}
@@ -326,11 +326,11 @@ impl Domain {
             is_news |= self.perform_ring(output);
         }
         if is_news {
-            self.tell_ring();
+            self.publish_ring_state();
             self.inter_domain.look_soon(now);
         }
-        self.inter_domain.tell(now, &mut self.sync);
-        self.inbound_slots.tell(now, &self.database).await;
+        self.inter_domain.send_to_relays(now, &mut self.sync);
+        self.inbound_slots.flush(now, &self.database).await;
     }
 
     fn perform_test(&mut self, output: selftest::Output) {
@@ -356,8 +356,8 @@ impl Domain {
 
     fn perform_sync(&mut self, now: BootInstant, effect: Effect) {
         match effect {
-            Effect::Send { to: To::Group, bytes } => self.sockets.multicast(Channel::Sync, &bytes),
-            Effect::Send { to: To::Node(to), bytes } => self.send(Channel::Sync, to, &bytes),
+            Effect::Send { to: Recipient::Group, bytes } => self.sockets.multicast(Channel::Sync, &bytes),
+            Effect::Send { to: Recipient::Node(to), bytes } => self.send(Channel::Sync, to, &bytes),
             Effect::Ask { domain, bytes } => self.inter_domain.ask(&domain, bytes),
             // Only real reporters confirm their slots, so the age of this one means nothing.
             Effect::Stood { reporter, .. } if rollup::is_reporter(&reporter) => {}
@@ -392,7 +392,7 @@ impl Domain {
         true
     }
 
-    fn tell_ring(&self) {
+    fn publish_ring_state(&self) {
         let state = |node: &Uid| {
             let state = match self.ring.state(*node)? {
                 State::Alive => RingStateKind::Alive,
@@ -416,8 +416,8 @@ impl Domain {
 /// Epoch of nodes that do not know one yet. No node uses it.
 const NOBODY: EpochId = EpochId { number: 0, id: Uid::from_u128(0) };
 
-fn clocks(now: BootInstant) -> Now {
-    Now { boot: now, wall: wall_now() }
+fn clocks(now: BootInstant) -> ClockReading {
+    ClockReading { boot: now, wall: wall_now() }
 }
 
 /// Seed for jitter only.

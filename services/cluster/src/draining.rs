@@ -14,7 +14,7 @@ use acp_core_cdb::Spec;
 use acp_core_place::{System, View, turn};
 use acp_io_client::{Client, ServiceClient};
 use acp_wire_api::{
-    cluster::{Drain, Going, Staying},
+    cluster::{Drain, PlannedMove, RemainingSystem},
     hypervisor::{MoveSystem, MoveSystemRequest, PlanMove},
 };
 use acp_wire_model::{
@@ -57,7 +57,7 @@ const MIGRATION: &str = "leave";
 
 /// Drains this node. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Draining {
+pub(crate) struct Drainer {
     client: Client,
     database: Handle,
     placer: Placer,
@@ -67,7 +67,7 @@ pub(crate) struct Draining {
     failed: Arc<Mutex<BTreeMap<Name, Instant>>>,
 }
 
-impl Draining {
+impl Drainer {
     pub(crate) fn new(client: Client, database: Handle, placer: Placer, peers: watch::Receiver<Arc<Peers>>) -> Self {
         Self { client, database, placer, peers, said: Arc::default(), failed: Arc::default() }
     }
@@ -101,9 +101,9 @@ impl Draining {
             match self.target(&view, &system).await {
                 Ok(to) => {
                     view.put_on(&system, &to);
-                    plan.goes.push(Going { system: system.name, to });
+                    plan.goes.push(PlannedMove { system: system.name, to });
                 }
-                Err(failure) => plan.stays.push(Staying { system: system.name, why: failure.message }),
+                Err(failure) => plan.stays.push(RemainingSystem { system: system.name, why: failure.message }),
             }
         }
         Ok(plan)
@@ -147,7 +147,7 @@ impl Draining {
         self.said.send_modify(|said| {
             said.stays.retain(|stay| view.system(&stay.system).is_some_and(|one| one.spec.node == here))
         });
-        stream::iter(&systems).for_each_concurrent(LEAVING_MAX, |system| self.let_go(version, system)).await;
+        stream::iter(&systems).for_each_concurrent(LEAVING_MAX, |system| self.migrate_system(version, system)).await;
         let is_done = !may_have_room_yet(&self.said.borrow(), systems.len());
         self.said.send_modify(|said| said.is_done |= is_done);
         // A node that joins meanwhile may have room for the remaining systems.
@@ -156,7 +156,7 @@ impl Draining {
     }
 
     /// Migrates one system if the node is still drained. Records the reason if it fails.
-    async fn let_go(&self, version: u64, system: &System) {
+    async fn migrate_system(&self, version: u64, system: &System) {
         let name = &system.name;
         let came_back = self.failed.lock().get(name).copied();
         if came_back.is_some_and(|instant| instant.elapsed() < RETRY_AFTER) {
@@ -180,7 +180,7 @@ impl Draining {
         self.said.send_modify(|said| {
             said.goes.retain(|one| one.system != *name);
             said.stays.retain(|one| one.system != *name);
-            said.stays.extend(left.err().map(|why| Staying { system: name.clone(), why }));
+            said.stays.extend(left.err().map(|why| RemainingSystem { system: name.clone(), why }));
         });
     }
 
@@ -199,7 +199,7 @@ impl Draining {
         let view = self.placer.view().await?;
         let to = self.target(&view, system).await?;
         self.placer.put(system, &to);
-        self.said.send_modify(|said| said.goes.push(Going { system: system.name.clone(), to: to.clone() }));
+        self.said.send_modify(|said| said.goes.push(PlannedMove { system: system.name.clone(), to: to.clone() }));
         let why = Some(format!("node {} is drained; node {to} has room for the system", self.here()));
         let request = MoveSystemRequest { name: system.name.clone(), to, why };
         let started = loop {
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn blocked_systems_are_checked_again_while_others_leave() {
         let said = |is_done, stays: usize| {
-            let stay = Staying { system: "web".parse().expect("a name"), why: String::new() };
+            let stay = RemainingSystem { system: "web".parse().expect("a name"), why: String::new() };
             Drain { is_done, stays: vec![stay; stays], ..Drain::default() }
         };
         assert!(may_have_room_yet(&said(false, 1), 3));

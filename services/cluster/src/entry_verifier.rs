@@ -12,7 +12,7 @@
 //! wait for a checkpoint is limited; after a rejection, nothing more of this source is accepted.
 
 mod assembly;
-mod refused;
+mod error;
 
 use std::{cmp::Ordering, collections::VecDeque};
 
@@ -22,7 +22,7 @@ use acp_wire_api::cluster::{Checkpoint, FollowReply, FollowRequest};
 use acp_wire_model::entry::{Action, Entry};
 
 use self::assembly::Assembly;
-pub(crate) use self::refused::Refused;
+pub(crate) use self::error::VerifyError;
 use crate::{epoch::Epoch, keys::Keys};
 
 /// Maximum size in bytes of entries that wait for a checkpoint. Controllers sign several checkpoints per second, and a
@@ -70,14 +70,14 @@ impl Position {
     }
 
     /// Returns the epoch after this entry. The entry must be the next one of the log.
-    fn epoch_after(&self, entry: &Entry) -> Result<Epoch, Refused> {
+    fn epoch_after(&self, entry: &Entry) -> Result<Epoch, VerifyError> {
         if entry.index != self.index + 1 {
-            return Err(Refused::Order { expected: self.index + 1, found: entry.index });
+            return Err(VerifyError::Order { expected: self.index + 1, found: entry.index });
         }
         let of = Epoch::from(entry.epoch);
         match (&self.epoch, &entry.action) {
             (Some(epoch), _) if *epoch != of => {
-                Err(Refused::Epoch { expected: epoch.to_string(), found: of.to_string() })
+                Err(VerifyError::Epoch { expected: epoch.to_string(), found: of.to_string() })
             }
             (_, Action::Horizon { epoch: next, .. }) if next.number > of.number => Ok(Epoch::from(*next)),
             _ => Ok(of),
@@ -103,14 +103,14 @@ pub(crate) enum Trust {
 
 /// State of a snapshot, with its encoded form.
 #[derive(Debug)]
-pub(crate) struct Restored {
+pub(crate) struct RestoredSnapshot {
     pub(crate) state: State,
     pub(crate) bytes: Vec<u8>,
 }
 
 /// A verified log entry. It is decoded and linked to the chain once, for the store and the database.
 #[derive(Clone, Debug)]
-pub(crate) struct ProvenEntry {
+pub(crate) struct VerifiedEntry {
     pub(crate) bytes: Vec<u8>,
     /// Hash of the chain after the entry.
     pub(crate) hash: Hash,
@@ -120,18 +120,18 @@ pub(crate) struct ProvenEntry {
 
 /// Verified data, to be used in the order of the fields.
 #[derive(Debug, Default)]
-pub(crate) struct Proven {
+pub(crate) struct VerifiedBatch {
     /// Replaces the whole state.
-    pub(crate) snapshot: Option<Restored>,
+    pub(crate) snapshot: Option<RestoredSnapshot>,
     /// Entries that follow the previously accepted ones.
-    pub(crate) entries: Vec<ProvenEntry>,
+    pub(crate) entries: Vec<VerifiedEntry>,
     /// Signed position after the entries. `None` if the source is the own hub.
     pub(crate) checkpoint: Option<Checkpoint>,
 }
 
 /// An entry that waits for a checkpoint, with the hash of the chain after it.
 #[derive(Debug)]
-struct Pending {
+struct PendingEntry {
     bytes: Vec<u8>,
     hash: Hash,
 }
@@ -144,9 +144,9 @@ pub(crate) struct EntryVerifier {
     floor: u64,
     /// Position after the accepted entries.
     proven: Position,
-    snapshot: Option<Restored>,
+    snapshot: Option<RestoredSnapshot>,
     assembly: Assembly,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingEntry>,
     pending_bytes: usize,
     awaited: Option<Checkpoint>,
     newest: u64,
@@ -173,66 +173,66 @@ impl EntryVerifier {
 
     /// Processes a reply. Returns the bytes of a snapshot when it is complete. The caller restores it and passes it to
     /// [`Self::restored`].
-    pub(crate) fn take(&mut self, reply: FollowReply) -> Result<Option<Vec<u8>>, Refused> {
+    pub(crate) fn take(&mut self, reply: FollowReply) -> Result<Option<Vec<u8>>, VerifyError> {
         if let Some(checkpoint) = reply.checkpoint {
             self.await_checkpoint(checkpoint)?;
         }
         if let Some(piece) = reply.snapshot {
             if self.trust == Trust::Neighbour {
-                return Err(Refused::NeighbourSnapshot);
+                return Err(VerifyError::NeighbourSnapshot);
             }
             if self.snapshot.is_some() || !self.pending.is_empty() || !reply.entries.is_empty() {
-                return Err(Refused::Pieces);
+                return Err(VerifyError::Pieces);
             }
             return self.assembly.add(piece);
         }
         if !reply.entries.is_empty() && self.assembly.is_begun() {
-            return Err(Refused::Pieces);
+            return Err(VerifyError::Pieces);
         }
         for text in &reply.entries {
-            self.push(from_base64(text).ok_or(Refused::Encoding)?)?;
+            self.push(from_base64(text).ok_or(VerifyError::Encoding)?)?;
         }
         Ok(None)
     }
 
     /// Accepts the restored state of the complete snapshot. The next entries continue from there.
-    pub(crate) fn restored(&mut self, restored: Restored) -> Result<(), Refused> {
-        let to = Position::of(&restored.state).ok_or(Refused::Encoding)?;
+    pub(crate) fn restored(&mut self, restored: RestoredSnapshot) -> Result<(), VerifyError> {
+        let to = Position::of(&restored.state).ok_or(VerifyError::Encoding)?;
         self.is_forward(&to)?;
         self.snapshot = Some(restored);
         Ok(())
     }
 
     /// Returns the data that is verified by now.
-    pub(crate) fn release(&mut self, keys: &Keys) -> Result<Proven, Refused> {
+    pub(crate) fn release(&mut self, keys: &Keys) -> Result<VerifiedBatch, VerifyError> {
         if matches!(self.trust, Trust::Own { .. }) {
             let checkpoint = self.awaited.take();
             return self.let_through(self.pending.len(), checkpoint);
         }
-        let Some(checkpoint) = &self.awaited else { return Ok(Proven::default()) };
+        let Some(checkpoint) = &self.awaited else { return Ok(VerifiedBatch::default()) };
         let base = self.base();
         let Some(count) = checkpoint.index.checked_sub(base.index) else {
             // The source is behind this replica and has nothing new yet.
             self.awaited = None;
-            return Ok(Proven::default());
+            return Ok(VerifiedBatch::default());
         };
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         if count > self.pending.len() {
-            return Ok(Proven::default());
+            return Ok(VerifiedBatch::default());
         }
         let hash = count.checked_sub(1).and_then(|last| self.pending.get(last)).map_or(base.hash, |last| last.hash);
         if hash.to_string() != checkpoint.hash {
-            return Err(Refused::Chain { index: checkpoint.index });
+            return Err(VerifyError::Chain { index: checkpoint.index });
         }
         keys.verify(checkpoint)?;
-        let signed = Epoch::parse(&checkpoint.epoch).ok_or(Refused::Encoding)?;
+        let signed = Epoch::parse(&checkpoint.epoch).ok_or(VerifyError::Encoding)?;
         let checkpoint = self.awaited.take();
         let proven = self.let_through(count, checkpoint)?;
         // A controller in a later epoch may sign entries before the horizon: the hash proves that they belong to this
         // log.
         match &self.proven.epoch {
             Some(epoch) if *epoch != signed && signed.number <= epoch.number => {
-                Err(Refused::Epoch { expected: epoch.to_string(), found: signed.to_string() })
+                Err(VerifyError::Epoch { expected: epoch.to_string(), found: signed.to_string() })
             }
             Some(_) | None => Ok(proven),
         }
@@ -245,17 +245,17 @@ impl EntryVerifier {
     }
 
     /// Accepts a checkpoint if it is of this cluster, not of an older epoch, and not older than the previous one.
-    fn await_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), Refused> {
+    fn await_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<(), VerifyError> {
         let is_ours = checkpoint.cluster == self.proven.cluster || matches!(self.trust, Trust::Own { .. });
         if !is_ours {
-            return Err(Refused::Cluster { found: checkpoint.cluster });
+            return Err(VerifyError::Cluster { found: checkpoint.cluster });
         }
-        let number = Epoch::parse(&checkpoint.epoch).ok_or(Refused::Encoding)?.number;
+        let number = Epoch::parse(&checkpoint.epoch).ok_or(VerifyError::Encoding)?.number;
         if number < self.floor {
-            return Err(Refused::Epoch { expected: self.expected(), found: checkpoint.epoch });
+            return Err(VerifyError::Epoch { expected: self.expected(), found: checkpoint.epoch });
         }
         if checkpoint.index < self.newest {
-            return Err(Refused::Replayed { index: checkpoint.index, newest: self.newest });
+            return Err(VerifyError::Replayed { index: checkpoint.index, newest: self.newest });
         }
         self.newest = checkpoint.index;
         self.awaited = Some(checkpoint);
@@ -267,14 +267,14 @@ impl EntryVerifier {
     }
 
     /// Adds an entry to the chain.
-    fn push(&mut self, bytes: Vec<u8>) -> Result<(), Refused> {
+    fn push(&mut self, bytes: Vec<u8>) -> Result<(), VerifyError> {
         let is_own = matches!(self.trust, Trust::Own { .. });
         if !is_own && (self.pending.len() >= PENDING_MAX || self.pending_bytes + bytes.len() > PENDING_BYTES_MAX) {
-            return Err(Refused::Unvouched { entries: self.pending.len() });
+            return Err(VerifyError::Unvouched { entries: self.pending.len() });
         }
         let before = self.pending.back().map_or_else(|| self.base().hash, |last| last.hash);
         self.pending_bytes += bytes.len();
-        self.pending.push_back(Pending { hash: before.link(&bytes), bytes });
+        self.pending.push_back(PendingEntry { hash: before.link(&bytes), bytes });
         Ok(())
     }
 
@@ -285,31 +285,31 @@ impl EntryVerifier {
     }
 
     /// Accepts and decodes the oldest `count` waiting entries.
-    fn let_through(&mut self, count: usize, checkpoint: Option<Checkpoint>) -> Result<Proven, Refused> {
+    fn let_through(&mut self, count: usize, checkpoint: Option<Checkpoint>) -> Result<VerifiedBatch, VerifyError> {
         let mut position = self.base();
         let mut entries = Vec::with_capacity(count);
-        for Pending { bytes, hash } in self.pending.drain(..count) {
+        for PendingEntry { bytes, hash } in self.pending.drain(..count) {
             self.pending_bytes -= bytes.len();
             let entry = decode(&bytes, position.index + 1);
             if let Ok(entry) = &entry {
                 position.epoch = Some(position.epoch_after(entry)?);
             }
             position = Position { index: position.index + 1, hash, ..position };
-            entries.push(ProvenEntry { bytes, hash, entry });
+            entries.push(VerifiedEntry { bytes, hash, entry });
         }
         self.floor = self.floor.max(position.epoch_number());
         self.proven = position;
-        Ok(Proven { snapshot: self.snapshot.take(), entries, checkpoint })
+        Ok(VerifiedBatch { snapshot: self.snapshot.take(), entries, checkpoint })
     }
 
     /// Checks that a snapshot is newer: a later entry of the same epoch, or a later epoch of the same cluster.
-    fn is_forward(&self, to: &Position) -> Result<(), Refused> {
+    fn is_forward(&self, to: &Position) -> Result<(), VerifyError> {
         let from = &self.proven;
         if to.cluster != from.cluster {
             return match self.trust {
                 Trust::Own { alone: true } => Ok(()),
                 Trust::Own { alone: false } | Trust::Controller | Trust::Neighbour => {
-                    Err(Refused::Cluster { found: to.cluster })
+                    Err(VerifyError::Cluster { found: to.cluster })
                 }
             };
         }
@@ -325,7 +325,7 @@ impl EntryVerifier {
             Some(epoch) => format!("entry {} of epoch {epoch}", position.index),
             None => format!("entry {}", position.index),
         };
-        Err(Refused::Backwards { from: place(from), to: place(to) })
+        Err(VerifyError::Backwards { from: place(from), to: place(to) })
     }
 }
 

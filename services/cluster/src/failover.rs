@@ -10,8 +10,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid, WallTime};
-use acp_core_cdb::{Arming, Hash, Record, Spec, State};
-use acp_core_lease::{Failover, Idle};
+use acp_core_cdb::{FailoverState, Hash, Record, Spec, State};
+use acp_core_lease::{Failover, UnleasedSystem};
 use acp_core_place::{View, refusals, turn};
 use acp_io_client::Client;
 use acp_io_daemon::{boot_now, wall_now};
@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     peers::Peers,
     placing::Placer,
-    proposer::{Asked, Ordered},
+    proposer::{PendingProposal, ProposalOutcome},
     service::Handle,
 };
 
@@ -57,10 +57,10 @@ const LEADER_LIMIT: Duration = Duration::from_secs(1);
 
 /// Task that restarts the floating systems of the cluster while this node leads.
 #[derive(Debug)]
-pub(crate) struct Guardian {
+pub(crate) struct FailoverTask {
     pub(crate) client: Client,
     pub(crate) database: Handle,
-    pub(crate) proposals: mpsc::Sender<Asked>,
+    pub(crate) proposals: mpsc::Sender<PendingProposal>,
     pub(crate) peers: watch::Receiver<Arc<Peers>>,
     pub(crate) placer: Placer,
 }
@@ -75,12 +75,12 @@ struct Order {
     cause: String,
 }
 
-impl Guardian {
+impl FailoverTask {
     /// Runs until the daemon is drained.
     pub(crate) async fn run(self, drain: CancellationToken) {
         let (mut failover, mut period) = (Failover::default(), interval(PERIOD));
         // The idle systems depend on the log only, so they are computed again only if it has changed.
-        let mut known = (Hash::ZERO, Arming::default(), Vec::new());
+        let mut known = (Hash::ZERO, FailoverState::default(), Vec::new());
         period.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -132,7 +132,7 @@ impl Guardian {
     /// previous system.
     async fn start_elsewhere(
         &self,
-        one: Idle,
+        one: UnleasedSystem,
         failover: &mut Failover,
         seen: &mut Option<(Instant, View)>,
     ) -> Result<(), Failure> {
@@ -159,7 +159,7 @@ impl Guardian {
         let mut able: Vec<_> = able.filter(|(_to, node, _share)| *node != one.node).collect();
         // The reason why a system does not run on a node is not always known here. Nodes where it has failed before
         // come last, so it does not alternate between the nodes with the most free capacity.
-        able.sort_by_key(|(_to, node, _share)| failover.was_in_vain(one.system, *node));
+        able.sort_by_key(|(_to, node, _share)| failover.recently_failed_on(one.system, *node));
         for (to, node, share) in able {
             let term = (one.term > 0).then_some(one.term);
             let why = format!("{cause}; node {to} fits best: {share}");
@@ -196,7 +196,7 @@ impl Guardian {
 /// Proposes an action for this actor and request. Returns after it has been applied here, with the reason if it was
 /// rejected.
 pub(crate) async fn order(
-    proposals: &mpsc::Sender<Asked>,
+    proposals: &mpsc::Sender<PendingProposal>,
     database: &Handle,
     (actor, request): (String, String),
     action: &Action,
@@ -205,14 +205,14 @@ pub(crate) async fn order(
     let (bytes, ending) = (action.to_string().len(), || Failure::unavailable("the cluster service is stopping"));
     let (answer, ordered) = oneshot::channel();
     let proposal = Proposal { actor, request, action };
-    proposals.send(Asked { proposal, bytes, answer }).await.map_err(|_unsent| ending())?;
-    let Ordered { index, refused } = ordered.await.map_err(|_ended| ending())??;
+    proposals.send(PendingProposal { proposal, bytes, answer }).await.map_err(|_unsent| ending())?;
+    let ProposalOutcome { index, refused } = ordered.await.map_err(|_ended| ending())??;
     database.reach(index).await?;
     Ok(refused)
 }
 
 /// Returns the floating systems that should run but have no lease, in the order in which they select their nodes.
-fn idle(state: &State) -> Vec<Idle> {
+fn idle(state: &State) -> Vec<UnleasedSystem> {
     let idle = |record: &Arc<Record>| {
         // Most systems are pinned and end here.
         let spec = system(record).filter(|spec| spec.is_to_run_anywhere())?;
@@ -222,7 +222,7 @@ fn idle(state: &State) -> Vec<Idle> {
         }
         let node = state.find(Kind::Node, spec.node.as_str())?.uid;
         let is_away = matches!(state.verdict(node), NodeStanding::Down | NodeStanding::Unmanaged);
-        let idle = Idle { system: record.uid, node, term: lease.map_or(0, |lease| lease.term), is_away };
+        let idle = UnleasedSystem { system: record.uid, node, term: lease.map_or(0, |lease| lease.term), is_away };
         Some((turn(spec), idle))
     };
     let mut found: Vec<_> = state.objects(Kind::System).filter_map(idle).collect();
@@ -242,7 +242,7 @@ fn starts(state: &State, system: Uid, now: WallTime) -> usize {
 }
 
 /// Builds the `Move` of a failover. Returns `None` if the system or its node no longer exists.
-fn to_order(state: &State, one: Idle) -> Option<Order> {
+fn to_order(state: &State, one: UnleasedSystem) -> Option<Order> {
     let (record, from) = (state.get(one.system)?, state.get(one.node)?.name.clone());
     let cause = match state.verdict(one.node) {
         NodeStanding::Online => format!("node {from} does not run the system"),

@@ -1,15 +1,15 @@
 //! Follows a log: verifies the received entries and passes them to the replica. This is a single task.
 //!
-//! It has one stream at a time, to the preferred source among those that answer: this node's own hub if it has one,
-//! then another controller's hub, then another node. It leaves a source that is silent, ends the stream or sends
-//! invalid data, and a source without a quorum if another one has a quorum. It returns to a preferred source as soon as
-//! that answers.
+//! The follower has one stream at a time, to the preferred source among those that answer: this node's own hub if it
+//! has one, then another controller's hub, then another node. It leaves a source that is silent, ends the stream or
+//! sends invalid data, and a source without a quorum if another one has a quorum. It returns to a preferred source as
+//! soon as that answers.
 //!
 //! **Invariants**: there is one source at a time; the replica receives each entry once and in order; a failing disk
 //! delays entries but loses none.
 
 pub(crate) mod choice;
-mod left;
+mod leave_reason;
 mod search;
 mod storing;
 
@@ -26,13 +26,13 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::{left::Left, search::Search};
+use self::{leave_reason::LeaveReason, search::Search};
 use crate::{
     cluster_switch::{ClusterSwitch, Switch},
     departure,
-    entry_verifier::{EntryVerifier, Position, Proven, Refused, Restored},
+    entry_verifier::{EntryVerifier, Position, RestoredSnapshot, VerifiedBatch, VerifyError},
     error::sentence,
-    following::Following,
+    follower_status::FollowerHandle,
     founding,
     keys::Keys,
     peers::Peers,
@@ -65,13 +65,13 @@ const DEPARTED: &str =
 
 /// A source that has answered.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct OpenSource {
     source: Source,
     stream: Stream,
     first: FollowReply,
 }
 
-impl Opened {
+impl OpenSource {
     /// Returns whether the source has no quorum, so that nothing can be changed.
     pub(crate) const fn is_degraded(&self) -> bool {
         !self.first.degraded.is_empty()
@@ -93,7 +93,7 @@ impl Opened {
 pub(crate) struct Dependencies {
     pub(crate) client: Client,
     pub(crate) peers: watch::Receiver<Arc<Peers>>,
-    pub(crate) following: Following,
+    pub(crate) following: FollowerHandle,
     /// Receives the newest signed position.
     pub(crate) checkpoint: watch::Sender<Option<Checkpoint>>,
     /// Requests of `JoinLog` and `LeaveLog`.
@@ -175,7 +175,7 @@ impl Follower {
                     let left = self.follow(opened).await;
                     self.leave(&source, &left);
                     match left {
-                        Left::Store(error) => return error,
+                        LeaveReason::Store(error) => return error,
                         left => match self.catch_up().await {
                             Ok(()) => left,
                             Err(error) => return error,
@@ -194,10 +194,10 @@ impl Follower {
                 }
             };
             match left {
-                Left::Store(error) => return error,
-                Left::Stalled(reason) => self.stalled = Some(reason),
-                Left::Departed => self.departed = true,
-                Left::Lost(_) | Left::Refused(_) | Left::Review => {}
+                LeaveReason::Store(error) => return error,
+                LeaveReason::Stalled(reason) => self.stalled = Some(reason),
+                LeaveReason::Departed => self.departed = true,
+                LeaveReason::Lost(_) | LeaveReason::Refused(_) | LeaveReason::Review => {}
             }
         }
     }
@@ -224,7 +224,7 @@ impl Follower {
     }
 
     /// Returns the first source that answers, in the order of preference.
-    async fn next_source(&mut self) -> Result<Opened, String> {
+    async fn next_source(&mut self) -> Result<OpenSource, String> {
         let position = self.begin().await?;
         let peers = Arc::clone(&self.around.peers.borrow_and_update());
         let now = Instant::now();
@@ -260,9 +260,9 @@ impl Follower {
     }
 
     /// Follows a source until there is a reason to leave it.
-    async fn follow(&mut self, opened: Opened) -> Left {
+    async fn follow(&mut self, opened: OpenSource) -> LeaveReason {
         let (source, mut stream, first) = opened.into_parts();
-        let Some(position) = self.position().await else { return Left::Review };
+        let Some(position) = self.position().await else { return LeaveReason::Review };
         let alone = self.around.peers.borrow().is_alone();
         let mut verifier = EntryVerifier::new(source.trust(alone), position);
         tracing::info!(%source, "following");
@@ -285,16 +285,16 @@ impl Follower {
                     }),
                     switch = self.around.switches.recv() => {
                         self.switch.take(switch);
-                        return Left::Review;
+                        return LeaveReason::Review;
                     }
                     stored = self.replica.keep_up() => {
                         if let Err(error) = self.kept_up(stored).await {
-                            return Left::Store(error);
+                            return LeaveReason::Store(error);
                         }
                     }
                     () = sleep_until(review) => {
                         if self.switch.is_due() {
-                            return Left::Review;
+                            return LeaveReason::Review;
                         }
                         review = Instant::now() + PREFER_EVERY;
                         if !search.is_under_way() {
@@ -303,7 +303,7 @@ impl Follower {
                     }
                     is_better = search.found() => {
                         if is_better {
-                            return Left::Review;
+                            return LeaveReason::Review;
                         }
                     }
                 }
@@ -330,8 +330,8 @@ impl Follower {
         source: &Source,
         verifier: &mut EntryVerifier,
         reply: Result<FollowReply, Failure>,
-    ) -> Result<(), Left> {
-        let reply = reply.map_err(Left::Lost)?;
+    ) -> Result<(), LeaveReason> {
+        let reply = reply.map_err(LeaveReason::Lost)?;
         let (degraded, is_current) = (degraded(source, &reply), reply.degraded.is_empty());
         let head = reply.head;
         self.around.following.heard(source, degraded, is_current);
@@ -349,26 +349,26 @@ impl Follower {
     }
 
     /// Applies verified entries. If they come from this node's own hub, they are already on this node's disk.
-    async fn apply(&mut self, proven: Proven, is_own: bool) -> Result<(), Left> {
-        let Proven { snapshot, mut entries, checkpoint } = proven;
+    async fn apply(&mut self, proven: VerifiedBatch, is_own: bool) -> Result<(), LeaveReason> {
+        let VerifiedBatch { snapshot, mut entries, checkpoint } = proven;
         let node = self.switch.identity().node;
         if let Some(restored) = snapshot {
-            if departure::is_in(self.replica.database(), node, &restored.state).await.map_err(Left::Lost)? {
-                return Err(Left::Departed);
+            if departure::is_in(self.replica.database(), node, &restored.state).await.map_err(LeaveReason::Lost)? {
+                return Err(LeaveReason::Departed);
             }
             // An error in the installation ends the daemon. The next start repeats it.
             self.replica.install(restored).await?;
         }
-        let departure = departure::before(self.replica.database(), node, &entries).await.map_err(Left::Lost)?;
+        let departure = departure::before(self.replica.database(), node, &entries).await.map_err(LeaveReason::Lost)?;
         entries.truncate(departure.unwrap_or(entries.len()));
         let stalled = self.append(entries, is_own).await?;
         if departure.is_some() && stalled.is_none() {
-            return Err(Left::Departed);
+            return Err(LeaveReason::Departed);
         }
         if let Some(checkpoint) = checkpoint {
             self.around.checkpoint.send_replace(Some(checkpoint));
         }
-        stalled.map_or(Ok(()), |reason| Err(Left::Stalled(reason)))
+        stalled.map_or(Ok(()), |reason| Err(LeaveReason::Stalled(reason)))
     }
 
     /// Returns the keys that verify this stream: those of the controllers in the replica, those that the node was told
@@ -408,12 +408,13 @@ fn by_neighbour(source: &str, said: &str) -> String {
 }
 
 /// Restores the state of a snapshot, on a separate thread, because this takes long in a full cluster.
-pub(crate) async fn restore(bytes: Vec<u8>) -> Result<Restored, Refused> {
-    let restoring = tokio::task::spawn_blocking(|| State::restore(&bytes).map(|state| Restored { state, bytes })).await;
+pub(crate) async fn restore(bytes: Vec<u8>) -> Result<RestoredSnapshot, VerifyError> {
+    let restoring =
+        tokio::task::spawn_blocking(|| State::restore(&bytes).map(|state| RestoredSnapshot { state, bytes })).await;
     match restoring {
         Ok(Ok(restored)) => Ok(restored),
-        Ok(Err(error)) => Err(Refused::Snapshot(sentence(&error))),
-        Err(error) => Err(Refused::Snapshot(error.to_string())),
+        Ok(Err(error)) => Err(VerifyError::Snapshot(sentence(&error))),
+        Err(error) => Err(VerifyError::Snapshot(error.to_string())),
     }
 }
 

@@ -30,13 +30,13 @@ use tokio::sync::{mpsc, watch as channel};
 use self::shares::Shares;
 use crate::{
     cluster_switch::Switch,
-    domain::Questions,
-    draining::Draining,
-    following::Following,
+    domain::DomainHandle,
+    draining::Drainer,
+    follower_status::FollowerHandle,
     history::History,
     peers::Peers,
     placing::Placer,
-    proposer::{Asked, Hubs},
+    proposer::{Hubs, PendingProposal},
     service::Handle,
 };
 
@@ -47,21 +47,21 @@ const MIN_INDEX_WAIT: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct App {
     pub(crate) database: Handle,
-    pub(crate) proposals: mpsc::Sender<Asked>,
+    pub(crate) proposals: mpsc::Sender<PendingProposal>,
     pub(crate) hubs: Hubs,
     pub(crate) store: Arc<Store>,
     pub(crate) history: History,
     /// Index up to which the stored log is complete for readers.
     pub(crate) noted: channel::Receiver<u64>,
     pub(crate) peers: channel::Receiver<Arc<Peers>>,
-    pub(crate) following: Following,
+    pub(crate) following: FollowerHandle,
     /// Newest signed position.
     pub(crate) checkpoint: channel::Receiver<Option<Checkpoint>>,
     pub(crate) switches: mpsc::Sender<Switch>,
     pub(crate) shares: Arc<Shares>,
-    pub(crate) domain: Questions,
+    pub(crate) domain: DomainHandle,
     pub(crate) placer: Placer,
-    pub(crate) draining: Draining,
+    pub(crate) draining: Drainer,
 }
 
 impl App {

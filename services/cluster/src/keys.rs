@@ -13,7 +13,7 @@ pub(crate) struct Keys(BTreeMap<Uid, String>);
 
 /// Reason why a signature is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unsigned {
+pub(crate) enum SignatureError {
     /// The signer is not known here.
     #[error("its signer {0} is not a known controller")]
     Stranger(Uid),
@@ -45,10 +45,10 @@ impl Keys {
     }
 
     /// Verifies that a known controller has signed this checkpoint.
-    pub(crate) fn verify(&self, checkpoint: &Checkpoint) -> Result<(), Unsigned> {
+    pub(crate) fn verify(&self, checkpoint: &Checkpoint) -> Result<(), SignatureError> {
         let signer = checkpoint.signer;
-        let key = self.0.get(&signer).ok_or(Unsigned::Stranger(signer))?;
+        let key = self.0.get(&signer).ok_or(SignatureError::Stranger(signer))?;
         let is_signed = is_signed_by(key, &checkpoint_message(checkpoint), &checkpoint.signature);
-        if is_signed { Ok(()) } else { Err(Unsigned::Forged(signer)) }
+        if is_signed { Ok(()) } else { Err(SignatureError::Forged(signer)) }
     }
 }

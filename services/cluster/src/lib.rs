@@ -11,7 +11,7 @@ mod epoch;
 mod error;
 mod failover;
 mod follower;
-mod following;
+mod follower_status;
 mod founding;
 mod handlers;
 mod history;
@@ -31,7 +31,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use acp_base::Failure;
 use acp_core_cdb::State;
 use acp_io_daemon::{Context, Daemon, Fatal, Pace, Reconciler, new_uid};
-use acp_io_store::{Recovered, Store};
+use acp_io_store::{RecoveredState, Store};
 use acp_wire_api::Interface;
 use acp_wire_model::unit::DISK_OF;
 use tokio::{
@@ -45,11 +45,11 @@ use crate::{
     cluster_switch::ClusterSwitch,
     compaction::Compaction,
     domain::Domain,
-    draining::Draining,
+    draining::Drainer,
     error::{RunError, sentence},
-    failover::Guardian,
+    failover::FailoverTask,
     follower::{Dependencies, Follower},
-    following::Following,
+    follower_status::FollowerHandle,
     handlers::App,
     history::History,
     identity::Record,
@@ -120,7 +120,7 @@ async fn can_answer(app: &App, database: &Handle) {
 }
 
 /// Warns when the disk is almost full, before writes fail.
-async fn watch_room(state: PathBuf, following: Following, mut reconciler: Reconciler) {
+async fn watch_room(state: PathBuf, following: FollowerHandle, mut reconciler: Reconciler) {
     while reconciler.due().await {
         let text = |percent: u64| format!("{DISK_OF}{} is {percent} % full: free some space there", state.display());
         following.filling(acp_io_store::full_percent(&state).map(text).unwrap_or_default());
@@ -132,7 +132,7 @@ async fn watch_room(state: PathBuf, following: Following, mut reconciler: Reconc
 fn start(
     config: &Config,
     context: &Context,
-    (store, recovered, state): (Arc<Store>, Recovered, State),
+    (store, recovered, state): (Arc<Store>, RecoveredState, State),
     switch: ClusterSwitch,
     failed: mpsc::Sender<acp_io_store::StoreError>,
 ) -> (App, Handle) {
@@ -144,10 +144,10 @@ fn start(
     let (noted, noted_index) = watch::channel(state.index());
     let node = switch.identity().node;
     let announcer = Announcer::new(&state, node, &switch.identity().name);
-    let peers = announcer.told();
+    let peers = announcer.subscribe();
     let (service, database) = Service::new(state, new_uid(), snapshots, announcer);
 
-    let following = Following::new(context.health.clone());
+    let following = FollowerHandle::new(context.health.clone());
     let (switches, switches_taken) = mpsc::channel(SWITCHES_MAX);
     let (checkpoint, checkpoint_held) = watch::channel(None);
     let replica = Replica::new(Arc::clone(&store), database.clone(), noted, recovered.last);
@@ -189,7 +189,7 @@ fn start(
     };
     let domain = Domain::start(around, tasks, drain);
     let placer = Placer::new(database.clone());
-    let guardian = Guardian {
+    let guardian = FailoverTask {
         client: context.client.clone(),
         database: database.clone(),
         proposals: proposals.clone(),
@@ -197,7 +197,7 @@ fn start(
         placer: placer.clone(),
     };
     tasks.spawn("failover", guardian.run(drain.clone()));
-    let draining = Draining::new(context.client.clone(), database.clone(), placer.clone(), peers.clone());
+    let draining = Drainer::new(context.client.clone(), database.clone(), placer.clone(), peers.clone());
     tasks.spawn("drain", draining.clone().run(drain.clone()));
     let app = App {
         database: database.clone(),

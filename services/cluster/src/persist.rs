@@ -5,7 +5,7 @@ use std::path::Path;
 use acp_base::{Name, Uid};
 use acp_core_cdb::{Hash, Outcome, State, decode};
 use acp_io_daemon::new_uid;
-use acp_io_store::{Recovered, Row, Store, StoreError};
+use acp_io_store::{RecoveredState, Row, Store, StoreError};
 use acp_wire_model::entry::Action;
 
 use crate::{
@@ -19,12 +19,12 @@ fn chain(before: &[u8; 32], entry: &[u8]) -> [u8; 32] {
 }
 
 /// Opens the store and verifies the entries since its newest snapshot. Blocks; no other task runs yet.
-pub(crate) fn open(directory: &Path) -> Result<(Store, Recovered), StoreError> {
+pub(crate) fn open(directory: &Path) -> Result<(Store, RecoveredState), StoreError> {
     Store::open(directory, chain)
 }
 
 /// Returns the state at the end of the stored log.
-pub(crate) async fn bring_up(store: &Store, recovered: &Recovered) -> Result<State, RunError> {
+pub(crate) async fn bring_up(store: &Store, recovered: &RecoveredState) -> Result<State, RunError> {
     let mut state = match &recovered.snapshot {
         Some(snapshot) => State::restore(&snapshot.bytes)?,
         None => State::default(),

@@ -12,7 +12,7 @@ use std::{
 
 use acp_base::{BootInstant, ByteSize, Failure, Mutex, Name, Uid};
 use acp_core_cdb::{Nodes, Record, SlotView, Spec, State, View as Object};
-use acp_core_place::{Host, Node, Ranked, System, Thing, View, Why, best, rank, refusals};
+use acp_core_place::{Host, Node, Prerequisite, RankedNode, RejectReason, System, View, best, rank, refusals};
 use acp_core_system::command_line::Accelerator;
 use acp_io_daemon::boot_now;
 use acp_wire_model::{
@@ -81,7 +81,7 @@ impl Placer {
             if let Some((node, _share)) = best(&ranked) {
                 return Ok(node.clone());
             }
-            let is_anybody_silent = ranked.iter().any(|(_node, share)| *share == Err(Why::Silent));
+            let is_anybody_silent = ranked.iter().any(|(_node, share)| *share == Err(RejectReason::Silent));
             if !is_anybody_silent || Instant::now() >= until {
                 let why = refusals(&ranked).join("\n  ");
                 return Err(Failure::precondition(format!("no node can run system {name}:\n  {why}")));
@@ -91,7 +91,7 @@ impl Placer {
     }
 
     /// Ranks the nodes for an existing system.
-    pub(crate) fn rank(&self, view: View, system: &System) -> Vec<Ranked> {
+    pub(crate) fn rank(&self, view: View, system: &System) -> Vec<RankedNode> {
         rank(&with(&mut self.recent.lock(), view, false), system)
     }
 
@@ -168,7 +168,7 @@ type Recent = VecDeque<(Instant, System)>;
 
 /// Ranks the nodes for a new system, and remembers it on the best one. Other new systems are counted as running,
 /// because most are started immediately. If no node has room then, they are counted as they are.
-fn choose(recent: &mut Recent, view: View, system: &System) -> Vec<Ranked> {
+fn choose(recent: &mut Recent, view: View, system: &System) -> Vec<RankedNode> {
     let mut ranked = rank(&with(recent, view.clone(), true), system);
     if best(&ranked).is_none() {
         ranked = rank(&with(recent, view, false), system);
@@ -255,12 +255,12 @@ fn is_on(object: &Object, spec: &SystemSpec) -> bool {
 }
 
 /// Returns where a pool, network or firewall exists, and the nodes on which a pool does not work.
-fn thing(object: &Object, record: &Record) -> Thing {
+fn thing(object: &Object, record: &Record) -> Prerequisite {
     let nodes = match &record.nodes {
         Nodes::Every => None,
         Nodes::These(nodes) => Some(nodes.clone()),
     };
-    let mut thing = Thing { nodes, ..Thing::default() };
+    let mut thing = Prerequisite { nodes, ..Prerequisite::default() };
     for slot in object.slots.iter().filter(|slot| record.kind == Kind::Pool && slot.facet == Facet::Status) {
         let status: Option<PoolStatus> = serde_json::from_str(slot.data.text()).ok();
         let Some((node, PoolStatus { state, reason, .. })) = node_of(slot).zip(status) else { continue };

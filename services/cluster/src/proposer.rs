@@ -18,7 +18,7 @@ use acp_io_failpoint::point;
 use acp_io_varlink::CallContext;
 use acp_wire_api::{
     Method,
-    hub::{Proposal, Propose, ProposeReply, ProposeRequest, Proposed, ReadIndex},
+    hub::{Proposal, ProposalResult, Propose, ProposeReply, ProposeRequest, ReadIndex},
 };
 use tokio::{
     sync::{Mutex, mpsc, oneshot, watch},
@@ -27,7 +27,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    following::Following,
+    follower_status::FollowerHandle,
     peers::Peers,
     source::{Source, hubs},
 };
@@ -61,18 +61,18 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
 /// A proposal and its caller.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct PendingProposal {
     /// The proposed action.
     pub(crate) proposal: Proposal,
     /// Size as JSON, in bytes.
     pub(crate) bytes: usize,
     /// Receives the index of the entry.
-    pub(crate) answer: Answer,
+    pub(crate) answer: ProposalReplySender,
 }
 
 /// Result of a proposal.
 #[derive(Clone, Debug)]
-pub(crate) struct Ordered {
+pub(crate) struct ProposalOutcome {
     /// Index of the entry, or 0 if the proposal is not in the log.
     pub(crate) index: u64,
     /// Reason why it was rejected.
@@ -80,28 +80,28 @@ pub(crate) struct Ordered {
 }
 
 /// Receives the result. A failure means that the proposal is not in the log, or that this is unknown.
-type Answer = oneshot::Sender<Result<Ordered, Failure>>;
+type ProposalReplySender = oneshot::Sender<Result<ProposalOutcome, Failure>>;
 
 /// Client for the hubs. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Hubs {
     client: Client,
     peers: watch::Receiver<Arc<Peers>>,
-    following: Following,
+    following: FollowerHandle,
 }
 
 /// An open connection to a hub, reused for the next batch.
-pub(crate) type Kept = Option<(Source, Conversation)>;
+pub(crate) type CachedConnection = Option<(Source, Conversation)>;
 
 impl Hubs {
-    pub(crate) const fn new(client: Client, peers: watch::Receiver<Arc<Peers>>, following: Following) -> Self {
+    pub(crate) const fn new(client: Client, peers: watch::Receiver<Arc<Peers>>, following: FollowerHandle) -> Self {
         Self { client, peers, following }
     }
 
     /// Returns all hubs. The one that the follower uses comes first, because it answers.
     fn all(&self) -> Vec<Source> {
         let mut hubs = hubs(&self.peers.borrow());
-        if let Some(followed) = self.following.told().source.filter(Source::is_hub) {
+        if let Some(followed) = self.following.status().source.filter(Source::is_hub) {
             hubs.retain(|hub| *hub != followed);
             hubs.insert(0, followed);
         }
@@ -129,7 +129,11 @@ impl Hubs {
     }
 
     /// Proposes entries to one of the hubs.
-    pub(crate) async fn propose(&self, request: &ProposeRequest, kept: &mut Kept) -> Result<ProposeReply, Failure> {
+    pub(crate) async fn propose(
+        &self,
+        request: &ProposeRequest,
+        kept: &mut CachedConnection,
+    ) -> Result<ProposeReply, Failure> {
         let deadline = Instant::now() + ORDER_MAX;
         loop {
             let (mut failure, mut hopeless) = (nobody(), None);
@@ -157,7 +161,7 @@ impl Hubs {
         &self,
         hub: Source,
         request: &ProposeRequest,
-        kept: &mut Kept,
+        kept: &mut CachedConnection,
         reach: Duration,
         deadline: Instant,
     ) -> Result<ProposeReply, Failure> {
@@ -207,12 +211,12 @@ fn nobody() -> Failure {
 #[derive(Debug)]
 pub(crate) struct Proposer {
     hubs: Hubs,
-    queue: Mutex<mpsc::Receiver<Asked>>,
+    queue: Mutex<mpsc::Receiver<PendingProposal>>,
 }
 
 impl Proposer {
     /// Starts the lanes. They run until the daemon is drained.
-    pub(crate) fn start(hubs: Hubs, queue: mpsc::Receiver<Asked>, tasks: &Tasks, drain: &CancellationToken) {
+    pub(crate) fn start(hubs: Hubs, queue: mpsc::Receiver<PendingProposal>, tasks: &Tasks, drain: &CancellationToken) {
         let proposer = Arc::new(Self { hubs, queue: Mutex::new(queue) });
         for _lane in 0..LANES {
             tasks.spawn("proposer", Arc::clone(&proposer).run(drain.clone()));
@@ -234,7 +238,7 @@ impl Proposer {
     }
 
     /// Collects waiting proposals, up to the limits of a batch.
-    async fn gather(&self) -> Vec<Asked> {
+    async fn gather(&self) -> Vec<PendingProposal> {
         let mut queue = self.queue.lock().await;
         let Some(first) = queue.recv().await else { return Vec::new() };
         let mut bytes = first.bytes;
@@ -250,7 +254,7 @@ impl Proposer {
     }
 
     /// Sends one batch and answers its callers. A caller may have stopped waiting.
-    async fn settle(&self, batch: Vec<Asked>, kept: &mut Kept) {
+    async fn settle(&self, batch: Vec<PendingProposal>, kept: &mut CachedConnection) {
         let (entries, answers): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|asked| (asked.proposal, asked.answer)).unzip();
         let taken = point("cluster.write.taken").map_err(Failure::from);
@@ -273,15 +277,15 @@ impl Proposer {
     }
 }
 
-fn turn_away(answers: Vec<Answer>, failure: &Failure) {
+fn turn_away(answers: Vec<ProposalReplySender>, failure: &Failure) {
     for answer in answers {
         drop(answer.send(Err(failure.clone())));
     }
 }
 
 /// Converts the hub's answer to the result of a proposal.
-pub(crate) fn settled(outcome: Proposed) -> Ordered {
-    let Proposed { index, code, refused } = outcome;
+pub(crate) fn settled(outcome: ProposalResult) -> ProposalOutcome {
+    let ProposalResult { index, code, refused } = outcome;
     let refused = match refused {
         None if index > 0 => None,
         None => {
@@ -293,5 +297,5 @@ pub(crate) fn settled(outcome: Proposed) -> Ordered {
             Some(Failure::new(code, reason))
         }
     };
-    Ordered { index, refused }
+    ProposalOutcome { index, refused }
 }

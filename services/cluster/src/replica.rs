@@ -7,17 +7,17 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_core_cdb::{Image, State};
-use acp_io_failpoint::{Injected, point};
-use acp_io_store::{Anchor, Appending, Row, Snapshot, Store, StoreError};
+use acp_io_failpoint::{InjectedFailure, point};
+use acp_io_store::{Anchor, PendingAppend, Row, Snapshot, Store, StoreError};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
 
 use crate::{
-    entry_verifier::{ProvenEntry, Restored},
+    entry_verifier::{RestoredSnapshot, VerifiedEntry},
     error::sentence,
-    service::{Committed, Handle},
+    service::{CommitOutcome, Handle},
 };
 
 /// Interval at which entries that this node's hub has stored are also stored here. Each write syncs the disk, which
@@ -39,18 +39,18 @@ pub(crate) struct Replica {
     at: Anchor,
     /// Time at which it was stored.
     since: Instant,
-    storing: Option<Storing>,
-    behind: Behind,
+    storing: Option<PendingWrite>,
+    behind: UnstoredEntries,
 }
 
 /// Entries that are applied but only stored by this node's hub so far.
 #[derive(Debug, Default)]
-struct Behind {
+struct UnstoredEntries {
     rows: Vec<Row>,
     bytes: usize,
 }
 
-impl Behind {
+impl UnstoredEntries {
     fn extend(&mut self, more: Self) {
         self.rows.extend(more.rows);
         self.bytes += more.bytes;
@@ -64,16 +64,16 @@ impl Behind {
 
 /// Entries that are being written to the disk while others are applied.
 #[derive(Debug)]
-struct Storing {
-    what: Behind,
-    done: Appending,
+struct PendingWrite {
+    what: UnstoredEntries,
+    done: PendingAppend,
 }
 
 impl Replica {
     /// Creates a replica whose store and database are at `at`. `noted` receives the index up to which the stored log is
     /// applied and its rejected entries are marked.
     pub(crate) fn new(store: Arc<Store>, database: Handle, noted: watch::Sender<u64>, at: Anchor) -> Self {
-        Self { store, database, noted, at, since: Instant::now(), storing: None, behind: Behind::default() }
+        Self { store, database, noted, at, since: Instant::now(), storing: None, behind: UnstoredEntries::default() }
     }
 
     /// Returns the database.
@@ -87,7 +87,7 @@ impl Replica {
     }
 
     /// Stores the next entries.
-    pub(crate) async fn store(&mut self, entries: &[ProvenEntry]) -> Result<(), StoreError> {
+    pub(crate) async fn store(&mut self, entries: &[VerifiedEntry]) -> Result<(), StoreError> {
         let rows = self.rows(entries);
         let last = rows.last().map_or(self.at, anchor);
         self.store.append(rows).await?;
@@ -95,7 +95,7 @@ impl Replica {
     }
 
     /// Applies entries that have just been stored. Returns the reason if the replica has stalled.
-    pub(crate) async fn apply(&self, entries: Vec<ProvenEntry>) -> Result<Option<String>, StoreError> {
+    pub(crate) async fn apply(&self, entries: Vec<VerifiedEntry>) -> Result<Option<String>, StoreError> {
         let committed = self.commit(entries).await?;
         if !committed.refusals.is_empty()
             && let Err(error) = self.store.refuse(committed.refusals).await
@@ -108,7 +108,7 @@ impl Replica {
     }
 
     /// Applies the next entries of this node's hub before they are stored here. [`Self::keep_up`] stores them.
-    pub(crate) async fn run_ahead(&mut self, entries: Vec<ProvenEntry>) -> Result<Option<String>, StoreError> {
+    pub(crate) async fn run_ahead(&mut self, entries: Vec<VerifiedEntry>) -> Result<Option<String>, StoreError> {
         let mut rows = self.rows(&entries);
         let committed = self.commit(entries).await?;
         point("cluster.write.applied").map_err(not_stored)?;
@@ -117,7 +117,7 @@ impl Replica {
                 row.refused = Some(reason);
             }
         }
-        self.behind.extend(Behind { bytes: rows.iter().map(|row| row.bytes.len()).sum(), rows });
+        self.behind.extend(UnstoredEntries { bytes: rows.iter().map(|row| row.bytes.len()).sum(), rows });
         Ok(committed.stalled)
     }
 
@@ -150,11 +150,11 @@ impl Replica {
     async fn advance(&mut self) -> Result<(), StoreError> {
         if self.storing.is_none() {
             let done = self.store.begin_append(self.behind.rows.clone()).await?;
-            self.storing = Some(Storing { what: std::mem::take(&mut self.behind), done });
+            self.storing = Some(PendingWrite { what: std::mem::take(&mut self.behind), done });
         }
         let Some(storing) = &mut self.storing else { return Ok(()) };
         let done = storing.done.stored().await;
-        let Some(Storing { mut what, .. }) = self.storing.take() else { return done };
+        let Some(PendingWrite { mut what, .. }) = self.storing.take() else { return done };
         if done.is_err() {
             what.extend(std::mem::take(&mut self.behind));
             self.behind = what;
@@ -171,15 +171,15 @@ impl Replica {
         point("cluster.write.stored").map_err(not_stored)
     }
 
-    async fn commit(&self, entries: Vec<ProvenEntry>) -> Result<Committed, StoreError> {
+    async fn commit(&self, entries: Vec<VerifiedEntry>) -> Result<CommitOutcome, StoreError> {
         self.database.commit(entries).await.map_err(|_ended| StoreError::Closed)
     }
 
     /// Replaces the whole state.
-    pub(crate) async fn install(&mut self, restored: Restored) -> Result<(), StoreError> {
-        let Restored { state, bytes } = restored;
+    pub(crate) async fn install(&mut self, restored: RestoredSnapshot) -> Result<(), StoreError> {
+        let RestoredSnapshot { state, bytes } = restored;
         // The store completes the running write before it stores the state.
-        (self.storing, self.behind) = (None, Behind::default());
+        (self.storing, self.behind) = (None, UnstoredEntries::default());
         let at = Anchor { index: state.index(), hash: state.hash().bytes(), time_ms: state.time().0 };
         self.store.reset(Snapshot { at, bytes }).await?;
         point("cluster.install.stored").map_err(not_stored)?;
@@ -196,10 +196,10 @@ impl Replica {
         self.behind.rows.last().or(storing).map_or(self.at, anchor)
     }
 
-    fn rows(&self, entries: &[ProvenEntry]) -> Vec<Row> {
+    fn rows(&self, entries: &[VerifiedEntry]) -> Vec<Row> {
         let last = self.last();
         let mut time_ms = last.time_ms;
-        let row = |(proven, index): (&ProvenEntry, u64)| {
+        let row = |(proven, index): (&VerifiedEntry, u64)| {
             // An entry that cannot be decoded stalls the replica. Until then, it has the time of the previous entry.
             time_ms = proven.entry.as_ref().map_or(time_ms, |entry| entry.time.0);
             Row { index, hash: proven.hash.bytes(), time_ms, bytes: proven.bytes.clone(), refused: None }
@@ -209,15 +209,15 @@ impl Replica {
 }
 
 /// Encodes the state, so that it can be stored. This is slow: call it on a separate thread.
-pub(crate) fn encoded(state: State) -> Option<Restored> {
+pub(crate) fn encoded(state: State) -> Option<RestoredSnapshot> {
     let bytes = state.image().map(Image::encode)?;
-    Some(Restored { state, bytes })
+    Some(RestoredSnapshot { state, bytes })
 }
 
 fn anchor(row: &Row) -> Anchor {
     Anchor { index: row.index, hash: row.hash, time_ms: row.time_ms }
 }
 
-fn not_stored(injected: Injected) -> StoreError {
+fn not_stored(injected: InjectedFailure) -> StoreError {
     StoreError::Io { doing: "store entries", source: injected.into() }
 }

@@ -15,10 +15,10 @@ use acp_core_cdb::{Changes, Cursor, Database, Event, Outcome, Record, RemoteSlot
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use handle::{Found, Handle, Heartbeat};
+pub(crate) use handle::{Handle, Heartbeat, ObjectLookup};
 
-use self::handle::{Look, Request};
-use crate::{entry_verifier::ProvenEntry, epoch::Epoch, metrics, peers::Peers, proposer::PROPOSALS_MAX};
+use self::handle::{Request, StateQuery};
+use crate::{entry_verifier::VerifiedEntry, epoch::Epoch, metrics, peers::Peers, proposer::PROPOSALS_MAX};
 
 /// Maximum number of waiting requests. Beyond that, callers wait. The task answers hundreds of thousands per second.
 const REQUESTS_MAX: usize = 1_024;
@@ -39,7 +39,7 @@ const WRITTEN_MAX: usize = PROPOSALS_MAX;
 
 /// Position and size of a replica.
 #[derive(Clone, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct ReplicaStatus {
     /// ID of the cluster, or `None` before the first entry.
     pub(crate) cluster: Option<Uid>,
     /// Epoch, or `None` before the first entry.
@@ -76,7 +76,7 @@ pub(crate) enum WatchBatch {
 
 /// State at the start of a watch.
 #[derive(Debug)]
-pub(crate) struct Beginning {
+pub(crate) struct WatchStart {
     /// All objects.
     pub(crate) views: Vec<View>,
     /// Position to continue from.
@@ -87,7 +87,7 @@ pub(crate) struct Beginning {
 
 /// Result of applying a batch.
 #[derive(Debug, Default)]
-pub(crate) struct Committed {
+pub(crate) struct CommitOutcome {
     /// Rejected entries with their reasons.
     pub(crate) refusals: Vec<(u64, String)>,
     /// Reason why no further entries are applied, if there is one.
@@ -96,7 +96,7 @@ pub(crate) struct Committed {
 
 /// A watch that waits for changes after its position.
 #[derive(Debug)]
-struct Parked {
+struct ParkedWatch {
     position: u64,
     filter: Arc<WatchFilter>,
     answer: oneshot::Sender<WatchBatch>,
@@ -132,14 +132,14 @@ impl Snapshots {
 
 /// Everything that affects the member list: version of the membership, of this node's own object, the epoch, and the
 /// number of replaced states.
-type Seen = (u64, Option<u64>, Option<EpochId>, u64);
+type MembershipVersion = (u64, Option<u64>, Option<EpochId>, u64);
 
 /// Publishes the member list whenever it changes.
 #[derive(Debug)]
 pub(crate) struct Announcer {
     node: Uid,
     name: Name,
-    seen: Seen,
+    seen: MembershipVersion,
     replaced: u64,
     peers: watch::Sender<Arc<Peers>>,
 }
@@ -152,7 +152,7 @@ impl Announcer {
     }
 
     /// Returns a receiver of the member list.
-    pub(crate) fn told(&self) -> watch::Receiver<Arc<Peers>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Peers>> {
         self.peers.subscribe()
     }
 
@@ -167,7 +167,7 @@ impl Announcer {
         }
     }
 
-    fn version(state: &State, node: Uid, replaced: u64) -> Seen {
+    fn version(state: &State, node: Uid, replaced: u64) -> MembershipVersion {
         let own = state.get(node).map(|record| record.version);
         (state.members().revision(), own, state.epoch(), replaced)
     }
@@ -184,7 +184,7 @@ pub(crate) struct Service {
     written: VecDeque<(u64, Arc<Record>)>,
     boot: Uid,
     requests: mpsc::Receiver<Request>,
-    parked: Vec<Parked>,
+    parked: Vec<ParkedWatch>,
     waiting: BTreeMap<u64, Vec<oneshot::Sender<Result<(), Failure>>>>,
     snapshots: Snapshots,
     /// Notified when this node's reporters have changed slots.
@@ -242,9 +242,10 @@ impl Service {
             Request::Commit { entries, answer } => drop(answer.send(self.commit(entries))),
             Request::Replace { state, answer } => drop(answer.send(self.replace(*state))),
             Request::Written { index, uid, answer } => drop(answer.send(self.written(index, uid))),
-            Request::Look(Look(look)) => look(self.database.state()),
+            Request::Look(StateQuery(look)) => look(self.database.state()),
             Request::Get { kind, key, uids, answer } => {
-                let found = self.database.get(kind, &key).map(|view| Found::new(self.database.state(), view, uids));
+                let found =
+                    self.database.get(kind, &key).map(|view| ObjectLookup::new(self.database.state(), view, uids));
                 drop(answer.send(found));
             }
             Request::List { kinds, answer } => {
@@ -258,13 +259,13 @@ impl Service {
                 drop(answer.send(published));
             }
             Request::Said { answer } => drop(answer.send(self.database.take_said())),
-            Request::Hear { heard, stood, answer } => drop(answer.send(self.hear(heard, stood))),
+            Request::Hear { heard, stood, answer } => drop(answer.send(self.store_remote_slots(heard, stood))),
             Request::Begin { filter, answer } => {
                 let (views, position) = self.database.watch_state(&filter);
-                drop(answer.send(Beginning { views, position, cursor: self.cursor(position) }));
+                drop(answer.send(WatchStart { views, position, cursor: self.cursor(position) }));
             }
             Request::Resume { cursor, answer } => drop(answer.send(self.database.resume(&cursor, self.boot))),
-            Request::Follow(parked) => self.tell_or_park(parked),
+            Request::Follow(parked) => self.answer_or_park(parked),
             Request::Reach { index, answer } => self.reach(index, answer),
             Request::Image { answer } => drop(answer.send(self.database.state().image())),
             Request::Standing { answer } => drop(answer.send(self.standing())),
@@ -272,7 +273,7 @@ impl Service {
     }
 
     /// Stores slots of other nodes. Returns the positions of those whose objects are not known here.
-    fn hear(&mut self, heard: Vec<RemoteSlot>, stood: Vec<Heartbeat>) -> Vec<usize> {
+    fn store_remote_slots(&mut self, heard: Vec<RemoteSlot>, stood: Vec<Heartbeat>) -> Vec<usize> {
         let mut unknown = Vec::new();
         for (place, heard) in heard.into_iter().enumerate() {
             let (node, reporter) = (heard.origin, Arc::clone(&heard.slot.reporter));
@@ -292,9 +293,9 @@ impl Service {
     }
 
     /// Applies a batch of entries.
-    fn commit(&mut self, entries: Vec<ProvenEntry>) -> Committed {
-        let mut committed = Committed::default();
-        for ProvenEntry { entry, hash, .. } in entries {
+    fn commit(&mut self, entries: Vec<VerifiedEntry>) -> CommitOutcome {
+        let mut committed = CommitOutcome::default();
+        for VerifiedEntry { entry, hash, .. } in entries {
             let outcome = self.database.follow(entry, hash);
             metrics::outcome(&outcome);
             let index = self.database.state().index();
@@ -393,12 +394,12 @@ impl Service {
     fn wake(&mut self) {
         for parked in std::mem::take(&mut self.parked) {
             if !parked.answer.is_closed() {
-                self.tell_or_park(parked);
+                self.answer_or_park(parked);
             }
         }
     }
 
-    fn tell_or_park(&mut self, mut parked: Parked) {
+    fn answer_or_park(&mut self, mut parked: ParkedWatch) {
         loop {
             match self.database.changes(parked.position, &parked.filter) {
                 Changes::Lost => return drop(parked.answer.send(WatchBatch::Lost)),
@@ -415,7 +416,7 @@ impl Service {
         }
     }
 
-    fn park(&mut self, parked: Parked) {
+    fn park(&mut self, parked: ParkedWatch) {
         if self.parked.len() >= PARKED_SWEEP {
             self.parked.retain(|parked| !parked.answer.is_closed());
         }
@@ -429,9 +430,9 @@ impl Service {
         Cursor { epoch, index: state.index(), boot: self.boot, number }
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> ReplicaStatus {
         let state = self.database.state();
-        Standing {
+        ReplicaStatus {
             cluster: state.identity().map(|identity| identity.cluster),
             epoch: state.epoch().map(Epoch::from),
             feature_level: state.feature_level(),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     console::Console,
     disks::Disks,
-    error::{Trouble, While as _},
+    error::{ContainerError, ErrorContext as _},
     image::Image,
     scratch::{DIRECTORY, RESOLV_CONF, ROOT},
 };
@@ -81,7 +81,7 @@ impl Bundle {
         container: &Container,
         disks: &Disks,
         console: &Console,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, ContainerError> {
         let image = Image::open(archive, console)?;
         image.mount(disks.own.as_deref().unwrap_or(instance))?;
         let said = image.description()?;

@@ -107,9 +107,9 @@ pub(crate) fn run(mut command: Command) -> io::Result<(u8, String)> {
 
 /// While this value exists, a program may leave a process behind that is registered later.
 #[derive(Debug)]
-pub(crate) struct Leaving(());
+pub(crate) struct OrphanGuard(());
 
-impl Leaving {
+impl OrphanGuard {
     pub(crate) fn begin() -> Self {
         children().leaving += 1;
         Self(())
@@ -121,7 +121,7 @@ impl Leaving {
     }
 }
 
-impl Drop for Leaving {
+impl Drop for OrphanGuard {
     fn drop(&mut self) {
         let mut children = children();
         children.leaving -= 1;
@@ -149,7 +149,7 @@ mod tests {
             command
         };
         // The program leaves a process behind that ends later, as an orphan.
-        let leaving = Leaving::begin();
+        let leaving = OrphanGuard::begin();
         let (status, pid) = run(sh("sleep 0.2 2>&- & echo $! >&2; exit 7")).expect("there is a shell");
         let pid = Pid::from_raw(pid.trim().parse().expect("a number")).expect("not 0");
         leaving.name(pid);

@@ -26,11 +26,11 @@ const LOG_BYTES_MAX: u64 = 256 << 20;
 pub(crate) struct Console {
     log: File,
     log_bytes_max: u64,
-    ends: Mutex<Ends>,
+    ends: Mutex<Connections>,
 }
 
 #[derive(Debug, Default)]
-struct Ends {
+struct Connections {
     reader: Option<UnixStream>,
     terminal: Option<OwnedFd>,
     /// Whether the program's last line has no end yet.
@@ -92,7 +92,7 @@ impl Console {
         }
     }
 
-    fn ends(&self) -> MutexGuard<'_, Ends> {
+    fn ends(&self) -> MutexGuard<'_, Connections> {
         self.ends.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -18,7 +18,7 @@ use rustix::{
 };
 
 use crate::{
-    error::{Trouble, While as _},
+    error::{ContainerError, ErrorContext as _},
     image,
     scratch::DIRECTORY,
 };
@@ -38,7 +38,7 @@ pub(crate) struct Disks {
 
 impl Disks {
     /// Attaches the detached mounts, in the order of their paths in the container.
-    pub(crate) fn attach(mounts: &[OwnedFd], places: &[String]) -> Result<Self, Trouble> {
+    pub(crate) fn attach(mounts: &[OwnedFd], places: &[String]) -> Result<Self, ContainerError> {
         let mut disks = Self::default();
         for (number, (mount, place)) in mounts.iter().zip(places).enumerate() {
             let here = format!("{DIRECTORY}/disk{number}");
@@ -59,7 +59,7 @@ impl Disks {
     }
     /// Fills each new disk with the container's files at its path, including owners and modes. So programs find the
     /// files of their image and can write to them. An empty disk belongs to the user of the container's program.
-    pub(crate) fn fill(&self, root: &str, user: (u32, u32)) -> Result<(), Trouble> {
+    pub(crate) fn fill(&self, root: &str, user: (u32, u32)) -> Result<(), ContainerError> {
         let mut shown = vec![(EVERYTHING, root)];
         for (place, files) in &self.others {
             if !Path::new(files).exists() {

@@ -5,7 +5,7 @@ use std::io;
 /// A failed action, with the error.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {doing}: {source}")]
-pub(crate) struct Trouble {
+pub(crate) struct ContainerError {
     doing: String,
     source: io::Error,
 }
@@ -14,12 +14,12 @@ pub(crate) struct Trouble {
 pub(crate) fn or_not<T, E>(_result: Result<T, E>) {}
 
 /// Adds the attempted action to an error.
-pub(crate) trait While<T> {
-    fn trying(self, doing: impl Into<String>) -> Result<T, Trouble>;
+pub(crate) trait ErrorContext<T> {
+    fn trying(self, doing: impl Into<String>) -> Result<T, ContainerError>;
 }
 
-impl<T, E: Into<io::Error>> While<T> for Result<T, E> {
-    fn trying(self, doing: impl Into<String>) -> Result<T, Trouble> {
-        self.map_err(|source| Trouble { doing: doing.into(), source: source.into() })
+impl<T, E: Into<io::Error>> ErrorContext<T> for Result<T, E> {
+    fn trying(self, doing: impl Into<String>) -> Result<T, ContainerError> {
+        self.map_err(|source| ContainerError { doing: doing.into(), source: source.into() })
     }
 }

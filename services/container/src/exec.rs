@@ -21,9 +21,9 @@ use rustix::{
 use crate::{
     children,
     error::or_not,
-    machine::Machine,
-    processes::Held,
-    runc::{self, Started},
+    lifecycle::Machine,
+    processes::ProcessHandle,
+    runc::{self, StartedProcess},
 };
 
 /// Maximum number of programs at the same time: enough for some users and their scripts. Each needs several threads
@@ -42,9 +42,9 @@ const NOT_UP: &str = "the container's main program is not running; to see its ou
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts a running program. Ends when it is dropped.
-struct Place;
+struct ExecSlot;
 
-impl Drop for Place {
+impl Drop for ExecSlot {
     fn drop(&mut self) {
         RUNNING.fetch_sub(1, Ordering::Relaxed);
     }
@@ -55,7 +55,7 @@ pub(crate) fn begin(machine: &Arc<Machine>, program: Program, way: UnixStream) -
     if program.command.is_empty() {
         return Err("the command is empty".to_owned());
     }
-    let place = Place;
+    let place = ExecSlot;
     if RUNNING.fetch_add(1, Ordering::Relaxed) >= PROGRAMS_MAX {
         return Err(format!(
             "{PROGRAMS_MAX} programs are already running in the container, which is the limit; wait until one has \
@@ -68,10 +68,10 @@ pub(crate) fn begin(machine: &Arc<Machine>, program: Program, way: UnixStream) -
         let _place = place;
         let is_up = if machine.is_up() { Ok(()) } else { Err(io::Error::other(NOT_UP)) };
         let status = is_up.and_then(|()| run(program, &way)).unwrap_or_else(|error| {
-            say(&way, &Frame::Errors(format!("{error}\n").into_bytes()));
+            send_frame(&way, &Frame::Errors(format!("{error}\n").into_bytes()));
             NOT_STARTED
         });
-        say(&way, &Frame::Ended(status));
+        send_frame(&way, &Frame::Ended(status));
     });
     begun.map(drop).map_err(|error| format!("cannot start another program in the container: {error}"))
 }
@@ -86,9 +86,9 @@ fn run(Program { command, terminal }: Program, way: &UnixStream) -> io::Result<u
     let heard = way.try_clone()?;
     let rest = [vec![runc::NAME.to_owned()], command].concat();
     let Some(size) = terminal else { return run_plain(&rest, way, heard) };
-    let Started { pid, terminal } = runc::start("exec", &rest)?;
+    let StartedProcess { pid, terminal } = runc::start("exec", &rest)?;
     resize(&terminal, size);
-    let (typed, program) = (terminal.try_clone()?, Held::new(pid));
+    let (typed, program) = (terminal.try_clone()?, ProcessHandle::new(pid));
     in_thread(move || {
         let mut keys = File::from(typed);
         listen(heard, |frame| match frame {
@@ -101,7 +101,7 @@ fn run(Program { command, terminal }: Program, way: &UnixStream) -> io::Result<u
         });
         program.signal(Signal::HUP);
     })?;
-    tell(File::from(terminal), way, Frame::Bytes);
+    forward_output(File::from(terminal), way, Frame::Bytes);
     Ok(children::wait(pid))
 }
 
@@ -113,7 +113,7 @@ fn run_plain(rest: &[String], way: &UnixStream, heard: UnixStream) -> io::Result
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = children::spawn(&mut command).map_err(runc::missing)?;
     let pid = Pid::from_child(&child);
-    let program = Held::new(pid);
+    let program = ProcessHandle::new(pid);
     let mut keys = child.stdin.take();
     in_thread(move || {
         listen(heard, |frame| match (frame, &mut keys) {
@@ -134,9 +134,9 @@ fn run_plain(rest: &[String], way: &UnixStream, heard: UnixStream) -> io::Result
 
 fn pass_on(child: &mut Child, way: &UnixStream) -> io::Result<()> {
     let (output, errors, other) = (child.stdout.take(), child.stderr.take(), way.try_clone()?);
-    let errors = in_thread(move || errors.map(|errors| tell(errors, &other, Frame::Errors)))?;
+    let errors = in_thread(move || errors.map(|errors| forward_output(errors, &other, Frame::Errors)))?;
     if let Some(output) = output {
-        tell(output, way, Frame::Bytes);
+        forward_output(output, way, Frame::Bytes);
     }
     errors.join().map(drop).map_err(|_panic| io::Error::other("what it said was not passed on"))
 }
@@ -159,15 +159,15 @@ fn listen(mut heard: UnixStream, mut take: impl FnMut(Frame) -> io::Result<()>) 
 }
 
 /// Forwards the output of a program until its end.
-fn tell(mut source: impl Read, way: &UnixStream, frame: fn(Vec<u8>) -> Frame) {
+fn forward_output(mut source: impl Read, way: &UnixStream, frame: fn(Vec<u8>) -> Frame) {
     let mut chunk = [0; CHUNK_BYTES];
     while let Ok(count @ 1..) = source.read(&mut chunk) {
-        say(way, &frame(chunk[..count].to_vec()));
+        send_frame(way, &frame(chunk[..count].to_vec()));
     }
 }
 
 /// Sends a frame. Frames are smaller than what a socket accepts at once, so frames of different threads do not mix.
-fn say(mut way: &UnixStream, frame: &Frame) {
+fn send_frame(mut way: &UnixStream, frame: &Frame) {
     // The client may have disconnected.
     drop(way.write_all(&frame.encode()));
 }

@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use crate::{
     children,
     console::Console,
-    error::{Trouble, While as _},
+    error::{ContainerError, ErrorContext as _},
     inherited::rewound,
     scratch::ROOT,
 };
@@ -45,7 +45,7 @@ pub(crate) struct Image {
 impl Image {
     /// Returns the unpacked image. Unpacks it if necessary. Other containers wait meanwhile, because they may use the
     /// same image.
-    pub(crate) fn open(archive: &OwnedFd, console: &Console) -> Result<Self, Trouble> {
+    pub(crate) fn open(archive: &OwnedFd, console: &Console) -> Result<Self, ContainerError> {
         let name = name(archive).trying("check its image")?;
         let directory = Path::new(IMAGES).join(name);
         let turn = File::create(Path::new(IMAGES).join(".lock")).trying("lock the directory of images")?;
@@ -65,7 +65,7 @@ impl Image {
     }
 
     /// Returns the configuration of the image for `runc`.
-    pub(crate) fn description(&self) -> Result<Value, Trouble> {
+    pub(crate) fn description(&self) -> Result<Value, ContainerError> {
         let file =
             File::open(self.directory.join("bundle/config.json")).trying("read the configuration of its image")?;
         serde_json::from_reader(io::BufReader::new(file))
@@ -75,7 +75,7 @@ impl Image {
 
     /// Mounts the image's files, with an overlay for the files that this container writes. These are in the directory
     /// `own`.
-    pub(crate) fn mount(&self, own: &str) -> Result<(), Trouble> {
+    pub(crate) fn mount(&self, own: &str) -> Result<(), ContainerError> {
         for part in ["written", "work"] {
             fs::create_dir_all(Path::new(own).join(part)).trying("create the directory for its changes")?;
         }
@@ -95,13 +95,13 @@ fn name(archive: &OwnedFd) -> io::Result<String> {
 
 /// Unpacks an archive into `half`, and moves that to its final path. After a failure, everything is deleted, because
 /// the node's disk may be full.
-fn unpack(archive: &OwnedFd, half: &Path, directory: &Path) -> Result<(), Trouble> {
+fn unpack(archive: &OwnedFd, half: &Path, directory: &Path) -> Result<(), ContainerError> {
     let unpacked = unpack_into(half, archive);
     let placed = unpacked.and_then(|()| fs::rename(half, directory).trying("rename its unpacked image"));
     placed.inspect_err(|_trouble| drop(fs::remove_dir_all(half)))
 }
 
-fn unpack_into(half: &Path, archive: &OwnedFd) -> Result<(), Trouble> {
+fn unpack_into(half: &Path, archive: &OwnedFd) -> Result<(), ContainerError> {
     let layout = half.join("layout");
     fs::create_dir_all(&layout).trying("create the directory for its image")?;
     let archive = rewound(archive).trying("read its image")?;

@@ -8,8 +8,8 @@ mod error;
 mod exec;
 mod image;
 mod inherited;
+mod lifecycle;
 mod links;
-mod machine;
 mod processes;
 mod qmp;
 mod runc;
@@ -31,8 +31,8 @@ use crate::{
     bundle::Bundle,
     console::Console,
     disks::Disks,
-    error::{Trouble, While as _},
-    machine::Machine,
+    error::{ContainerError, ErrorContext as _},
+    lifecycle::Machine,
 };
 
 const USAGE: &str =
@@ -61,7 +61,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Trouble> {
+fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), ContainerError> {
     let mut fixed = inherited::take(fds).trying("receive its descriptors")?;
     let mounts = fixed.split_off(FIXED.min(fixed.len()));
     let too_few = |_few: Vec<OwnedFd>| io::Error::other(USAGE);

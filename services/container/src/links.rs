@@ -11,25 +11,25 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::{
     children,
-    error::{Trouble, While as _, or_not},
+    error::{ContainerError, ErrorContext as _, or_not},
     scratch::RESOLV_CONF,
 };
 
-/// What every user of a container may do, as under Docker: serve ports below 1024, and ping.
+/// Sysctls that allow every user of a container to bind ports below 1024 and to ping, as under Docker.
 const RIGHTS: [(&str, &str); 2] =
     [("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0"), ("/proc/sys/net/ipv4/ping_group_range", "0 65535")];
 
-/// Gives those rights. A program that lacks one says so itself.
+/// Sets those sysctls. Errors are not fatal: a program that lacks a right reports that itself.
 pub(crate) fn give_rights() {
     RIGHTS.iter().for_each(|(path, value)| or_not(fs::write(path, value)));
 }
 
-pub(crate) fn set_loopback_up() -> Result<(), Trouble> {
+pub(crate) fn set_loopback_up() -> Result<(), ContainerError> {
     ip("link set lo up\n").trying("set its loopback link up")
 }
 
 /// Sets the addresses and the default route of a link. Existing ones are not an error.
-pub(crate) fn set(link: &Link) -> Result<(), Trouble> {
+pub(crate) fn set(link: &Link) -> Result<(), ContainerError> {
     ip(&commands(link)).trying(format!("set up its link {}", link.name))?;
     let is_first = || fs::metadata(RESOLV_CONF).map_or(true, |file| file.len() == 0);
     if link.name_servers.is_empty() || !(link.gateway.is_some() || is_first()) {

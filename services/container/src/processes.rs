@@ -32,9 +32,9 @@ pub(crate) fn signal(pid: Pid, signal: Signal) {
 
 /// A process that may end and whose pid may be reused before it is signalled.
 #[derive(Debug)]
-pub(crate) struct Held(Option<OwnedFd>);
+pub(crate) struct ProcessHandle(Option<OwnedFd>);
 
-impl Held {
+impl ProcessHandle {
     pub(crate) fn new(pid: Pid) -> Self {
         // If the process has already ended, no signal is needed.
         Self(pidfd_open(pid, PidfdFlags::empty()).ok())

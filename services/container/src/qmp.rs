@@ -17,7 +17,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{exec, links, machine::Machine};
+use crate::{exec, lifecycle::Machine, links};
 
 /// Maximum length of a command in bytes, the same as in QEMU's clients.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -41,7 +41,7 @@ impl<E: std::fmt::Display> From<E> for Refusal {
 pub(crate) fn serve(machine: &Arc<Machine>, listener: &UnixListener) {
     for client in listener.incoming().flatten() {
         machine.greet(&client);
-        let mut conversation = Conversation { client, buffer: Vec::new(), fds: VecDeque::new() };
+        let mut conversation = QmpSession { client, buffer: Vec::new(), fds: VecDeque::new() };
         while let Ok(Some(line)) = conversation.line() {
             machine.answer(&reply(machine, &line, &mut conversation.fds));
         }
@@ -49,13 +49,13 @@ pub(crate) fn serve(machine: &Arc<Machine>, listener: &UnixListener) {
     }
 }
 
-struct Conversation {
+struct QmpSession {
     client: UnixStream,
     buffer: Vec<u8>,
     fds: VecDeque<OwnedFd>,
 }
 
-impl Conversation {
+impl QmpSession {
     /// Returns the next line, or `None` if the client has disconnected.
     fn line(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {

@@ -15,7 +15,7 @@ use rustix::{
 };
 
 use crate::{
-    children::{self, Leaving},
+    children::{self, OrphanGuard},
     error::or_not,
     scratch::DIRECTORY,
 };
@@ -25,7 +25,7 @@ pub(crate) const NAME: &str = "container";
 
 /// A process with its terminal.
 #[derive(Debug)]
-pub(crate) struct Started {
+pub(crate) struct StartedProcess {
     pub(crate) pid: Pid,
     pub(crate) terminal: OwnedFd,
 }
@@ -65,14 +65,14 @@ impl PidFile {
 }
 
 /// Starts a process with a terminal. `verb` is `run` or `exec`, and `rest` contains the arguments after its options.
-pub(crate) fn start(verb: &str, rest: &[String]) -> io::Result<Started> {
+pub(crate) fn start(verb: &str, rest: &[String]) -> io::Result<StartedProcess> {
     let (socket, file) = (format!("terminal-{}", COUNT.fetch_add(1, Ordering::Relaxed)), PidFile::new());
     let listener = UnixListener::bind(format!("{DIRECTORY}/{socket}"))?;
     let mut command = command();
     command.args([verb, "--detach", "--console-socket", &socket, "--pid-file", file.name()]);
     command.args((verb == "exec").then_some("--tty")).args(rest);
     // `runc` ends and leaves the program to this process. It writes the pid to a file.
-    let leaving = Leaving::begin();
+    let leaving = OrphanGuard::begin();
     let ran = run(command);
     fs::remove_file(format!("{DIRECTORY}/{socket}"))?;
     ran?;
@@ -80,7 +80,7 @@ pub(crate) fn start(verb: &str, rest: &[String]) -> io::Result<Started> {
     let terminal = receive(&listener)?;
     let pid = file.take().ok_or_else(|| io::Error::other("runc did not report a process id"))?;
     leaving.name(pid);
-    Ok(Started { pid, terminal })
+    Ok(StartedProcess { pid, terminal })
 }
 
 /// Runs a command to its end.

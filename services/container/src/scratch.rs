@@ -5,7 +5,7 @@ use std::fs;
 
 use rustix::mount::{MountFlags, mount};
 
-use crate::error::{Trouble, While as _};
+use crate::error::{ContainerError, ErrorContext as _};
 
 /// The directory. It contains no files of the node.
 pub(crate) const DIRECTORY: &str = "/mnt";
@@ -19,7 +19,7 @@ pub(crate) const RESOLV_CONF: &str = "/mnt/resolv.conf";
 /// The size is much larger than the few small files.
 const OPTIONS: &std::ffi::CStr = c"mode=0755,size=16m";
 
-pub(crate) fn make() -> Result<(), Trouble> {
+pub(crate) fn make() -> Result<(), ContainerError> {
     mount("scratch", DIRECTORY, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, OPTIONS)
         .trying("create its runtime directory")?;
     fs::create_dir(ROOT).trying("create the mount point of its files")?;

@@ -1,12 +1,12 @@
 #![doc = include_str!("../README.md")]
 
 mod config;
+mod ingress_nodes;
 mod names;
 mod public;
 mod resolvers;
 mod service;
 mod upstream;
-mod ways_in;
 
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_wire_api::Interface;

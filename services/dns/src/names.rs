@@ -12,7 +12,7 @@ use acp_wire_model::{
     Kind, Object,
     host_name::HostName,
     network::NetworkSpec,
-    object::Declared,
+    object::DeclaredObject,
     prefix::Prefix,
     system::{NicSpec, SystemSpec},
     zone::{DEFAULT, PROBE, RESOLVER, ZoneSpec},
@@ -22,18 +22,18 @@ use crate::public::Public;
 
 /// A declared object that has names.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Named {
+pub(crate) enum NamedObject {
     /// A zone with its name.
     Zone(Name, ZoneSpec),
     /// A system with the addresses of its network interfaces.
     System(Name, Vec<(Name, IpAddr)>),
 }
 
-impl Named {
+impl NamedObject {
     /// Returns all declared objects with the versions of their specs.
     pub(crate) fn all(mirror: &Mirror) -> BTreeMap<Uid, (u64, Self)> {
         let networks = mirror.all::<NetworkSpec>().into_iter();
-        let subnet = |network: Declared<NetworkSpec>| {
+        let subnet = |network: DeclaredObject<NetworkSpec>| {
             Some((network.name, Prefix::of_bridge6(network.spec.address6.as_deref()?).ok()?))
         };
         let subnets = networks.filter_map(subnet).collect();
@@ -89,16 +89,21 @@ pub(crate) struct Nodes<'a> {
 
 /// Returns the names that this node answers: those of its zones. `has_upstream` states whether there is a name server
 /// for other names.
-pub(crate) fn names(node: &Name, all: &BTreeMap<Uid, (u64, Named)>, nodes: &Nodes<'_>, has_upstream: bool) -> Names {
+pub(crate) fn names(
+    node: &Name,
+    all: &BTreeMap<Uid, (u64, NamedObject)>,
+    nodes: &Nodes<'_>,
+    has_upstream: bool,
+) -> Names {
     let mut systems = BTreeMap::new();
     let mut names = Names::default();
     for (_, named) in all.values() {
-        if let Named::System(name, addresses) = named {
+        if let NamedObject::System(name, addresses) = named {
             systems.insert(name.host_name(), addresses);
         }
     }
     for (uid, (_, named)) in all {
-        let Named::Zone(name, spec) = named else { continue };
+        let NamedObject::Zone(name, spec) = named else { continue };
         if spec.nodes.as_ref().is_some_and(|nodes| !nodes.contains(node)) {
             continue;
         }
@@ -115,7 +120,7 @@ pub(crate) fn names(node: &Name, all: &BTreeMap<Uid, (u64, Named)>, nodes: &Node
             }
             for (host, at) in nodes.ways_in {
                 let addresses = nodes.members.iter().filter(|(name, _)| at.contains(name));
-                addresses.for_each(|(_, address)| zone.say(address, host.as_str()));
+                addresses.for_each(|(_, address)| zone.add_line(address, host.as_str()));
             }
             reasons.extend((!has_upstream).then(|| NO_UPSTREAM.to_owned()));
         }
@@ -149,10 +154,10 @@ impl Zone<'_> {
     /// Adds an address with its names. The first one is also the result of a reverse lookup.
     fn put(&mut self, address: impl fmt::Display, labels: &[String]) {
         let names: Vec<String> = labels.iter().map(|label| format!("{label}.{}", self.domain)).collect();
-        self.say(address, &names.join(" "));
+        self.add_line(address, &names.join(" "));
     }
 
-    fn say(&mut self, address: impl fmt::Display, names: &str) {
+    fn add_line(&mut self, address: impl fmt::Display, names: &str) {
         writeln!(self.hosts, "{address} {names}").expect("a text takes whatever is written");
         self.count += 1;
     }
@@ -164,12 +169,12 @@ mod tests {
 
     use super::*;
 
-    fn declared(objects: &[(Kind, &str, Value)]) -> BTreeMap<Uid, (u64, Named)> {
+    fn declared(objects: &[(Kind, &str, Value)]) -> BTreeMap<Uid, (u64, NamedObject)> {
         let subnets = BTreeMap::from([(name("new"), "fd00:77::1/64".parse().expect("a subnet"))]);
         let read = |(uid, (kind, name, spec)): (u128, &(Kind, &str, Value))| {
             let (uid, name, spec) = (Uid::from_u128(uid), (*name).to_owned(), spec.clone());
             let object = Object { kind: *kind, name, uid, version: 1, spec, slots: Vec::new() };
-            (uid, (1, Named::read(&object, &subnets).expect("it is readable")))
+            (uid, (1, NamedObject::read(&object, &subnets).expect("it is readable")))
         };
         (1..).zip(objects).map(read).collect()
     }

@@ -6,7 +6,7 @@ use std::{net::IpAddr, path::Path};
 use acp_core_netplan::bridge_link;
 use acp_io_client::{Client, Unit};
 use acp_wire_api::framework::SpawnUnitRequest;
-use acp_wire_model::{network::NetworkSpec, object::Declared, zone::RESOLVER};
+use acp_wire_model::{network::NetworkSpec, object::DeclaredObject, zone::RESOLVER};
 
 use crate::public::Public;
 
@@ -35,7 +35,7 @@ pub(crate) fn for_guests(state: &Path, wires: &[String]) -> Vec<String> {
 
 /// Returns arguments that exclude the bridges of physical networks. There are no guests behind them that use this node,
 /// and such a bridge may have the node's own address, on which everyone could then query all names.
-pub(crate) fn wires(networks: &[Declared<NetworkSpec>]) -> Vec<String> {
+pub(crate) fn wires(networks: &[DeclaredObject<NetworkSpec>]) -> Vec<String> {
     let wires = networks.iter().filter(|network| network.spec.uplink.is_some() || network.spec.trunk.is_some());
     let mut wires: Vec<String> =
         wires.map(|network| format!("--except-interface={}", bridge_link(network.uid))).collect();
@@ -135,7 +135,7 @@ mod tests {
     fn whoever_is_on_a_wire_of_the_site_is_no_guest() {
         let network = |uid, spec| {
             let spec = serde_json::from_value(spec).expect("a spec");
-            Declared { uid: Uid::from_u128(uid), name: "lan".parse().expect("a name"), version: 1, spec }
+            DeclaredObject { uid: Uid::from_u128(uid), name: "lan".parse().expect("a name"), version: 1, spec }
         };
         let networks = [
             network(1, json!({"address": "10.77.0.1/24"})),

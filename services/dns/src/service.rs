@@ -10,11 +10,11 @@ use acp_wire_model::{Kind, host_name::HostName, object::Facet, zone::ZoneStatus}
 
 use crate::{
     config::Config,
-    names::{Named, Names, Nodes, names},
+    ingress_nodes,
+    names::{NamedObject, Names, Nodes, names},
     public::Public,
     resolvers::{self, Resolver},
     upstream::servers,
-    ways_in,
 };
 
 /// Time for which changes are collected. dnsmasq does not answer while it reads its files, which takes 160 ms with
@@ -108,16 +108,16 @@ impl Service {
             return Ok(());
         }
         self.node = mirror.here().cloned().unwrap_or_else(|| self.node.clone());
-        let all = &Named::all(mirror);
+        let all = &NamedObject::all(mirror);
         self.list_members().await;
-        if let Ok(listed) = ways_in::list(&self.client).await {
+        if let Ok(listed) = ingress_nodes::list(&self.client).await {
             self.ways_in = listed;
         }
         let upstream = servers(self.config.name_servers.as_deref());
         let nodes = Nodes { members: &self.members, ways_in: &self.ways_in };
         let names = names(&self.node, all, &nodes, !upstream.is_empty());
-        let result = self.tell(&names, &upstream, &resolvers::wires(&mirror.all())).await;
-        let outside = self.tell_everybody(&names.public).await.err();
+        let result = self.update_resolvers(&names, &upstream, &resolvers::wires(&mirror.all())).await;
+        let outside = self.update_public_resolver(&names.public).await.err();
         let before = std::mem::take(&mut self.said);
         for (uid, (count, reasons)) in names.zones {
             let done = before.get(&uid).copied().unwrap_or(0);
@@ -134,7 +134,7 @@ impl Service {
         result
     }
 
-    async fn tell(&mut self, names: &Names, upstream: &str, wires: &[String]) -> Result<(), String> {
+    async fn update_resolvers(&mut self, names: &Names, upstream: &str, wires: &[String]) -> Result<(), String> {
         if names.zones.is_empty() {
             self.for_node.end().await?;
             return self.for_guests.end().await;
@@ -152,7 +152,7 @@ impl Service {
     }
 
     /// Updates the resolver for public zones at this node's address.
-    async fn tell_everybody(&mut self, public: &Public) -> Result<(), String> {
+    async fn update_public_resolver(&mut self, public: &Public) -> Result<(), String> {
         let own = self.members.iter().find(|(name, _)| *name == self.node).map(|(_, address)| *address);
         let address = self.config.public_address.or(own).filter(|_| !public.domains.is_empty());
         let Some(address) = address else {

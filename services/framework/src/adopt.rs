@@ -3,10 +3,10 @@
 use std::{io, sync::Arc};
 
 use acp_base::{Uid, sentence};
-use acp_core_supervise::{Input, Machine, Past};
+use acp_core_supervise::{Input, Machine, UnitHistory};
 use acp_io_cgroup::Group;
 use acp_io_failpoint::point;
-use acp_io_unit::{Process, is_bound_to, procfs, record::Started};
+use acp_io_unit::{Process, is_bound_to, procfs, record::StartRecord};
 
 use crate::{
     account::Account,
@@ -39,7 +39,7 @@ impl Service {
         for (name, template) in &boot {
             let name = UnitName { template: name.clone(), instance: None };
             if !self.units.contains_key(&name) {
-                self.add(name.clone(), Arc::clone(template), None, Past::default());
+                self.add(name.clone(), Arc::clone(template), None, UnitHistory::default());
                 self.feed(&name, Input::Start);
             }
         }
@@ -65,7 +65,7 @@ impl Service {
             );
             return;
         };
-        let past = Past { restarts: record.restarts, exit: record.exit.clone(), failed: record.failed.clone() };
+        let past = UnitHistory { restarts: record.restarts, exit: record.exit.clone(), failed: record.failed.clone() };
         if !self.add(name.clone(), template, Some(record.uid), past) {
             return;
         }
@@ -86,7 +86,7 @@ impl Service {
     }
 
     /// Adds a unit without a process. Returns whether this succeeded.
-    fn add(&mut self, name: UnitName, template: Arc<Template>, uid: Option<Uid>, past: Past) -> bool {
+    fn add(&mut self, name: UnitName, template: Arc<Template>, uid: Option<Uid>, past: UnitHistory) -> bool {
         let account: Account = match self.account(&template, &name) {
             Ok(account) => account,
             Err(failure) => {
@@ -105,7 +105,7 @@ impl Service {
     /// Adopts the unit's process, or determines how it ended meanwhile.
     fn adopt_process(&mut self, name: &UnitName, record: &UnitRecord) {
         let records = self.site.records(&name.to_string());
-        let started = Started::read(&records).filter(|started| started.boot == self.site.boot_id);
+        let started = StartRecord::read(&records).filter(|started| started.boot == self.site.boot_id);
         let main = match &started {
             Some(started) => open(name, started.pid, started.start),
             // The run directory was deleted. This is no reason to end a guest.
@@ -172,7 +172,7 @@ fn open(name: &UnitName, pid: u32, start: u64) -> Option<Process> {
 
 /// Takes duplicates of the listening sockets from the running process, so that the next process gets the same ones and
 /// no call is lost. If this fails for a socket, a new one is bound when the unit is restarted.
-fn retake_listeners(site: &crate::site::Site, unit: &mut Unit, main: &Process) {
+fn retake_listeners(site: &crate::unit_environment::UnitEnvironment, unit: &mut Unit, main: &Process) {
     let listening = unit.template.sockets.iter().filter(|socket| socket.pass == Pass::Listen);
     for (number, socket) in (FIRST_FD..).zip(listening) {
         let taken = i32::try_from(number).map_err(io::Error::other).and_then(|number| main.descriptor(number));

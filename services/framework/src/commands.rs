@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, os::fd::OwnedFd, sync::Arc};
 
 use acp_base::{Code, Failure};
-use acp_core_supervise::{Input, Machine, Past};
+use acp_core_supervise::{Input, Machine, UnitHistory};
 use acp_io_cgroup::Limits;
 use acp_io_daemon::Caller;
 use acp_wire_api::framework::SpawnUnitRequest;
@@ -18,7 +18,7 @@ use crate::{
     roles,
     service::Service,
     template::Template,
-    unit::{Answer, Goal, Unit, reply},
+    unit::{Goal, ReplySender, Unit, reply},
 };
 
 /// Maximum number of file descriptors for a unit, as defined by the interface.
@@ -34,19 +34,19 @@ const UNITS_MAX: usize = 20_000;
 #[derive(Debug)]
 pub(crate) enum Command {
     /// Start the unit. Answered when the start has succeeded or failed.
-    Start(UnitName, Answer),
+    Start(UnitName, ReplySender),
     /// Stop the unit. Answered when it has ended.
-    Stop(UnitName, Answer),
+    Stop(UnitName, ReplySender),
     /// Stop and start the unit. Answered when the start has succeeded or failed.
-    Restart(UnitName, Answer),
+    Restart(UnitName, ReplySender),
     /// Create and start a unit. Answered when its process runs.
-    Spawn(Box<SpawnUnitRequest>, Vec<OwnedFd>, Caller, Answer),
+    Spawn(Box<SpawnUnitRequest>, Vec<OwnedFd>, Caller, ReplySender),
     /// Stop and remove the unit. Answered when it has ended.
-    Remove(UnitName, Caller, Answer),
+    Remove(UnitName, Caller, ReplySender),
     /// Delete the files of a removed unit. Answered immediately.
-    Erase(UnitName, Caller, Answer),
+    Erase(UnitName, Caller, ReplySender),
     /// Send a signal. Answered immediately.
-    Signal(UnitName, Signal, Caller, Answer),
+    Signal(UnitName, Signal, Caller, ReplySender),
 }
 
 impl Service {
@@ -65,7 +65,7 @@ impl Service {
         }
     }
 
-    fn order(&mut self, name: &UnitName, input: Input, goal: Goal, answer: Answer) {
+    fn order(&mut self, name: &UnitName, input: Input, goal: Goal, answer: ReplySender) {
         if self.is_stopping && goal != Goal::Gone {
             return reply(answer, Err(stopping()));
         }
@@ -78,7 +78,7 @@ impl Service {
         self.feed(name, input);
     }
 
-    fn spawn_unit(&mut self, request: SpawnUnitRequest, fds: Vec<OwnedFd>, caller: &Caller, answer: Answer) {
+    fn spawn_unit(&mut self, request: SpawnUnitRequest, fds: Vec<OwnedFd>, caller: &Caller, answer: ReplySender) {
         match self.make(request, fds, caller) {
             Ok(name) => {
                 if let Some(unit) = self.units.get_mut(&name) {
@@ -122,7 +122,7 @@ impl Service {
             return Err(Failure::new(Code::ResourceExhausted, format!("this node has {UNITS_MAX} units already")));
         }
         let account = self.account(&template, &name)?;
-        let machine = Machine::with_past(template.policy(), Past::default());
+        let machine = Machine::with_past(template.policy(), UnitHistory::default());
         let group = self.site.cgroups.group(&name.to_string());
         let mut unit = Unit::new(name.clone(), template, Self::new_uid(), account, group, machine);
         (unit.parameters, unit.given) = (parameters, fds);
@@ -170,7 +170,7 @@ impl Service {
         }
     }
 
-    fn remove(&mut self, name: &UnitName, caller: &Caller, answer: Answer) {
+    fn remove(&mut self, name: &UnitName, caller: &Caller, answer: ReplySender) {
         let Some(template) = self.site.catalog.get(&name.template) else { return reply(answer, Ok(None)) };
         if let Err(failure) = may(caller, template, name) {
             return reply(answer, Err(failure));

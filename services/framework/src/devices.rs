@@ -26,7 +26,7 @@ const MODE: u32 = 0o660;
 
 /// Original owner and mode of a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Before {
+struct OriginalPermissions {
     uid: u32,
     gid: u32,
     mode: u32,
@@ -37,7 +37,7 @@ struct Before {
 pub(crate) struct Devices {
     record: PathBuf,
     gid: u32,
-    changed: BTreeMap<String, Before>,
+    changed: BTreeMap<String, OriginalPermissions>,
 }
 
 impl Devices {
@@ -68,13 +68,13 @@ impl Devices {
         if present.gid() != 0 && mode & 0o060 == 0o060 {
             return Ok(Some(present.gid()));
         }
-        let before = Before { uid: present.uid(), gid: present.gid(), mode };
+        let before = OriginalPermissions { uid: present.uid(), gid: present.gid(), mode };
         let gid = gid.unwrap_or(self.gid);
         self.change(path, gid, before).map_err(StartError::path("give", path))?;
         Ok(Some(gid))
     }
 
-    fn change(&mut self, path: &Path, gid: u32, before: Before) -> io::Result<()> {
+    fn change(&mut self, path: &Path, gid: u32, before: OriginalPermissions) -> io::Result<()> {
         // The record is written first, so that no change is lost.
         self.changed.entry(path.display().to_string()).or_insert(before);
         let aside = self.record.with_extension("new");
@@ -120,9 +120,9 @@ mod tests {
         assert_eq!(devices.give(&public, false, None).expect("nothing to do"), None);
         let again = Devices::open(run.path(), 61_007).expect("a record").give(&private, false, None);
         assert_eq!(again.expect("nothing to do"), Some(61_007));
-        let record = acp_io_record::read::<BTreeMap<String, Before>>(&run.path().join(RECORD), VERSION);
+        let record = acp_io_record::read::<BTreeMap<String, OriginalPermissions>>(&run.path().join(RECORD), VERSION);
         let record = record.expect("well-formed").expect("there");
-        let before = |path: PathBuf| (path.display().to_string(), Before { uid: 0, gid: 0, mode: 0o600 });
+        let before = |path: PathBuf| (path.display().to_string(), OriginalPermissions { uid: 0, gid: 0, mode: 0o600 });
         assert_eq!(record, [private, own].map(before).into());
     }
 

@@ -6,8 +6,8 @@ use acp_base::sentence;
 use acp_io_cgroup::{Group, Limits};
 use acp_io_failpoint::point;
 use acp_io_unit::{
-    Notification, NotifySocket, Process, SpawnError, Spawned,
-    record::{Ended, Started},
+    Notification, NotifySocket, Process, SpawnError, SpawnedUnit,
+    record::{ExitRecord, StartRecord},
     spawn, wait_for_end, wait_for_record,
 };
 use acp_wire_model::unit::UnitExit;
@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, interval},
 };
 
-use crate::{catalog::UnitName, error::StartError, prepare::Prepared};
+use crate::{catalog::UnitName, error::StartError, prepare::PreparedProcess};
 
 /// Time limit for killed processes to end. The kernel needs 1 or 2 s to free the memory of a large guest.
 const LEFTOVERS_LIMIT: Duration = Duration::from_secs(20);
@@ -32,11 +32,11 @@ const SHIM_LIMIT: Duration = Duration::from_secs(2);
 pub(crate) struct Event {
     pub(crate) unit: UnitName,
     pub(crate) generation: u64,
-    pub(crate) what: What,
+    pub(crate) what: EventKind,
 }
 
 #[derive(Debug)]
-pub(crate) enum What {
+pub(crate) enum EventKind {
     /// The process runs. If it has ended meanwhile, the next event reports this.
     Spawned(Option<Arc<Process>>),
     /// The process could not be started, for this reason.
@@ -62,7 +62,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    async fn tell(&self, what: What) {
+    async fn send_event(&self, what: EventKind) {
         let event = Event { unit: self.unit.clone(), generation: self.generation, what };
         if self.events.send(event).await.is_err() {
             tracing::debug!(unit = %self.unit, "dropped an event because the framework is stopping");
@@ -75,22 +75,22 @@ impl Job {
         shim: PathBuf,
         environment: Vec<(String, String)>,
         limits: Limits,
-        prepared: Prepared,
+        prepared: PreparedProcess,
     ) {
         match self.try_start(&shim, &environment, &limits, &prepared).await {
-            Ok(Spawned { main, shim }) => {
+            Ok(SpawnedUnit { main, shim }) => {
                 drop(prepared);
                 let main = Arc::new(main);
-                self.tell(What::Spawned(Some(Arc::clone(&main)))).await;
+                self.send_event(EventKind::Spawned(Some(Arc::clone(&main)))).await;
                 self.watch(main, Some(shim)).await;
             }
             Err(StartError::Spawn(SpawnError::Ended(ended))) => {
-                self.tell(What::Spawned(None)).await;
+                self.send_event(EventKind::Spawned(None)).await;
                 self.finish(ended).await;
             }
             Err(error) => {
                 self.clear().await;
-                self.tell(What::SpawnFailed(sentence(&error))).await;
+                self.send_event(EventKind::SpawnFailed(sentence(&error))).await;
             }
         }
     }
@@ -100,8 +100,8 @@ impl Job {
         shim: &std::path::Path,
         environment: &[(String, String)],
         limits: &Limits,
-        prepared: &Prepared,
-    ) -> Result<Spawned, StartError> {
+        prepared: &PreparedProcess,
+    ) -> Result<SpawnedUnit, StartError> {
         // These are the remains of an earlier process that ended while no framework was running.
         let left = self.clear().await;
         if left > 0 {
@@ -124,7 +124,7 @@ impl Job {
                     shim.reap();
                     // Both may have ended at the same time.
                     if !main.has_ended() {
-                        self.tell(What::ShimLost).await;
+                        self.send_event(EventKind::ShimLost).await;
                     }
                 }
             }
@@ -140,7 +140,7 @@ impl Job {
 
     /// Determines how a process ended that no framework was watching, and cleans up. `None` means that it left no
     /// record.
-    pub(crate) async fn conclude(self, started: Option<Started>, shim: Option<Process>) {
+    pub(crate) async fn conclude(self, started: Option<StartRecord>, shim: Option<Process>) {
         let ended = match &started {
             Some(started) => wait_for_record(started.pid, started.start, shim.as_ref(), &self.records).await,
             None => None,
@@ -149,18 +149,18 @@ impl Job {
     }
 
     /// Cleans up after a process that has ended, then reports how it ended.
-    async fn finish(&self, ended: Option<Ended>) {
+    async fn finish(&self, ended: Option<ExitRecord>) {
         let killed_for_memory = self.group.oom_kills() > 0;
         self.clear().await;
         let pid = ended.map(|ended| ended.pid);
         let exit = match ended {
-            Some(Ended { status, signal, .. }) => {
+            Some(ExitRecord { status, signal, .. }) => {
                 // The kernel uses SIGKILL when it kills a process because of missing memory.
                 UnitExit { status, signal, out_of_memory: killed_for_memory && signal == Some(9), lost: false }
             }
             None => UnitExit { status: None, signal: None, out_of_memory: killed_for_memory, lost: true },
         };
-        self.tell(What::Ended { exit, pid }).await;
+        self.send_event(EventKind::Ended { exit, pid }).await;
     }
 
     /// Kills all processes in the group and removes it. Returns the number of processes that do not end.

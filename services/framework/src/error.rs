@@ -38,7 +38,7 @@ pub(crate) enum StartError {
     Leftovers(usize),
     /// Error injected by a test.
     #[error(transparent)]
-    Injected(#[from] acp_io_failpoint::Injected),
+    Injected(#[from] acp_io_failpoint::InjectedFailure),
     /// A socket could not be created.
     #[error(transparent)]
     Listen(#[from] ListenError),

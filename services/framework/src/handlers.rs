@@ -22,7 +22,7 @@ use crate::{
     logs::LogReader,
     prepare, replaced,
     service::Handle,
-    unit::Answer,
+    unit::ReplySender,
 };
 
 /// Maximum number of log lines per call, as defined by the interface.
@@ -72,7 +72,7 @@ impl Handle {
     }
 
     /// Sends a command to the owner task and waits for its answer.
-    async fn ask(&self, command: impl FnOnce(Answer) -> Command) -> Result<Option<Unit>, Failure> {
+    async fn ask(&self, command: impl FnOnce(ReplySender) -> Command) -> Result<Option<Unit>, Failure> {
         let (answer, answered) = oneshot::channel();
         let gone = || Failure::unavailable("the framework is stopping");
         self.commands.send(command(answer)).await.map_err(|_unsent| gone())?;
@@ -80,7 +80,7 @@ impl Handle {
         answered.await.map_err(|_dropped| gone().changed(Change::Unknown))?
     }
 
-    async fn order(self, name: String, command: fn(UnitName, Answer) -> Command) -> Result<UnitReply, Failure> {
+    async fn order(self, name: String, command: fn(UnitName, ReplySender) -> Command) -> Result<UnitReply, Failure> {
         let name = name.parse()?;
         let unit = self.ask(|answer| command(name, answer)).await?;
         unit.map(|unit| UnitReply { unit }).ok_or_else(|| Failure::internal("an answer without its unit"))

@@ -16,9 +16,8 @@ pub mod config;
 mod devices;
 mod effects;
 mod error;
-mod farewell;
+mod exit_reasons;
 mod handlers;
-mod last_words;
 mod logs;
 mod metrics;
 mod node_assignment;
@@ -28,17 +27,21 @@ mod prepare;
 mod replaced;
 mod roles;
 mod service;
-mod site;
+mod shutdown_grace;
 mod socket_repair;
 mod start_order;
 pub mod template;
 mod unit;
+mod unit_environment;
 
 use acp_base::Name;
 use acp_io_daemon::{Context, Daemon, Fatal, Identities};
 use acp_wire_api::Interface;
 
-use crate::{catalog::Catalog, config::Config, node_assignment::AssignmentFile, service::Service, site::Site};
+use crate::{
+    catalog::Catalog, config::Config, node_assignment::AssignmentFile, service::Service,
+    unit_environment::UnitEnvironment,
+};
 
 /// The daemon `acp-framework`, which starts and monitors the units of a node.
 #[derive(Clone, Copy, Debug)]
@@ -71,11 +74,11 @@ impl Daemon for Framework {
         // Before anything is stopped, the owners of units are informed and can stop these themselves.
         let told = std::mem::take(&mut context.drain);
         let assignment = AssignmentFile::open(&context.paths.state, context.node_file.given());
-        let site = Site::open(&config, &context)?;
+        let site = UnitEnvironment::open(&config, &context)?;
         site.identify(assignment.identity());
         context.identities = Identities::parse(&site.accounts.identities())?;
         let (service, handle) = Service::open(site, assignment, &context)?;
-        context.tasks.spawn("farewell", farewell::take(told, handle.clone(), context.drain.clone()));
+        context.tasks.spawn("farewell", shutdown_grace::take(told, handle.clone(), context.drain.clone()));
         context.serve(handlers::router(&handle))?;
         context.ready();
         let ended = service.run().await;

@@ -31,7 +31,7 @@ use acp_wire_model::Kind;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
 
-use crate::{persist, site::Site};
+use crate::{persist, unit_environment::UnitEnvironment};
 
 /// Format version of the record.
 const VERSION: u64 = 1;
@@ -169,11 +169,15 @@ impl AssignmentFile {
 }
 
 /// Follows the settings from the agent until the framework ends.
-pub(crate) async fn follow(client: Client, site: Arc<Site>, tell: watch::Sender<Option<NodeAssignment>>) {
+pub(crate) async fn follow(client: Client, site: Arc<UnitEnvironment>, tell: watch::Sender<Option<NodeAssignment>>) {
     persistently(PAUSE, "the cluster settings of this node", || listen(&client, &site, &tell)).await
 }
 
-async fn listen(client: &Client, site: &Site, tell: &watch::Sender<Option<NodeAssignment>>) -> Result<(), Failure> {
+async fn listen(
+    client: &Client,
+    site: &UnitEnvironment,
+    tell: &watch::Sender<Option<NodeAssignment>>,
+) -> Result<(), Failure> {
     let mut replies = client.own("agent").stream::<WatchNode>(Empty {}).await?;
     let mut latest = next(&mut replies).await?;
     loop {

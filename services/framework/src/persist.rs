@@ -121,7 +121,7 @@ struct Entry {
 
 /// An assigned number.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Assigned {
+pub(crate) struct AssignedNumber {
     pub(crate) number: u32,
     /// The system that had this number before and has lost it.
     pub(crate) evicted: Option<String>,
@@ -141,11 +141,15 @@ impl SystemUsers {
 
     /// Returns the number of a system. `is_in_use` returns whether the number of another system must not be taken.
     /// Returns `None` if all numbers are in use.
-    pub(crate) fn assign(&mut self, system: &str, is_in_use: impl Fn(&str) -> bool) -> io::Result<Option<Assigned>> {
+    pub(crate) fn assign(
+        &mut self,
+        system: &str,
+        is_in_use: impl Fn(&str) -> bool,
+    ) -> io::Result<Option<AssignedNumber>> {
         let used = self.table.values().map(|entry| entry.used).max().unwrap_or(0) + 1;
         if let Some(entry) = self.table.get_mut(system) {
             entry.used = used;
-            return Ok(Some(Assigned { number: entry.number, evicted: None }));
+            return Ok(Some(AssignedNumber { number: entry.number, evicted: None }));
         }
         let Some(assigned) = self.free(is_in_use) else { return Ok(None) };
         let mut next = self.table.clone();
@@ -160,14 +164,14 @@ impl SystemUsers {
         Ok(Some(assigned))
     }
 
-    fn free(&self, is_in_use: impl Fn(&str) -> bool) -> Option<Assigned> {
+    fn free(&self, is_in_use: impl Fn(&str) -> bool) -> Option<AssignedNumber> {
         let taken: std::collections::BTreeSet<u32> = self.table.values().map(|entry| entry.number).collect();
         if let Some(number) = (0..SYSTEMS_MAX).find(|number| !taken.contains(number)) {
-            return Some(Assigned { number, evicted: None });
+            return Some(AssignedNumber { number, evicted: None });
         }
         let idle = self.table.iter().filter(|(system, _)| !is_in_use(system));
         let oldest = idle.min_by_key(|(_, entry)| entry.used);
-        oldest.map(|(system, entry)| Assigned { number: entry.number, evicted: Some(system.clone()) })
+        oldest.map(|(system, entry)| AssignedNumber { number: entry.number, evicted: Some(system.clone()) })
     }
 }
 
@@ -256,10 +260,10 @@ mod tests {
         }
         users.assign("s0", |_| true).expect("written");
         let assigned = users.assign("new", |system| system == "s1").expect("written").expect("one is free");
-        assert_eq!(assigned, Assigned { number: 2, evicted: Some("s2".into()) });
+        assert_eq!(assigned, AssignedNumber { number: 2, evicted: Some("s2".into()) });
         assert_eq!(users.assign("newer", |_| true).expect("nothing to write"), None);
         let mut again = SystemUsers::open(state.path()).expect("readable");
         let kept = again.assign("new", |_| true).expect("nothing to write").expect("known");
-        assert_eq!(kept, Assigned { number: 2, evicted: None });
+        assert_eq!(kept, AssignedNumber { number: 2, evicted: None });
     }
 }

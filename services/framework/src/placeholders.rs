@@ -6,7 +6,7 @@ use acp_io_daemon::Paths;
 
 /// Values of the placeholders for one unit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Places<'a> {
+pub(crate) struct PlaceholderValues<'a> {
     pub(crate) paths: &'a Paths,
     pub(crate) instance: Option<&'a str>,
     /// Names of file descriptors in the order of their numbers, starting with [`FIRST_FD`].
@@ -24,7 +24,7 @@ pub(crate) fn names(text: &str) -> impl Iterator<Item = &str> {
     text.split('{').skip(1).filter_map(|rest| rest.split_once('}').map(|(name, _)| name))
 }
 
-impl Places<'_> {
+impl PlaceholderValues<'_> {
     /// Replaces all placeholders in a text. Other text in braces, for example JSON, stays unchanged.
     ///
     /// # Errors
@@ -91,7 +91,7 @@ mod tests {
             bin: "/b".into(),
         };
         let descriptors = ["varlink".to_owned(), "tap0".to_owned()];
-        let places = Places { paths: &paths, instance: Some("x"), descriptors: &descriptors };
+        let places = PlaceholderValues { paths: &paths, instance: Some("x"), descriptors: &descriptors };
         assert_eq!(places.fill("{run}/vmm/{instance}.sock").as_deref(), Ok("/r/vmm/x.sock"));
         assert_eq!(places.fill("{bin} {state} {log}").as_deref(), Ok("/b /s /l"));
         assert_eq!(places.fill("tap,fd={fd:tap0}").as_deref(), Ok("tap,fd=4"));

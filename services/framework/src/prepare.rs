@@ -21,10 +21,10 @@ use crate::{
     devices::Devices,
     error::StartError,
     logs,
-    placeholders::Places,
-    site::Site,
+    placeholders::PlaceholderValues,
     template::{self, Log, Pass, Readiness, Socket, Template},
     unit::Unit,
+    unit_environment::UnitEnvironment,
 };
 
 /// Search path for programs.
@@ -35,14 +35,18 @@ const INHERITED: [&str; 2] = ["ACP_LOG", "ACP_LOG_FORMAT"];
 
 /// A process that is ready to be started.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedProcess {
     pub(crate) launch: Launch,
     /// File descriptors in the order of their numbers.
     pub(crate) descriptors: Vec<OwnedFd>,
 }
 
 /// Prepares the process of a unit.
-pub(crate) fn prepare(site: &Site, devices: &mut Devices, unit: &mut Unit) -> Result<Prepared, StartError> {
+pub(crate) fn prepare(
+    site: &UnitEnvironment,
+    devices: &mut Devices,
+    unit: &mut Unit,
+) -> Result<PreparedProcess, StartError> {
     if unit.given.len() < unit.parameters.fds.len() {
         return Err(StartError::DescriptorsLost);
     }
@@ -58,7 +62,7 @@ pub(crate) fn prepare(site: &Site, devices: &mut Devices, unit: &mut Unit) -> Re
     let (names, descriptors) = descriptors(site, unit)?;
     point("framework.start.descriptors-opened")?;
     let listeners = unit.listeners.len();
-    let places = Places { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &names };
+    let places = PlaceholderValues { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &names };
     let fill = |text: &String| places.fill(text).map_err(StartError::Template);
     let template = &unit.template;
     let number = |wanted: &Option<String>| names.iter().position(|name| Some(name) == wanted.as_ref());
@@ -87,7 +91,7 @@ pub(crate) fn prepare(site: &Site, devices: &mut Devices, unit: &mut Unit) -> Re
         shim_uid: shim.uid,
         shim_gid: shim.gid,
     };
-    Ok(Prepared { launch, descriptors })
+    Ok(PreparedProcess { launch, descriptors })
 }
 
 fn numbers_of_disks(prefix: Option<&str>, names: &[String]) -> Vec<usize> {
@@ -96,7 +100,7 @@ fn numbers_of_disks(prefix: Option<&str>, names: &[String]) -> Vec<usize> {
 }
 
 /// Binds the listening sockets that the unit does not have yet.
-pub(crate) fn bind_listeners(site: &Site, unit: &mut Unit) -> Result<(), StartError> {
+pub(crate) fn bind_listeners(site: &UnitEnvironment, unit: &mut Unit) -> Result<(), StartError> {
     make_socket_directories(site, unit)?;
     for socket in unit.template.sockets.iter().filter(|socket| socket.pass == Pass::Listen) {
         if !unit.listeners.contains_key(&socket.name) {
@@ -109,12 +113,12 @@ pub(crate) fn bind_listeners(site: &Site, unit: &mut Unit) -> Result<(), StartEr
 
 /// Returns the path of a socket, with its owner, group and mode.
 pub(crate) fn place_socket(
-    site: &Site,
+    site: &UnitEnvironment,
     own: Account,
     instance: Option<&str>,
     socket: &Socket,
 ) -> Result<(PathBuf, Ownership), StartError> {
-    let places = Places { paths: &site.paths, instance, descriptors: &[] };
+    let places = PlaceholderValues { paths: &site.paths, instance, descriptors: &[] };
     let path = places.path(&socket.path).map_err(StartError::Template)?;
     let uid =
         if socket.owner == "self" { Some(own.uid) } else { site.accounts.named(&socket.owner).map(|owner| owner.uid) };
@@ -131,17 +135,17 @@ fn ensure(path: &Path, ownership: Ownership) -> Result<(), StartError> {
     ensure_directory(path, ownership).map_err(StartError::path("create the directory", path))
 }
 
-fn make_directories(site: &Site, unit: &Unit) -> Result<(), StartError> {
+fn make_directories(site: &UnitEnvironment, unit: &Unit) -> Result<(), StartError> {
     make_directories_if(site, unit, |_path| true)
 }
 
 /// Creates the directories of sockets. Sockets are bound before anything else is prepared for a unit.
-fn make_socket_directories(site: &Site, unit: &Unit) -> Result<(), StartError> {
+fn make_socket_directories(site: &UnitEnvironment, unit: &Unit) -> Result<(), StartError> {
     make_directories_if(site, unit, |path| path.starts_with(&site.paths.run))
 }
 
-fn make_directories_if(site: &Site, unit: &Unit, wanted: impl Fn(&Path) -> bool) -> Result<(), StartError> {
-    let places = Places { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
+fn make_directories_if(site: &UnitEnvironment, unit: &Unit, wanted: impl Fn(&Path) -> bool) -> Result<(), StartError> {
+    let places = PlaceholderValues { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
     for directory in &unit.template.directories {
         let path = places.path(&directory.path).map_err(StartError::Template)?;
         let owner = if directory.owner == "self" { Some(unit.account) } else { site.accounts.named(&directory.owner) };
@@ -156,7 +160,7 @@ fn make_directories_if(site: &Site, unit: &Unit, wanted: impl Fn(&Path) -> bool)
 }
 
 /// Returns the groups of a unit. A unit created on request gets only the devices that were requested.
-fn groups(site: &Site, devices: &mut Devices, unit: &Unit) -> Result<Vec<u32>, StartError> {
+fn groups(site: &UnitEnvironment, devices: &mut Devices, unit: &Unit) -> Result<Vec<u32>, StartError> {
     let (template, asked) = (&unit.template, &unit.parameters.devices);
     let mut groups: Vec<u32> = template.groups.iter().filter_map(|name| site.accounts.group_named(name)).collect();
     for device in template.devices.iter().filter(|device| template.boot || asked.contains(&device.path)) {
@@ -170,7 +174,7 @@ fn groups(site: &Site, devices: &mut Devices, unit: &Unit) -> Result<Vec<u32>, S
 
 /// Returns all file descriptors of the new process with their names: listening sockets first, then named sockets, log
 /// files, and those passed by the caller.
-fn descriptors(site: &Site, unit: &Unit) -> Result<(Vec<String>, Vec<OwnedFd>), StartError> {
+fn descriptors(site: &UnitEnvironment, unit: &Unit) -> Result<(Vec<String>, Vec<OwnedFd>), StartError> {
     let (mut names, mut fds) = (Vec::new(), Vec::new());
     let again =
         |fd: &OwnedFd| fd.try_clone().map_err(StartError::path("duplicate a descriptor of", &unit.template.program));
@@ -198,8 +202,8 @@ fn descriptors(site: &Site, unit: &Unit) -> Result<(Vec<String>, Vec<OwnedFd>), 
 
 /// Opens a log file of the unit's user for appending. The user may own the directory, so symbolic links and files with
 /// other hard links are rejected.
-fn open_log(site: &Site, unit: &Unit, log: &Log) -> Result<OwnedFd, StartError> {
-    let places = Places { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
+fn open_log(site: &UnitEnvironment, unit: &Unit, log: &Log) -> Result<OwnedFd, StartError> {
+    let places = PlaceholderValues { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
     let path = places.path(&log.path).map_err(StartError::Template)?;
     let open = || -> io::Result<OwnedFd> {
         let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).map_err(io::Error::other)?;
@@ -217,15 +221,15 @@ fn open_log(site: &Site, unit: &Unit, log: &Log) -> Result<OwnedFd, StartError> 
 }
 
 /// Returns the path of a log in a unit's template, whether the unit exists or not.
-pub(crate) fn log_path(site: &Site, unit: &UnitName, log: &str) -> Result<PathBuf, Failure> {
+pub(crate) fn log_path(site: &UnitEnvironment, unit: &UnitName, log: &str) -> Result<PathBuf, Failure> {
     let template = site.catalog.get(&unit.template);
     let log = template.and_then(|template| template.logs.iter().find(|known| known.name == log));
     let log = log.ok_or_else(|| Failure::not_found(format!("{unit} has no log with that name")))?;
-    let places = Places { paths: &site.paths, instance: unit.instance.as_deref(), descriptors: &[] };
+    let places = PlaceholderValues { paths: &site.paths, instance: unit.instance.as_deref(), descriptors: &[] };
     places.path(&log.path).map_err(Failure::internal)
 }
 
-fn environment(site: &Site, unit: &Unit, listeners: &[String]) -> BTreeMap<String, String> {
+fn environment(site: &UnitEnvironment, unit: &Unit, listeners: &[String]) -> BTreeMap<String, String> {
     let path = |path: &Path| path.display().to_string();
     let mut all = BTreeMap::from([
         ("PATH".to_owned(), PATH.to_owned()),
@@ -253,8 +257,8 @@ fn environment(site: &Site, unit: &Unit, listeners: &[String]) -> BTreeMap<Strin
 }
 
 /// Removes the listening sockets of a unit that should not run, so that callers get an error immediately.
-pub(crate) fn close_listeners(site: &Site, unit: &mut Unit) -> Result<(), StartError> {
-    let places = Places { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
+pub(crate) fn close_listeners(site: &UnitEnvironment, unit: &mut Unit) -> Result<(), StartError> {
+    let places = PlaceholderValues { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
     let listening = unit.template.sockets.iter().filter(|socket| socket.pass == Pass::Listen);
     for path in listening.filter_map(|socket| places.path(&socket.path).ok()) {
         gone(fs::remove_file(&path)).map_err(StartError::path("remove", &path))?;
@@ -265,8 +269,8 @@ pub(crate) fn close_listeners(site: &Site, unit: &mut Unit) -> Result<(), StartE
 
 /// Removes everything of an instance in the run directory, the records of its shim, and its control group. Missing
 /// files are not an error.
-pub(crate) fn clean(site: &Site, unit: &Unit) -> Result<(), StartError> {
-    let places = Places { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
+pub(crate) fn clean(site: &UnitEnvironment, unit: &Unit) -> Result<(), StartError> {
+    let places = PlaceholderValues { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
     let sockets = unit.template.sockets.iter().filter_map(|socket| places.path(&socket.path).ok());
     for path in sockets {
         gone(fs::remove_file(&path)).map_err(StartError::path("remove", &path))?;
@@ -288,8 +292,8 @@ pub(crate) fn clean(site: &Site, unit: &Unit) -> Result<(), StartError> {
 }
 
 /// Deletes the state and the logs of an instance.
-pub(crate) fn erase_left(site: &Site, template: &Template, unit: &UnitName) -> io::Result<()> {
-    let places = Places { paths: &site.paths, instance: unit.instance.as_deref(), descriptors: &[] };
+pub(crate) fn erase_left(site: &UnitEnvironment, template: &Template, unit: &UnitName) -> io::Result<()> {
+    let places = PlaceholderValues { paths: &site.paths, instance: unit.instance.as_deref(), descriptors: &[] };
     let of_instance = template.directories.iter().filter(|directory| directory.path.contains("{instance}"));
     let paths = of_instance.filter_map(|directory| places.path(&directory.path).ok());
     for path in paths.filter(|path| path.starts_with(&site.paths.state_root)) {

@@ -34,7 +34,7 @@ impl Service {
         let say = |(daemon, why): (String, String)| {
             format!("{daemon} keeps running although no role of this node includes it: {why}")
         };
-        self.say_kept(kept.into_iter().map(say).collect());
+        self.report_kept(kept.into_iter().map(say).collect());
         self.mark(&withheld);
         self.take_away();
         self.forget_owned();
@@ -82,15 +82,15 @@ impl Service {
         self.units.values().filter(is_guest).count()
     }
 
-    fn say_kept(&mut self, kept: Vec<String>) {
+    fn report_kept(&mut self, kept: Vec<String>) {
         if self.kept != kept {
             kept.iter().for_each(|reason| tracing::warn!(reason, "an excluded daemon continues"));
             self.kept = kept;
-            self.say_health();
+            self.report_health();
         }
     }
 
-    pub(crate) fn say_health(&self) {
+    pub(crate) fn report_health(&self) {
         let renamed = self.assignment.renamed_host();
         let all: Vec<&str> = self.site.lacks.iter().chain(&self.kept).chain(&renamed).map(String::as_str).collect();
         self.health.degrade(all.join("; "));

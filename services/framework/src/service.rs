@@ -1,6 +1,6 @@
 //! The task that owns all units.
 //!
-//! It receives calls and events as messages, passes them to the state machines, and executes the resulting actions. It
+//! The task receives calls and events as messages, passes them to the state machines, and executes their actions. It
 //! publishes changes: as a snapshot to readers, as slots to the cluster, and as records to the next framework process.
 
 mod records;
@@ -29,13 +29,13 @@ use crate::{
     catalog::UnitName,
     commands::Command,
     devices::Devices,
-    effects::{Event, Job, What, listen},
-    last_words::LastWords,
+    effects::{Event, EventKind, Job, listen},
+    exit_reasons::ExitReasons,
     logs, metrics,
     node_assignment::{self, AssignmentFile, NodeAssignment},
     persist, prepare,
-    site::Site,
     unit::{Goal, Unit},
+    unit_environment::UnitEnvironment,
 };
 
 /// Maximum number of waiting commands.
@@ -56,7 +56,7 @@ pub(crate) type Snapshot = Arc<Vec<framework::Unit>>;
 /// The owner task.
 #[derive(Debug)]
 pub(crate) struct Service {
-    pub(crate) site: Arc<Site>,
+    pub(crate) site: Arc<UnitEnvironment>,
     pub(crate) devices: Devices,
     pub(crate) users: persist::SystemUsers,
     pub(crate) records: persist::Records,
@@ -71,7 +71,7 @@ pub(crate) struct Service {
     commands: mpsc::Receiver<Command>,
     said: mpsc::Receiver<Notification>,
     early: VecDeque<Notification>,
-    last_words: LastWords,
+    last_words: ExitReasons,
     /// Units whose latest record could not be written.
     unsaved: BTreeSet<UnitName>,
     /// Removed units of which some files could not be deleted.
@@ -92,7 +92,7 @@ pub(crate) struct Service {
 /// Handle with which handlers reach the owner task.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
-    pub(crate) site: Arc<Site>,
+    pub(crate) site: Arc<UnitEnvironment>,
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
     /// Cancelled when all units are about to be stopped.
@@ -102,7 +102,7 @@ pub(crate) struct Handle {
 impl Service {
     /// Finds the running units, and binds the sockets of those that should run.
     pub(crate) fn open(
-        site: Arc<Site>,
+        site: Arc<UnitEnvironment>,
         assignment: AssignmentFile,
         context: &Context,
     ) -> Result<(Self, Handle), Fatal> {
@@ -136,7 +136,7 @@ impl Service {
             commands,
             said,
             early: VecDeque::new(),
-            last_words: LastWords::default(),
+            last_words: ExitReasons::default(),
             unsaved: BTreeSet::new(),
             unerased: Vec::new(),
             assignment,
@@ -147,7 +147,7 @@ impl Service {
             snapshot,
             drain: context.drain.clone(),
         };
-        service.say_health();
+        service.report_health();
         service.keep_part();
         service.adopt().map_err(broken("read the records of units"))?;
         service.settle();
@@ -277,18 +277,18 @@ impl Service {
         let Event { unit: name, generation, what } = event;
         let Some(unit) = self.units.get_mut(&name).filter(|unit| unit.generation == generation) else { return };
         match what {
-            What::Spawned(main) => {
+            EventKind::Spawned(main) => {
                 let pid = main.as_ref().map(|main| main.pid());
                 unit.main = main;
                 self.feed(&name, Input::SpawnDone);
                 if let Some(unit) = self.units.get_mut(&name) {
                     unit.answer_spawned();
                 }
-                self.hear_early(pid);
+                self.replay_early_notifications(pid);
             }
-            What::SpawnFailed(why) => self.feed(&name, Input::SpawnFailed(why)),
-            What::ShimLost => self.feed(&name, Input::ShimLost),
-            What::Ended { exit, pid } => {
+            EventKind::SpawnFailed(why) => self.feed(&name, Input::SpawnFailed(why)),
+            EventKind::ShimLost => self.feed(&name, Input::ShimLost),
+            EventKind::Ended { exit, pid } => {
                 metrics::ended(&name.template);
                 // The last notifications of the process may not have been read yet.
                 while let Ok(said) = self.said.try_recv() {
@@ -303,7 +303,7 @@ impl Service {
     }
 
     /// Processes notifications that arrived before the start of their process was noticed.
-    fn hear_early(&mut self, pid: Option<u32>) {
+    fn replay_early_notifications(&mut self, pid: Option<u32>) {
         let now: VecDeque<_>;
         (now, self.early) = std::mem::take(&mut self.early).into_iter().partition(|said| Some(said.pid) == pid);
         now.into_iter().for_each(|said| self.notified(said));
@@ -313,7 +313,7 @@ impl Service {
         // The status in a watchdog message describes a problem. In other messages, it is the reason why the process
         // ends.
         let lacks = said.status.take_if(|_| said.watchdog);
-        said.status.take().into_iter().for_each(|words| self.last_words.hear(said.pid, words));
+        said.status.take().into_iter().for_each(|words| self.last_words.record(said.pid, words));
         let sender = self.units.values().find(|unit| unit.main.as_ref().is_some_and(|main| main.pid() == said.pid));
         let Some(name) = sender.map(|unit| unit.name.clone()) else {
             if self.early.len() == EARLY_MAX {
@@ -389,7 +389,7 @@ impl Service {
         self.site.identify(self.assignment.identity());
         self.keep_part();
         // The node may now have the same name as its host.
-        self.say_health();
+        self.report_health();
     }
 
     fn measure(&mut self) {

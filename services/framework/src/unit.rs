@@ -22,7 +22,7 @@ use crate::{
 const WAITERS_MAX: usize = 64;
 
 /// Receives the answer: the unit, or `None` if there was none.
-pub(crate) type Answer = oneshot::Sender<Result<Option<framework::Unit>, Failure>>;
+pub(crate) type ReplySender = oneshot::Sender<Result<Option<framework::Unit>, Failure>>;
 
 /// Condition for which a call waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(crate) enum Goal {
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) goal: Goal,
-    pub(crate) answer: Answer,
+    pub(crate) answer: ReplySender,
 }
 
 /// Reason why a unit does not start yet.
@@ -210,7 +210,7 @@ impl Unit {
     }
 
     /// Adds a waiting call.
-    pub(crate) fn wait(&mut self, goal: Goal, answer: Answer) {
+    pub(crate) fn wait(&mut self, goal: Goal, answer: ReplySender) {
         if self.waiters.len() >= WAITERS_MAX {
             let text = format!("{WAITERS_MAX} calls are already waiting for {}, which is the limit", self.name);
             return reply(answer, Err(Failure::new(acp_base::Code::ResourceExhausted, text)));
@@ -266,7 +266,7 @@ impl Unit {
 }
 
 /// Answers a call. The caller may have stopped waiting.
-pub(crate) fn reply(answer: Answer, result: Result<Option<framework::Unit>, Failure>) {
+pub(crate) fn reply(answer: ReplySender, result: Result<Option<framework::Unit>, Failure>) {
     if answer.send(result).is_err() {
         tracing::debug!("a caller has stopped waiting for its answer");
     }

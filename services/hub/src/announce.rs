@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Changes of one node.
 #[derive(Clone, Debug, Default)]
-struct Seen {
+struct NodeHistory {
     /// Last verdict, or `None` if it is the one in the log.
     standing: Option<NodeStanding>,
     /// Number of changes since the last entry.
@@ -39,7 +39,7 @@ struct Seen {
 
 /// A change that has to be written to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Due {
+pub(crate) struct DueAnnouncement {
     pub(crate) node: Uid,
     pub(crate) standing: NodeStanding,
     /// Number of omitted changes before it.
@@ -49,7 +49,7 @@ pub(crate) struct Due {
 /// Changes during the current leadership.
 #[derive(Debug, Default)]
 pub(crate) struct Announcements {
-    nodes: BTreeMap<Uid, Seen>,
+    nodes: BTreeMap<Uid, NodeHistory>,
     /// Nodes whose verdict may differ from the log.
     open: BTreeSet<Uid>,
     /// Whether every node has been checked once.
@@ -93,7 +93,7 @@ impl Announcements {
         now: BootInstant,
         most: usize,
         now_and_logged: impl Fn(Uid) -> Option<(NodeStanding, NodeStanding)>,
-    ) -> Vec<Due> {
+    ) -> Vec<DueAnnouncement> {
         self.later = None;
         if self.ordering || self.pause.is_some_and(|pause| now < pause) {
             return Vec::new();
@@ -116,7 +116,7 @@ impl Announcements {
             match seen.entries.front().filter(|_| seen.entries.len() >= ENTRIES_MAX) {
                 Some(first) => self.later = [self.later, Some(*first + WINDOW)].into_iter().flatten().min(),
                 None if due.len() < most => {
-                    due.push(Due { node, standing, unsaid: seen.changes.saturating_sub(1) });
+                    due.push(DueAnnouncement { node, standing, unsaid: seen.changes.saturating_sub(1) });
                 }
                 None => self.later = Some(now),
             }
@@ -127,13 +127,13 @@ impl Announcements {
     }
 
     /// Records whether the changes were written to the log.
-    pub(crate) fn ordered(&mut self, now: BootInstant, due: &[Due], is_done: bool) {
+    pub(crate) fn ordered(&mut self, now: BootInstant, due: &[DueAnnouncement], is_done: bool) {
         self.ordering = false;
         if !is_done {
             self.pause = Some(now + RETRY);
             return;
         }
-        for Due { node, unsaid, .. } in due {
+        for DueAnnouncement { node, unsaid, .. } in due {
             let seen = self.nodes.entry(*node).or_default();
             seen.changes = seen.changes.saturating_sub(unsaid + 1);
             seen.entries.push_back(now);
@@ -180,7 +180,7 @@ mod tests {
         fn settle(&mut self, ms: u64, is_done: bool) {
             let (is, logged) = (self.is, self.logged);
             let due = self.announcements.due(at(ms), 8, |_node| Some((is, logged)));
-            for Due { standing, unsaid, .. } in due.iter().filter(|_| is_done) {
+            for DueAnnouncement { standing, unsaid, .. } in due.iter().filter(|_| is_done) {
                 self.entries.push((ms, *standing, *unsaid));
                 self.logged = *standing;
             }

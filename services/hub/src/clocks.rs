@@ -48,7 +48,7 @@ impl ClockReading {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct ClockReadings {
     /// Clocks of the other voters.
     told: BTreeMap<Uid, ClockReading>,
     /// Time of the newest entry, at the moment when it was applied here.
@@ -58,13 +58,13 @@ struct Known {
 /// Clocks of the voters. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Clocks {
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<ClockReadings>>,
     news: Arc<watch::Sender<()>>,
 }
 
 impl Clocks {
     /// Records the clock of another voter.
-    pub(crate) fn told(&self, voter: Uid, wall: WallTime) {
+    pub(crate) fn record_clock(&self, voter: Uid, wall: WallTime) {
         self.known.lock().told.insert(voter, ClockReading { wall, at: boot_now() });
         self.news.send_replace(());
     }
@@ -95,7 +95,7 @@ impl Clocks {
     }
 }
 
-impl Known {
+impl ClockReadings {
     /// Returns the time if it is certain enough.
     fn decide(&mut self, here: Option<Uid>, voters: &BTreeSet<Uid>, own: ClockReading) -> Option<WallTime> {
         self.told.retain(|voter, told| voters.contains(voter) && own.at.since(told.at) < TOLD_MAX);
@@ -132,7 +132,7 @@ mod tests {
     fn decided(count: u128, told: &[(u128, u64)], log: Option<u64>, own: u64) -> Option<u64> {
         let clock = |wall| ClockReading { wall: WallTime(wall), at: at(0) };
         let told = told.iter().map(|(voter, wall)| (Uid::from_u128(*voter), clock(*wall))).collect();
-        let mut known = Known { told, log: log.map(clock) };
+        let mut known = ClockReadings { told, log: log.map(clock) };
         known.decide(HERE, &voters(count), ClockReading { wall: WallTime(own), at: at(2_000) }).map(|time| time.0)
     }
 
@@ -156,11 +156,11 @@ mod tests {
     fn a_silent_voter_does_not_count() {
         let stale = ClockReading { wall: NOW, at: at(0) };
         let told = [2, 3].map(|voter| (Uid::from_u128(voter), stale)).into();
-        let mut known = Known { told, log: None };
+        let mut known = ClockReadings { told, log: None };
         let own = ClockReading { wall: WallTime(NOW.0 + DAY_MS), at: at(60_000) };
         assert_eq!(known.decide(HERE, &voters(3), own), None);
         let elsewhere = [7, 8].map(|voter| (Uid::from_u128(voter), ClockReading { at: own.at, ..stale })).into();
-        let mut known = Known { told: elsewhere, log: None };
+        let mut known = ClockReadings { told: elsewhere, log: None };
         assert_eq!(known.decide(HERE, &voters(3), own), None, "they do not vote");
     }
 
@@ -172,8 +172,8 @@ mod tests {
         assert!(clocks.now(HERE, &three).await >= WallTime(day_ago.0 + DAY_MS), "nobody says anything");
         let told = clocks.clone();
         let (time, ()) = tokio::join!(clocks.now(HERE, &three), async move {
-            told.told(Uid::from_u128(2), day_ago);
-            told.told(Uid::from_u128(3), day_ago);
+            told.record_clock(Uid::from_u128(2), day_ago);
+            told.record_clock(Uid::from_u128(3), day_ago);
         });
         assert!(time.0 < day_ago.0 + DAY_MS / 2, "{time:?} and not what two of three have");
     }

@@ -25,7 +25,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use self::checkpoint_verify::believe;
+use self::checkpoint_verify::verify_checkpoint;
 use crate::{
     clocks::Clocks,
     local_voter::LocalVoter,
@@ -68,7 +68,7 @@ struct Quorum {
 
 impl Quorum {
     /// Waits until the voters or the leader change. Cancel-safe.
-    async fn becomes_another(&mut self, status: &mut watch::Receiver<Status>) {
+    async fn wait_for_change(&mut self, status: &mut watch::Receiver<Status>) {
         let is_another = |now: &Status| {
             (now.leader, now.is_leader()) != (self.leader, self.is_led_here) || now.voters != self.voters
         };
@@ -149,16 +149,16 @@ impl CommitProgress {
         self.shared.applied.lock().insert(from, (report.index, Hash::from_bytes(report.hash)));
         self.shared.presence.reported(from, &report.watchers, &report.silent_ms);
         if let Some(time) = report.time {
-            self.shared.clocks.told(from, time);
+            self.shared.clocks.record_clock(from, time);
         }
         self.shared.reported.send_modify(|count| *count += 1);
     }
 
     /// Processes the checkpoint of another controller.
-    pub(crate) fn hear(&self, checkpoint: Checkpoint) {
+    pub(crate) fn receive_checkpoint(&self, checkpoint: Checkpoint) {
         let (at, snapshot) = (*self.shared.replica.position().borrow(), self.shared.replica.snapshot());
         let ours = self.shared.replica.hash_at(checkpoint.index);
-        if let Err(reason) = believe(&checkpoint, &at, &snapshot.state, ours) {
+        if let Err(reason) = verify_checkpoint(&checkpoint, &at, &snapshot.state, ours) {
             return tracing::warn!(signer = %checkpoint.signer, index = checkpoint.index, reason, "rejected a checkpoint");
         }
         let is_newer = |held: &Option<Checkpoint>| {
@@ -191,7 +191,7 @@ impl CommitProgress {
                 () = drain.cancelled() => return,
                 _changed = position.changed(), if is_waited_for => false,
                 _changed = reported.changed(), if is_waited_for => false,
-                () = quorum.becomes_another(&mut status) => true,
+                () = quorum.wait_for_change(&mut status) => true,
                 _tick = period.tick() => true,
             };
             if !is_due {
@@ -221,7 +221,7 @@ impl CommitProgress {
                 let report = Report { index: at.index, hash, watchers, silent_ms, time: Some(wall_now()) };
                 // Field names are included so that older versions can ignore unknown fields.
                 let body = rmp_serde::to_vec_named(&report).expect("numbers and ids can be written");
-                self.shared.local_voter.peers().tell(leader, Kind::Report, body);
+                self.shared.local_voter.peers().notify(leader, Kind::Report, body);
                 true
             }
             None => false,
@@ -246,7 +246,7 @@ impl CommitProgress {
         let Some(checkpoint) = self.shared.checkpoint.borrow().clone() else { return false };
         let body = serde_json::to_vec(&checkpoint).expect("texts and numbers can be written");
         for voter in voters.iter().filter(|voter| **voter != here) {
-            self.shared.local_voter.peers().tell(*voter, Kind::Checkpoint, body.clone());
+            self.shared.local_voter.peers().notify(*voter, Kind::Checkpoint, body.clone());
         }
         true
     }
@@ -265,11 +265,11 @@ impl CommitProgress {
         indices.sort_unstable_by(|a, b| b.cmp(a));
         let index = *indices.get(voters.len() / 2)?;
         drop(applied);
-        self.say(strayed);
+        self.set_strayed(strayed);
         self.shared.replica.hash_at(index).map(|hash| (index, hash))
     }
 
-    fn say(&self, strayed: BTreeSet<Uid>) {
+    fn set_strayed(&self, strayed: BTreeSet<Uid>) {
         let mut known = self.shared.strayed.lock();
         for voter in strayed.difference(&known) {
             tracing::error!(%voter, "the state of a voter differs although it has applied the same log; it is not counted");

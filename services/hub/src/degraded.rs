@@ -31,13 +31,13 @@ const PERIOD: Duration = Duration::from_millis(250);
 
 /// Reports whether the cluster can be changed. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Degraded {
+pub(crate) struct DegradationMonitor {
     reason: watch::Sender<String>,
     /// Time at which the current problem was first reported.
     since: watch::Sender<Instant>,
 }
 
-impl Degraded {
+impl DegradationMonitor {
     pub(crate) fn new() -> Self {
         Self { reason: watch::Sender::default(), since: watch::Sender::new(Instant::now()) }
     }
@@ -102,11 +102,11 @@ impl Degraded {
             };
             let ahead_ms = replica.position().borrow().time.0.saturating_sub(wall_now().0);
             health.degrade(lacking(&reason, &commit_progress.strayed(), Duration::from_millis(ahead_ms)));
-            self.say(reason);
+            self.set_reason(reason);
         }
     }
 
-    fn say(&self, reason: String) {
+    fn set_reason(&self, reason: String) {
         if self.reason.borrow().is_empty() {
             self.since.send_replace(Instant::now());
         }

@@ -27,8 +27,8 @@ use crate::{
     local_voter::{LocalVoter, blocking, no_log},
     log::{Batch, Replica},
     orders::{Draft, Orders},
-    peers::Begun,
-    persist::{Prepared, Record},
+    peers::PeerEpoch,
+    persist::{PreparedLog, Record},
 };
 
 /// Time limit for the first entries of a log. This node is the only voter.
@@ -42,7 +42,7 @@ pub(crate) const BACKUP_VERSION: u32 = 1;
 
 /// Operations on the log of the local voter.
 #[derive(Debug)]
-pub(crate) struct Founding {
+pub(crate) struct LogLifecycle {
     pub(crate) local_voter: Arc<LocalVoter>,
     pub(crate) orders: Orders,
     pub(crate) replica: Replica,
@@ -52,12 +52,12 @@ pub(crate) struct Founding {
     pub(crate) prepared: Mutex<Option<Instant>>,
 }
 
-impl Founding {
+impl LogLifecycle {
     /// Creates a log with this node as the only voter, or returns the existing one.
     pub(crate) async fn found(&self, request: FoundRequest) -> Result<FoundReply, Failure> {
         let mut record = self.local_voter.take().await;
         is_ours(&record, request.node)?;
-        if let Some(Prepared { cluster, .. }) = record.prepared.as_ref().filter(|_| !self.local_voter.is_founded()) {
+        if let Some(PreparedLog { cluster, .. }) = record.prepared.as_ref().filter(|_| !self.local_voter.is_founded()) {
             return Err(Failure::precondition(format!("this hub is already being added to cluster {cluster}")));
         }
         self.open(&mut record, request.node).await?;
@@ -139,7 +139,7 @@ impl Founding {
         }
         self.take_authority(&request).await?;
         *self.prepared.lock() = Some(Instant::now());
-        let prepared = Some(Prepared { cluster: request.cluster, epoch: request.epoch });
+        let prepared = Some(PreparedLog { cluster: request.cluster, epoch: request.epoch });
         if record.prepared != prepared {
             let kept = Record { prepared, ..record.clone() };
             self.local_voter.keep(&mut record, kept).await?;
@@ -185,7 +185,7 @@ impl Founding {
 
     /// Returns whether the epoch of this hub's log has ended because a later one of the same cluster has started,
     /// according to another controller or the directory of this node's agent. Writes to the old epoch would be lost.
-    pub(crate) async fn is_superseded(&self, begun: Begun) -> bool {
+    pub(crate) async fn is_superseded(&self, begun: PeerEpoch) -> bool {
         // A hub that was prepared for an epoch may first receive older entries.
         let prepared =
             self.local_voter.take().await.prepared.as_ref().map_or(0, |prepared| epoch_number(&prepared.epoch));

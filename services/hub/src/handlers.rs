@@ -8,6 +8,7 @@ mod keys;
 mod local_voter;
 mod log;
 mod members;
+mod node_list;
 mod nodes;
 mod quorum;
 mod recovery;
@@ -16,7 +17,6 @@ mod secrets;
 mod session;
 mod upgrade;
 mod verdicts;
-mod view;
 mod watch;
 
 use std::{sync::Arc, time::Duration};
@@ -33,22 +33,21 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use keys::{Keyring, keep as keep_keys};
 pub(crate) use session::{Leases, expire};
-pub(crate) use verdicts::{Judge, judge};
+pub(crate) use verdicts::{VerdictTracker, judge};
 
 use crate::{
-    Config,
-    ask::{Answer, Ask},
-    audit,
+    Config, audit,
     clocks::Clocks,
     commit_progress::CommitProgress,
-    degraded::Degraded,
+    degraded::DegradationMonitor,
     error::pki_failure,
-    founding::Founding,
+    founding::LogLifecycle,
     local_voter::LocalVoter,
     log::Replica,
     metrics,
     node_watch::NodeView,
     orders::{Draft, Orders, until},
+    peer_request::{PeerReply, PeerRequest},
     presence::Presence,
     snapshot::Snapshot,
 };
@@ -68,11 +67,11 @@ pub(crate) struct App {
     pub(crate) clocks: Clocks,
     pub(crate) node_view: NodeView,
     pub(crate) commit_progress: CommitProgress,
-    pub(crate) degraded: Degraded,
-    pub(crate) founding: Founding,
+    pub(crate) degraded: DegradationMonitor,
+    pub(crate) founding: LogLifecycle,
     pub(crate) leases: Leases,
     pub(crate) keys: Keyring,
-    pub(crate) verdicts: Judge,
+    pub(crate) verdicts: VerdictTracker,
     pub(crate) refusals: Refusals,
     pub(crate) tasks: Tasks,
     pub(crate) drain: CancellationToken,
@@ -138,7 +137,7 @@ impl App {
     }
 
     /// Returns the calling node: the one in its certificate, or this one if the caller is its own agent or root.
-    fn speaker(snapshot: &Snapshot, caller: &Caller) -> Result<Uid, Failure> {
+    fn calling_node(snapshot: &Snapshot, caller: &Caller) -> Result<Uid, Failure> {
         match caller.principal() {
             None => snapshot.here(),
             Some(_) => caller.node().ok_or_else(|| {
@@ -166,8 +165,8 @@ impl App {
         let deadline = Instant::now() + TIME_LIMIT;
         let Ok(leader) = self.local_voter.leader(deadline).await else { return wall_now() };
         let Some(to) = leader.elsewhere else { return self.time_here().await };
-        match self.local_voter.peers().ask(to, &Ask::Time, deadline).await {
-            Ok(Answer::Time(time)) => time,
+        match self.local_voter.peers().ask(to, &PeerRequest::Time, deadline).await {
+            Ok(PeerReply::Time(time)) => time,
             _not_told => wall_now(),
         }
     }
@@ -231,7 +230,7 @@ fn membership_methods(router: &mut Router, app: &Arc<App>) {
     routes.once::<api::PlanJoin, _>(admission::plan);
     routes.once::<api::RenewCertificate, _>(admission::renew);
     routes.once::<api::Leave, _>(nodes::leave);
-    routes.once::<api::ListNodes, _>(view::list);
+    routes.once::<api::ListNodes, _>(node_list::list);
     routes.once::<api::RemoveNode, _>(nodes::remove);
     routes.once::<api::PlanRemove, _>(nodes::plan_remove);
     routes.once::<api::Rename, _>(members::rename);
@@ -246,7 +245,7 @@ fn membership_methods(router: &mut Router, app: &Arc<App>) {
     routes.once::<api::Reject, _>(requests::reject);
     routes.stream::<api::RequestJoin, _>(requests::ask);
     routes.stream::<api::WatchDirectory, _>(watch::watch);
-    routes.stream::<api::WatchNodes, _>(view::watch);
+    routes.stream::<api::WatchNodes, _>(node_list::watch);
 }
 
 fn secret_methods(router: &mut Router, app: &Arc<App>) {

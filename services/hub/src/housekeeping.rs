@@ -116,7 +116,7 @@ async fn give_up(app: &App, since: Instant) {
 
 /// Transfers the leadership to another voter when the daemon ends, so that no election is needed. Does nothing if no
 /// other voter is online, for example when a whole cluster is stopped.
-pub(crate) async fn give_way(app: &App) {
+pub(crate) async fn hand_over_leadership(app: &App) {
     let has_other = {
         let (status, here) = (app.local_voter.status().borrow().clone(), app.replica.here());
         let is_there = |uid: &Uid| status.peers.get(uid).and_then(|peer| peer.heard).map(|heard| heard.elapsed());

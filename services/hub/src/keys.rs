@@ -39,7 +39,7 @@ const NUMBER_LEAP_MAX: u32 = 1 << 20;
 
 /// Keys that one hub sends to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub(crate) struct KeyBundle {
     /// Epoch of the keys.
     pub(crate) epoch: String,
     /// The keys, the newest first. Empty if this hub has none.
@@ -54,7 +54,7 @@ pub(crate) struct Kept {
     pub(crate) retires: bool,
 }
 
-impl Kept {
+impl KeyBundle {
     /// Converts the keys to the reply for a member.
     pub(crate) fn reply(self) -> SyncKeysReply {
         SyncKeysReply { keys: self.keys, seal: self.seal, epoch: self.epoch }
@@ -120,9 +120,9 @@ impl Keys {
     }
 
     /// Returns the keys for other hubs.
-    pub(crate) fn kept(&self, now: BootInstant) -> Kept {
+    pub(crate) fn kept(&self, now: BootInstant) -> KeyBundle {
         let told = |key: &GroupKey| SyncKey { number: key.number(), secret: to_hex(key.expose()) };
-        Kept {
+        KeyBundle {
             epoch: self.epoch.clone(),
             keys: self.keys.iter().map(told).collect(),
             seal: self.seal,
@@ -133,7 +133,7 @@ impl Keys {
     }
 
     /// Accepts the keys of the leader. Invalid keys and keys of another epoch are ignored.
-    pub(crate) fn follow(&mut self, kept: &Kept, now: BootInstant) {
+    pub(crate) fn follow(&mut self, kept: &KeyBundle, now: BootInstant) {
         let keys: Option<Vec<GroupKey>> = kept.keys.iter().take(KEYS_MAX).map(read).collect();
         let Some(keys) = keys.filter(|keys| kept.epoch == self.epoch && !keys.is_empty()) else { return };
         let age = Duration::from_millis(kept.age_ms).min(LIFETIME);
@@ -143,7 +143,7 @@ impl Keys {
     }
 
     /// On a new leader: continues with the newest keys of any voter, or its own.
-    pub(crate) fn succeed(&mut self, others: &[Kept], now: BootInstant) {
+    pub(crate) fn succeed(&mut self, others: &[KeyBundle], now: BootInstant) {
         self.installed.clear();
         let newest = others.iter().filter(|kept| kept.epoch == self.epoch).max_by_key(|kept| kept.newest());
         if let Some(kept) = newest.filter(|kept| kept.newest() > self.keys.first().map(GroupKey::number)) {

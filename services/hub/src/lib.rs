@@ -1,7 +1,6 @@
 #![doc = include_str!("../README.md")]
 
 mod announce;
-mod ask;
 mod audit;
 mod clocks;
 mod commit_progress;
@@ -18,6 +17,7 @@ mod metrics;
 mod newcomer;
 mod node_watch;
 mod orders;
+mod peer_request;
 mod peers;
 mod persist;
 mod presence;
@@ -39,10 +39,10 @@ pub use config::Config;
 use crate::{
     clocks::Clocks,
     commit_progress::CommitProgress,
-    degraded::Degraded,
+    degraded::DegradationMonitor,
     error::StartError,
-    founding::Founding,
-    handlers::{App, Judge, Keyring, Leases},
+    founding::LogLifecycle,
+    handlers::{App, Keyring, Leases, VerdictTracker},
     local_voter::LocalVoter,
     log::Replica,
     node_watch::NodeView,
@@ -78,7 +78,7 @@ impl Daemon for Hub {
         let _server = context.serve(handlers::router(&app))?;
         context.ready();
         context.drain.cancelled().await;
-        housekeeping::give_way(&app).await;
+        housekeeping::hand_over_leadership(&app).await;
         drop(hang_up);
         housekeeping::end(&app).await;
         Ok(())
@@ -97,7 +97,7 @@ fn build(config: Config, context: &Context, conversations: CancellationToken) ->
     let peers = Peers::new(client.clone(), replica.clone(), tasks.clone(), conversations);
     let local_voter = Arc::new(LocalVoter::new(records, record, replica.clone(), peers, tasks.clone()));
     let (queue, taken) = mpsc::channel(orders::QUEUE_MAX);
-    let degraded = Degraded::new();
+    let degraded = DegradationMonitor::new();
     let orders = Orders::new(queue, Arc::clone(&local_voter), degraded.clone());
     let proposer = Proposer::new(taken, replica.clone(), Arc::clone(&local_voter), clocks.clone());
     tasks.spawn("proposer", proposer.run(drain.clone()));
@@ -109,7 +109,7 @@ fn build(config: Config, context: &Context, conversations: CancellationToken) ->
         Arc::clone(&key),
     );
     let prepared = acp_base::Mutex::default();
-    let founding = Founding {
+    let founding = LogLifecycle {
         local_voter: Arc::clone(&local_voter),
         orders: orders.clone(),
         replica: replica.clone(),
@@ -132,7 +132,7 @@ fn build(config: Config, context: &Context, conversations: CancellationToken) ->
         founding,
         leases,
         keys: Keyring::default(),
-        verdicts: Judge::default(),
+        verdicts: VerdictTracker::default(),
         refusals,
         tasks,
         drain,

@@ -2,9 +2,9 @@
 
 mod batch;
 mod image;
-mod machine;
 mod recent;
+mod state_machine;
 
 pub(crate) use batch::{Batch, Blob};
-pub(crate) use machine::{Applied, Decision, Log, Position, Replica};
 pub(crate) use recent::Page;
+pub(crate) use state_machine::{BatchOutcome, Decision, Log, Position, Replica};

@@ -10,14 +10,14 @@ use crate::error::pki_failure;
 
 /// A node that has proved that it owns its key.
 #[derive(Clone, Debug)]
-pub(crate) struct Presented {
+pub(crate) struct VerifiedNewcomer {
     /// Data for the membership.
     pub(crate) node: NewNode,
     /// Certificate request.
     pub(crate) request: Request,
 }
 
-impl Presented {
+impl VerifiedNewcomer {
     /// Reads and verifies the data of a node.
     pub(crate) fn read(newcomer: Newcomer) -> Result<Self, Failure> {
         let request = signing_request(&newcomer.signing_request)?;

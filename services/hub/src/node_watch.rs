@@ -59,13 +59,13 @@ impl NodeView {
 pub(crate) struct NodeSnapshot {
     filter: Filter,
     /// Presence of all nodes, as the watcher has received it.
-    held: BTreeMap<Uid, Held>,
+    held: BTreeMap<Uid, SentStatus>,
     /// Nodes that match the filter, or `None` before the first reply.
     nodes: Option<BTreeMap<Uid, NodePresence>>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct SentStatus {
     online: bool,
     /// Time since which the node has no contact although it is shown as online.
     doubted: Option<Instant>,
@@ -97,8 +97,14 @@ impl NodeSnapshot {
 
     /// Returns the node with the presence that the watcher sees. Only the leader's view can take a node offline,
     /// because other hubs know too little.
-    fn settle(&mut self, node: &NodePresence, held: Option<Held>, is_leaders: bool, now: Instant) -> NodePresence {
-        let mut held = held.unwrap_or(Held { online: node.online, doubted: None, judged: None });
+    fn settle(
+        &mut self,
+        node: &NodePresence,
+        held: Option<SentStatus>,
+        is_leaders: bool,
+        now: Instant,
+    ) -> NodePresence {
+        let mut held = held.unwrap_or(SentStatus { online: node.online, doubted: None, judged: None });
         if is_leaders {
             held.judged.clone_from(&node.judged);
         }

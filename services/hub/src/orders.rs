@@ -19,10 +19,10 @@ use tokio::{
 pub(crate) use proposer::Proposer;
 
 use crate::{
-    ask::{Answer, Ask},
-    degraded::Degraded,
+    degraded::DegradationMonitor,
     local_voter::{Leader, LocalVoter},
     log::Decision,
+    peer_request::{PeerReply, PeerRequest},
     peers::AskError,
 };
 
@@ -80,7 +80,7 @@ pub(crate) enum OrderError {
 
 /// Entries with the caller that waits for the result.
 #[derive(Debug)]
-pub(crate) struct Ordering {
+pub(crate) struct PendingOrder {
     drafts: Vec<Draft>,
     answer: oneshot::Sender<Result<Vec<Decision>, OrderError>>,
 }
@@ -88,13 +88,17 @@ pub(crate) struct Ordering {
 /// Appends entries to the log. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Orders {
-    queue: mpsc::Sender<Ordering>,
+    queue: mpsc::Sender<PendingOrder>,
     local_voter: Arc<LocalVoter>,
-    degraded: Degraded,
+    degraded: DegradationMonitor,
 }
 
 impl Orders {
-    pub(crate) const fn new(queue: mpsc::Sender<Ordering>, local_voter: Arc<LocalVoter>, degraded: Degraded) -> Self {
+    pub(crate) const fn new(
+        queue: mpsc::Sender<PendingOrder>,
+        local_voter: Arc<LocalVoter>,
+        degraded: DegradationMonitor,
+    ) -> Self {
         Self { queue, local_voter, degraded }
     }
 
@@ -124,9 +128,9 @@ impl Orders {
                 None => self.order_here(drafts.clone()).await,
                 Some(to) => {
                     let entries = drafts.iter().map(Draft::proposal).collect::<Result<_, _>>()?;
-                    let ask = Ask::Propose(ProposeRequest { entries });
+                    let ask = PeerRequest::Propose(ProposeRequest { entries });
                     match self.local_voter.peers().ask(to, &ask, deadline).await {
-                        Ok(Answer::Proposed(reply)) => return crate::ask::decisions(reply),
+                        Ok(PeerReply::Proposed(reply)) => return crate::peer_request::decisions(reply),
                         Ok(_other) => return Err(Failure::internal("unexpected answer from the leader's hub")),
                         Err(error) => Err(passed(error)),
                     }
@@ -155,7 +159,7 @@ impl Orders {
     pub(crate) async fn order_here(&self, drafts: Vec<Draft>) -> Result<Vec<Decision>, OrderError> {
         let ending = |change| OrderError::Failed(Failure::unavailable("the hub is stopping").changed(change));
         let (answer, answered) = oneshot::channel();
-        let sent = self.queue.send(Ordering { drafts, answer }).await;
+        let sent = self.queue.send(PendingOrder { drafts, answer }).await;
         sent.map_err(|_unsent| ending(Change::None))?;
         answered.await.map_err(|_dropped| ending(Change::Unknown))?
     }

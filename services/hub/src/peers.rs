@@ -20,11 +20,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use frame::Kind;
-pub(crate) use serve::{Serving, serve};
+pub(crate) use serve::{PeerHandler, serve};
 
 use crate::{
-    ask::{Answer, Ask},
     log::Replica,
+    peer_request::{PeerReply, PeerRequest},
 };
 
 /// Maximum number of messages that wait for one peer. Raft has a few in progress, and each waiting caller has one.
@@ -43,7 +43,7 @@ pub(crate) enum AskError {
 
 /// Epoch of a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Begun {
+pub(crate) struct PeerEpoch {
     /// ID of the cluster, or `None` if no other epoch was found yet.
     pub(crate) cluster: Option<Uid>,
     /// Number of the epoch.
@@ -52,7 +52,7 @@ pub(crate) struct Begun {
 
 /// A message for a peer.
 #[derive(Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingMessage {
     kind: Kind,
     body: Vec<u8>,
     /// Receives the answer. `None` for messages without an answer.
@@ -71,9 +71,9 @@ struct Shared {
     replica: Replica,
     tasks: Tasks,
     drain: CancellationToken,
-    known: Mutex<BTreeMap<Uid, mpsc::Sender<Outgoing>>>,
+    known: Mutex<BTreeMap<Uid, mpsc::Sender<OutgoingMessage>>>,
     /// Newest epoch of a peer that has rejected this hub.
-    newest: watch::Sender<Begun>,
+    newest: watch::Sender<PeerEpoch>,
 }
 
 impl Peers {
@@ -84,19 +84,19 @@ impl Peers {
     }
 
     /// Sends a request to a peer and waits for the answer until the deadline.
-    pub(crate) async fn ask(&self, to: Uid, ask: &Ask, deadline: Instant) -> Result<Answer, AskError> {
+    pub(crate) async fn ask(&self, to: Uid, ask: &PeerRequest, deadline: Instant) -> Result<PeerReply, AskError> {
         let internal = |error: serde_json::Error| AskError::Answered(Failure::internal(error.to_string()));
         let body = serde_json::to_vec(ask).map_err(internal)?;
         let late = |_late| AskError::Lost("no answer in time".to_owned());
         let answer = timeout_at(deadline, self.send(to, Kind::Ask, body)).await.map_err(late)??;
         let unread = |error: serde_json::Error| AskError::Lost(format!("the answer is malformed: {error}"));
-        let answer: Result<Answer, Failure> = serde_json::from_slice(&answer).map_err(unread)?;
+        let answer: Result<PeerReply, Failure> = serde_json::from_slice(&answer).map_err(unread)?;
         answer.map_err(AskError::Answered)
     }
 
     /// Sends a message without an answer. If it cannot be sent now, it is dropped, because the next one contains more.
-    pub(crate) fn tell(&self, to: Uid, kind: Kind, body: Vec<u8>) {
-        drop(self.peer(to).try_send(Outgoing { kind, body, answer: None }));
+    pub(crate) fn notify(&self, to: Uid, kind: Kind, body: Vec<u8>) {
+        drop(self.peer(to).try_send(OutgoingMessage { kind, body, answer: None }));
     }
 
     /// Opens the connection to a peer and keeps it open.
@@ -105,7 +105,7 @@ impl Peers {
     }
 
     /// Returns the newest epoch of a controller that has rejected this hub, and each newer one.
-    pub(crate) fn newest_epoch(&self) -> watch::Receiver<Begun> {
+    pub(crate) fn newest_epoch(&self) -> watch::Receiver<PeerEpoch> {
         self.shared.newest.subscribe()
     }
 
@@ -116,13 +116,13 @@ impl Peers {
 
     async fn send(&self, to: Uid, kind: Kind, body: Vec<u8>) -> Result<Vec<u8>, AskError> {
         let (answer, answered) = oneshot::channel();
-        let outgoing = Outgoing { kind, body, answer: Some(answer) };
+        let outgoing = OutgoingMessage { kind, body, answer: Some(answer) };
         self.peer(to).try_send(outgoing).map_err(|_full_or_gone| AskError::NotSent)?;
         // The connection was closed when the daemon was drained. The message may have been sent.
         answered.await.unwrap_or_else(|_dropped| Err(AskError::Lost("this hub is stopping".to_owned())))
     }
 
-    fn peer(&self, uid: Uid) -> mpsc::Sender<Outgoing> {
+    fn peer(&self, uid: Uid) -> mpsc::Sender<OutgoingMessage> {
         let mut known = self.shared.known.lock();
         if let Some(sender) = known.get(&uid).filter(|sender| !sender.is_closed()) {
             return sender.clone();
@@ -155,14 +155,14 @@ mod tests {
     use super::*;
 
     /// Sends a request to a peer whose connection handles it as given.
-    async fn asked(meanwhile: impl FnOnce(Outgoing)) -> Result<Answer, AskError> {
+    async fn asked(meanwhile: impl FnOnce(OutgoingMessage)) -> Result<PeerReply, AskError> {
         let (tasks, to) = (Tasks::default(), Uid::from_u128(7));
         let peers = Peers::new(Client::new("/nonexistent"), Replica::new(), tasks, CancellationToken::new());
         let (sender, mut outgoing) = mpsc::channel(1);
         peers.shared.known.lock().insert(to, sender);
         let deadline = Instant::now() + Duration::from_secs(30);
         let conversation = async { meanwhile(outgoing.recv().await.expect("a question")) };
-        tokio::join!(peers.ask(to, &Ask::ReadIndex, deadline), conversation).0
+        tokio::join!(peers.ask(to, &PeerRequest::ReadIndex, deadline), conversation).0
     }
 
     #[tokio::test]
@@ -170,13 +170,13 @@ mod tests {
         let dropped = asked(drop).await;
         assert!(matches!(dropped, Err(AskError::Lost(_))), "{dropped:?}");
         let answer = |bytes: &'static [u8]| {
-            move |question: Outgoing| {
+            move |question: OutgoingMessage| {
                 question.answer.expect("it is answered").send(Ok(bytes.to_vec())).expect("waited for")
             }
         };
         let unread = asked(answer(b"")).await;
         assert!(matches!(unread, Err(AskError::Lost(_))), "{unread:?}");
         let read = asked(answer(br#"{"Ok":{"index":7}}"#)).await;
-        assert!(matches!(read, Ok(Answer::Index(7))), "{read:?}");
+        assert!(matches!(read, Ok(PeerReply::Index(7))), "{read:?}");
     }
 }

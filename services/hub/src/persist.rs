@@ -33,7 +33,7 @@ pub(crate) struct Record {
     pub(crate) node: Option<Uid>,
     /// Log for which this hub was prepared as a voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) prepared: Option<Prepared>,
+    pub(crate) prepared: Option<PreparedLog>,
     /// Reason why the log is being replaced, for its horizon. `None` if no replacement is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) beginning: Option<String>,
@@ -43,9 +43,9 @@ pub(crate) struct Record {
     pub(crate) above: u64,
 }
 
-/// A log.
+/// Cluster and epoch of a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedLog {
     /// ID of the cluster.
     pub(crate) cluster: Uid,
     /// Epoch, as `<number>-<id>`.

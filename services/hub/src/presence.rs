@@ -29,13 +29,13 @@ const NEWS_AFTER: Duration = Duration::from_millis(1_500);
 /// Presence of the members. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Presence {
-    members: Arc<Mutex<BTreeMap<Uid, Seen>>>,
+    members: Arc<Mutex<BTreeMap<Uid, MemberPresence>>>,
     news: Arc<watch::Sender<()>>,
 }
 
 /// Presence of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sighting {
+pub(crate) struct PresenceStatus {
     /// Whether it watches the directory at any hub.
     pub(crate) online: bool,
     /// Time of its last keep-alive, or `None` if it does not send any, so that its silence means nothing.
@@ -43,7 +43,7 @@ pub(crate) struct Sighting {
 }
 
 #[derive(Debug)]
-struct Seen {
+struct MemberPresence {
     /// Watches at this hub, the oldest first.
     watches: Vec<CancellationToken>,
     /// Voters whose hubs it watches at, with the times of their reports.
@@ -55,7 +55,7 @@ struct Seen {
     since: BootInstant,
 }
 
-impl Seen {
+impl MemberPresence {
     fn new(now: BootInstant) -> Self {
         Self { watches: Vec::new(), elsewhere: BTreeMap::new(), heard: None, is_online: false, since: now }
     }
@@ -82,7 +82,7 @@ impl Presence {
         let (ended, now) = (CancellationToken::new(), boot_now());
         {
             let mut members = self.members.lock();
-            let seen = members.entry(member).or_insert_with(|| Seen::new(now));
+            let seen = members.entry(member).or_insert_with(|| MemberPresence::new(now));
             if seen.watches.len() >= WATCHES_MAX {
                 seen.watches.remove(0).cancel();
             }
@@ -119,7 +119,7 @@ impl Presence {
             }
         }
         for member in &watching {
-            let seen = members.entry(*member).or_insert_with(|| Seen::new(now));
+            let seen = members.entry(*member).or_insert_with(|| MemberPresence::new(now));
             seen.elsewhere.insert(voter, now);
             seen.settle(now);
             let heard = silent_ms.get(member).map(|ms| before(now, *ms));
@@ -144,15 +144,15 @@ impl Presence {
     }
 
     /// Returns the presence of all known members, and when it has to be checked again if there is no news.
-    pub(crate) fn sightings(&self) -> (BTreeMap<Uid, Sighting>, Option<BootInstant>) {
+    pub(crate) fn sightings(&self) -> (BTreeMap<Uid, PresenceStatus>, Option<BootInstant>) {
         let now = boot_now();
         let mut members = self.members.lock();
-        let seen = |(member, seen): (&Uid, &mut Seen)| {
+        let seen = |(member, seen): (&Uid, &mut MemberPresence)| {
             seen.settle(now);
-            (*member, Sighting { online: seen.is_online, heard: seen.heard })
+            (*member, PresenceStatus { online: seen.is_online, heard: seen.heard })
         };
         let sightings = members.iter_mut().map(seen).collect();
-        (sightings, members.values().filter_map(Seen::lapses).min())
+        (sightings, members.values().filter_map(MemberPresence::lapses).min())
     }
 
     /// Notifies when a member comes online, goes offline, or sends a keep-alive after a silence.

@@ -12,12 +12,12 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{BootInstant, Uid};
 use acp_core_swim::{
     Effect, State, Verdict, Verdicts,
-    rings::{Assigned, RingId, assign},
-    verdict::Standing,
+    rings::{RingAssignment, RingId, assign},
+    verdict::DefiniteVerdict,
 };
 use acp_wire_api::hub::{self as api, ReportRingRequest, RingStateKind};
 
-use crate::{node_watch::DOUBT, presence::Sighting};
+use crate::{node_watch::DOUBT, presence::PresenceStatus};
 
 /// Time for which a new leader gives no verdicts. The other voters report their watchers twice per second, and the
 /// nodes that watched at the previous leader find another hub within this time.
@@ -60,10 +60,10 @@ pub(crate) struct Table {
 
 /// Facts that the leader knows.
 #[derive(Debug)]
-pub(crate) struct Seen<'a> {
+pub(crate) struct LeaderFacts<'a> {
     /// Members that should be online, with their domains.
     pub(crate) members: &'a BTreeMap<Uid, String>,
-    pub(crate) sightings: &'a BTreeMap<Uid, Sighting>,
+    pub(crate) sightings: &'a BTreeMap<Uid, PresenceStatus>,
     /// Time at which the presence has to be checked again if there is no news.
     pub(crate) lapses: Option<BootInstant>,
     /// Whether the leader has contact with a majority of the voters.
@@ -92,7 +92,7 @@ impl Table {
     }
 
     /// Updates all facts, and executes what is due.
-    pub(crate) fn see(&mut self, now: BootInstant, seen: &Seen<'_>) {
+    pub(crate) fn see(&mut self, now: BootInstant, seen: &LeaderFacts<'_>) {
         self.lapses = seen.lapses;
         // The quorum comes first, so that no health checks are sent for nodes whose sessions are not known yet.
         self.verdicts.quorum(now, seen.quorum && !self.is_learning(now), &mut self.effects);
@@ -120,7 +120,7 @@ impl Table {
         for (node, domain) in members {
             domains.entry(domain).or_default().push(*node);
         }
-        let rings: Vec<Assigned> = domains.iter().flat_map(|(domain, nodes)| assign(domain, nodes)).collect();
+        let rings: Vec<RingAssignment> = domains.iter().flat_map(|(domain, nodes)| assign(domain, nodes)).collect();
         self.rings = rings.iter().flat_map(|ring| ring.members.iter().map(|node| (*node, ring.id))).collect();
         self.verdicts.set_rings(now, rings.iter().map(|ring| &ring.members[..]), &mut self.effects);
         self.sessions.retain(|node, _| self.rings.contains_key(node));
@@ -128,7 +128,7 @@ impl Table {
         self.since.retain(|node, _| self.rings.contains_key(node));
     }
 
-    fn look(&mut self, now: BootInstant, node: Uid, sighting: Option<&Sighting>) {
+    fn look(&mut self, now: BootInstant, node: Uid, sighting: Option<&PresenceStatus>) {
         let session = self.sessions.entry(node).or_default();
         match sighting.filter(|sighting| sighting.online) {
             Some(sighting) => {
@@ -220,13 +220,13 @@ pub(crate) fn evidence(verdict: &Verdict, sentence: &str) -> String {
     }
 }
 
-pub(crate) const fn standing(verdict: Verdict) -> api::Standing {
+pub(crate) const fn standing(verdict: Verdict) -> api::MemberLiveness {
     match verdict.standing() {
-        Some(Standing::Online) => api::Standing::Online,
-        Some(Standing::Isolated) => api::Standing::Isolated,
-        Some(Standing::Unmanaged) => api::Standing::Unmanaged,
-        Some(Standing::Down) => api::Standing::Down,
-        None => api::Standing::Unknown,
+        Some(DefiniteVerdict::Online) => api::MemberLiveness::Online,
+        Some(DefiniteVerdict::Isolated) => api::MemberLiveness::Isolated,
+        Some(DefiniteVerdict::Unmanaged) => api::MemberLiveness::Unmanaged,
+        Some(DefiniteVerdict::Down) => api::MemberLiveness::Down,
+        None => api::MemberLiveness::Unknown,
     }
 }
 

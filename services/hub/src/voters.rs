@@ -73,23 +73,23 @@ pub(crate) struct Reconciler {
     /// Time since which this hub leads. Voters without any contact since then have been silent at least that long.
     leads_since: Option<Instant>,
     /// Members that could not become voters.
-    failed: BTreeMap<Uid, Failed>,
+    failed: BTreeMap<Uid, FailingMember>,
     /// Voters that have lost their log.
     lost_logs: LostLogs,
     /// Former controllers that receive the log until they have the entry about their dismissal.
-    dismissed: BTreeMap<Uid, Dismissed>,
+    dismissed: BTreeMap<Uid, Dismissal>,
 }
 
 /// A member with which all steps fail.
 #[derive(Clone, Copy, Debug)]
-struct Failed {
+struct FailingMember {
     /// Start of the first failed step.
     since: Instant,
     /// Time of the last failure.
     last: Instant,
 }
 
-impl Failed {
+impl FailingMember {
     fn is_passed_over(self) -> bool {
         self.last.duration_since(self.since) >= PATIENCE
     }
@@ -97,7 +97,7 @@ impl Failed {
 
 /// Dismissal of a controller.
 #[derive(Clone, Copy, Debug)]
-struct Dismissed {
+struct Dismissal {
     since: Instant,
     /// Last index of the log at that time.
     index: u64,
@@ -133,7 +133,7 @@ impl Reconciler {
         let snapshot = self.replica.snapshot();
         let status = self.local_voter.status().borrow().clone();
         self.local_voter.peers().keep(|peer| snapshot.is_controller(peer) || status.learners.contains(&peer));
-        self.keep_ways(&status);
+        self.connect_to_voters(&status);
         self.presence.keep(&snapshot.state);
         self.dismissed.retain(|uid, _| status.is_leader() && status.learners.contains(uid));
         let Some(here) = self.replica.here().filter(|_| status.is_leader()) else {
@@ -150,7 +150,7 @@ impl Reconciler {
         let step = plan(&self.view(here, &status, &snapshot));
         let concerned = match &step {
             Step::Nothing => return Ok(false),
-            Step::Dismiss(uid) if self.has_to_hear(*uid, &status) => return Ok(false),
+            Step::Dismiss(uid) if self.awaits_confirmation(*uid, &status) => return Ok(false),
             Step::Prepare(uid) | Step::AddLearner(uid) | Step::Dismiss(uid) => Some(*uid),
             Step::SetVoters(_) => None,
         };
@@ -164,7 +164,7 @@ impl Reconciler {
             Err(failure) => {
                 tracing::warn!(?step, reason = %failure, "cannot change the voters");
                 if let Some(uid) = concerned {
-                    let failed = self.failed.entry(uid).or_insert(Failed { since: begun, last: begun });
+                    let failed = self.failed.entry(uid).or_insert(FailingMember { since: begun, last: begun });
                     failed.last = Instant::now();
                 }
                 Err(failure)
@@ -174,7 +174,7 @@ impl Reconciler {
 
     /// Opens the connections to all other voters. In an election, a voter asks all others at once and has no time to
     /// connect.
-    fn keep_ways(&self, status: &Status) {
+    fn connect_to_voters(&self, status: &Status) {
         let Some(here) = self.replica.here().filter(|here| status.voters.contains(here)) else { return };
         status.voters.iter().filter(|voter| **voter != here).for_each(|voter| self.local_voter.peers().open(*voter));
     }
@@ -303,8 +303,8 @@ impl Reconciler {
 
     /// Returns whether a dismissed hub is online and still has to receive the entry about its dismissal, or its
     /// confirmation. After that, it deletes its log by itself.
-    fn has_to_hear(&self, uid: Uid, status: &Status) -> bool {
-        let Some(Dismissed { since, index }) = self.dismissed.get(&uid) else { return false };
+    fn awaits_confirmation(&self, uid: Uid, status: &Status) -> bool {
+        let Some(Dismissal { since, index }) = self.dismissed.get(&uid) else { return false };
         let peer = status.peers.get(&uid);
         let is_there = peer.and_then(|peer| peer.heard).is_some_and(|heard| heard.elapsed() < UNHEARD_MAX);
         let has_it = peer.is_some_and(|peer| peer.matched >= *index);
@@ -316,7 +316,7 @@ impl Reconciler {
         if self.replica.snapshot().is_controller(uid) {
             self.order(&Command::SetController { node: uid, checkpoint_key: None }).await?;
             let index = self.local_voter.raft().map_or(0, Raft::applied);
-            self.dismissed.insert(uid, Dismissed { since: Instant::now(), index });
+            self.dismissed.insert(uid, Dismissal { since: Instant::now(), index });
             return Ok(());
         }
         if status.learners.contains(&uid) {

@@ -15,7 +15,7 @@ use acp_base::Failure;
 use acp_core_system::command_line::Accelerator;
 use acp_io_process::{Command, ProcessError};
 use acp_wire_api::hypervisor::MachineHost;
-use acp_wire_model::machine::MachineType;
+use acp_wire_model::machine_type::MachineType;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -52,7 +52,7 @@ impl Verdict {
 
 /// Contents of `accelerator.json`.
 #[derive(Debug, Serialize, Deserialize)]
-struct Kept {
+struct CachedProbe {
     boot_id: String,
     qemu: String,
     kvm: bool,
@@ -128,7 +128,7 @@ async fn decide_accelerator(config: &Config, state: &Path) -> Verdict {
 async fn kept_or_probed(config: &Config, state: &Path, qemu: String) -> Verdict {
     let boot_id = host::boot_id().unwrap_or_default();
     let file = state.join("accelerator.json");
-    match persist::read::<Kept>(&file) {
+    match persist::read::<CachedProbe>(&file) {
         Ok(Some(kept)) if !boot_id.is_empty() && kept.boot_id == boot_id && kept.qemu == qemu => {
             return if kept.kvm { kvm(kept.reason, qemu) } else { tcg(kept.reason, qemu) };
         }
@@ -141,7 +141,7 @@ async fn kept_or_probed(config: &Config, state: &Path, qemu: String) -> Verdict 
     }
     let verdict = probe(config, state, qemu).await;
     tracing::info!(accelerator = %verdict.accelerator, reason = verdict.reason, "accelerator selected");
-    let kept = Kept {
+    let kept = CachedProbe {
         boot_id,
         qemu: verdict.qemu.clone(),
         kvm: verdict.accelerator == Accelerator::Kvm,
@@ -249,7 +249,7 @@ mod tests {
     #[tokio::test]
     async fn a_kvm_verdict_is_valid_for_one_boot_and_qemu_version() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let kept = Kept {
+        let kept = CachedProbe {
             boot_id: host::boot_id().expect("a boot id"),
             qemu: "1.0".to_owned(),
             kvm: true,

@@ -34,10 +34,10 @@ const VOLUME_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Volumes created for a system, by `POOL/VOLUME` with the pool's ID, and their sizes. `None`: creation has begun and may not be
 /// complete.
-pub(crate) type Made = BTreeMap<String, Option<ByteSize>>;
+pub(crate) type CreatedVolumes = BTreeMap<String, Option<ByteSize>>;
 
 /// Results of creating volumes, with their sizes. `None`: a volume of this name exists and belongs to somebody else.
-pub(crate) type News = Vec<(String, Option<ByteSize>)>;
+pub(crate) type CreationResults = Vec<(String, Option<ByteSize>)>;
 
 /// Operation that a disk needs before it can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub(crate) enum Task {
 
 /// Disk that cannot be used yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Missing {
+pub(crate) struct MissingDisk {
     pub(crate) name: Name,
     pub(crate) disk: DiskSpec,
     pub(crate) task: Task,
@@ -72,7 +72,7 @@ pub(crate) fn key(disk: &DiskSpec) -> Option<String> {
 
 /// Forgets volumes that are no longer disks of the system. They are not deleted, and by the time the disk is added
 /// again, another system may have created a volume of the same name.
-pub(crate) fn give_up(spec: &SystemSpec, made: &mut Made) {
+pub(crate) fn give_up(spec: &SystemSpec, made: &mut CreatedVolumes) {
     let disks: BTreeSet<String> = spec.disks.0.values().filter_map(key).collect();
     made.retain(|volume, _size| disks.contains(volume));
 }
@@ -80,7 +80,7 @@ pub(crate) fn give_up(spec: &SystemSpec, made: &mut Made) {
 /// Records the results of creating volumes. A volume that belongs to somebody else is forgotten, so that it is not
 /// deleted with the system. A volume that was removed from the spec in the meantime stays forgotten: another system may
 /// use it by now.
-pub(crate) fn note(made: &mut Made, news: News) {
+pub(crate) fn note(made: &mut CreatedVolumes, news: CreationResults) {
     for (volume, size) in news {
         if size.is_none() {
             made.remove(&volume);
@@ -92,7 +92,7 @@ pub(crate) fn note(made: &mut Made, news: News) {
 
 /// Lists the disks whose volumes need an operation. Volumes are only expanded if the system `is_off`. Volumes in
 /// `found` are known to exist.
-pub(crate) fn missing(spec: &SystemSpec, made: &Made, found: &[String], is_off: bool) -> Vec<Missing> {
+pub(crate) fn missing(spec: &SystemSpec, made: &CreatedVolumes, found: &[String], is_off: bool) -> Vec<MissingDisk> {
     let look = |(name, disk): (&Name, &DiskSpec)| {
         let key = key(disk)?;
         let task = match (disk.size_bytes, made.get(&key)) {
@@ -105,16 +105,20 @@ pub(crate) fn missing(spec: &SystemSpec, made: &Made, found: &[String], is_off: 
             (Some(size), Some(Some(has))) if size > *has && is_off => Task::Grow,
             (_, Some(Some(_))) => return None,
         };
-        Some(Missing { name: name.clone(), disk: disk.clone(), task })
+        Some(MissingDisk { name: name.clone(), disk: disk.clone(), task })
     };
     spec.disks.0.iter().filter_map(look).collect()
 }
 
 /// Checks whether the volumes exist as each disk requires, and returns the disks with updated tasks. A volume that was
 /// created for this `system`, or was its disk before, is reused.
-pub(crate) async fn look(client: &Client, system: Option<Uid>, disks: &[Missing]) -> Result<Vec<Missing>, Failure> {
+pub(crate) async fn look(
+    client: &Client,
+    system: Option<Uid>,
+    disks: &[MissingDisk],
+) -> Result<Vec<MissingDisk>, Failure> {
     let mut looked = disks.to_vec();
-    for Missing { name, disk, task } in &mut looked {
+    for MissingDisk { name, disk, task } in &mut looked {
         let (Task::Find | Task::Make, Some((pool, volume))) = (*task, disk.place()) else { continue };
         let made_for = system.filter(|_| *task == Task::Make).map(|system| disk.owner(system));
         let is_own = made_for.is_some();
@@ -151,7 +155,11 @@ pub(crate) async fn look(client: &Client, system: Option<Uid>, disks: &[Missing]
 
 /// Performs the tasks of the missing disks, one after the other, until one fails. Returns the results so far and the
 /// failure.
-pub(crate) async fn make(client: &Client, system: Option<Uid>, disks: &[Missing]) -> (News, Result<(), Failure>) {
+pub(crate) async fn make(
+    client: &Client,
+    system: Option<Uid>,
+    disks: &[MissingDisk],
+) -> (CreationResults, Result<(), Failure>) {
     let mut made = Vec::new();
     for missing in disks.iter().filter(|missing| missing.task != Task::Find) {
         match make_one(client, system, missing).await {
@@ -169,7 +177,7 @@ pub(crate) async fn make(client: &Client, system: Option<Uid>, disks: &[Missing]
 async fn make_one(
     client: &Client,
     system: Option<Uid>,
-    Missing { disk, task, .. }: &Missing,
+    MissingDisk { disk, task, .. }: &MissingDisk,
 ) -> Result<ByteSize, Failure> {
     let storage = client.service("storage").deadline(VOLUME_DEADLINE);
     let (pool, volume) = disk.place().ok_or_else(|| Failure::internal("the spec has no volume for the disk"))?;
@@ -219,7 +227,7 @@ pub(crate) async fn are_others(client: &Client, system: Uid) -> Result<bool, Fai
 ///
 /// If something else still needs one of them, none is deleted. If that begins during the deletion, the failure of this
 /// attempt and of all later ones says that disks are gone already.
-pub(crate) async fn delete(client: &Client, made: &Made) -> Result<(), Failure> {
+pub(crate) async fn delete(client: &Client, made: &CreatedVolumes) -> Result<(), Failure> {
     let mut is_partial = false;
     let after = |is_partial, failure: Failure| if is_partial { failure.changed(Change::Partial) } else { failure };
     // An earlier attempt has deleted in the same order, so the volumes that are gone come first.
@@ -272,7 +280,7 @@ mod tests {
         let disks = disks.into_iter().map(|(volume, size)| (name(volume), disk(volume, size))).collect();
         let spec = SystemSpec { disks, ..SystemSpec::on(name("n1")) };
         let made = [("c", None), ("d", Some(ByteSize(4))), ("e", Some(ByteSize(4))), ("g", Some(ByteSize(0)))];
-        let made: Made = made.into_iter().map(|(volume, size)| (format!("default/{volume}"), size)).collect();
+        let made: CreatedVolumes = made.into_iter().map(|(volume, size)| (format!("default/{volume}"), size)).collect();
         let tasks = |is_off| {
             let missing = missing(&spec, &made, &["default/f".to_owned()], is_off);
             missing.into_iter().map(|missing| (missing.name.to_string(), missing.task)).collect::<Vec<_>>()
@@ -294,7 +302,7 @@ mod tests {
         };
         let without = SystemSpec::on(name("n1"));
         let with = SystemSpec { disks: [(name("data"), disk)].into_iter().collect(), ..without.clone() };
-        let mut made = Made::from([("default/data".to_owned(), Some(ByteSize(4)))]);
+        let mut made = CreatedVolumes::from([("default/data".to_owned(), Some(ByteSize(4)))]);
         give_up(&with, &mut made);
         assert_eq!(made.len(), 1, "it is still a disk");
         give_up(&without, &mut made);

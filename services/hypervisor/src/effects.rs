@@ -24,7 +24,7 @@ use acp_wire_api::{
     agent::GetStatus,
     cluster::{Delete, DeleteRequest},
     framework::{self, EraseUnit, RemoveUnit, SpawnUnit, SpawnUnitRequest, Unit, UnitRequest},
-    network::Coming,
+    network::IncomingSystem,
     storage::{OpenVariables, VolumeRequest},
     vmm,
 };
@@ -38,7 +38,7 @@ use tokio::sync::watch;
 use crate::{
     accelerator::Verdict,
     container, disks,
-    entry::Standing,
+    entry::LeaseState,
     firmware, images, lease, memory,
     opening::{OpenDisk, OpenNic, incomplete, open_disc, open_disk, open_nic},
     seed, shares,
@@ -75,7 +75,7 @@ pub(crate) fn unit_name(template: &str, uid: Uid) -> String {
 }
 
 /// Deletes the stored output of these units of a system. A failure is only logged.
-pub(crate) async fn forget_said(client: &Client, uid: Uid, templates: &[&str]) {
+pub(crate) async fn delete_output(client: &Client, uid: Uid, templates: &[&str]) {
     for template in templates {
         let request = UnitRequest { name: unit_name(template, uid) };
         if let Err(failure) = client.service("framework").call::<EraseUnit>(request).await {
@@ -113,7 +113,7 @@ pub(crate) struct Subject {
     pub(crate) uid: Uid,
     pub(crate) name: Name,
     pub(crate) spec: SystemSpec,
-    pub(crate) made: disks::Made,
+    pub(crate) made: disks::CreatedVolumes,
     /// File with the UEFI variables.
     pub(crate) variables: PathBuf,
     /// File that names the memory snapshot with which the system continues. It exists only if there is one.
@@ -149,14 +149,14 @@ pub(crate) enum Purpose {
 
 /// Context of a step.
 #[derive(Debug)]
-pub(crate) struct Act {
+pub(crate) struct StepContext {
     pub(crate) purpose: Purpose,
     pub(crate) client: Client,
     pub(crate) system: Subject,
     /// Only set for [`Step::SpawnQemu`].
     pub(crate) parts: Option<Parts>,
     /// Lease of a system that needs one.
-    pub(crate) lease: Option<watch::Receiver<Standing>>,
+    pub(crate) lease: Option<watch::Receiver<LeaseState>>,
     /// Whether a caller waits for the lease, so that the step must fail in time if the lease is not granted.
     pub(crate) is_awaited: bool,
     /// Current job, to which progress is reported.
@@ -167,7 +167,7 @@ pub(crate) struct Act {
     pub(crate) vmm_ended: bool,
 }
 
-impl Act {
+impl StepContext {
     /// Context of a step outside the system's state machine, while that is suspended for a migration.
     pub(crate) fn aside(context: &Context, system: &Subject, purpose: Purpose) -> Self {
         Self {
@@ -184,7 +184,11 @@ impl Act {
     }
 
     /// Opens the resources that the purpose needs, and starts QEMU and its machine monitor.
-    pub(crate) async fn spawn_aside(context: &Context, system: &Subject, purpose: Purpose) -> Result<(), Failure> {
+    pub(crate) async fn spawn_for_migration(
+        context: &Context,
+        system: &Subject,
+        purpose: Purpose,
+    ) -> Result<(), Failure> {
         let act = || Self::aside(context, system, purpose);
         let Outcome::Disks(disks) = act().perform(Step::OpenVolumes).await? else {
             return Err(Failure::internal("unexpected answer when opening volumes"));
@@ -207,7 +211,8 @@ impl Act {
         match step {
             Step::TakeLease => {
                 let images = images::needed(&self.system.spec, &self.system.made);
-                images::fetch(&self.client.service("storage"), images, images::say_in(self.job.as_ref())).await?;
+                images::fetch(&self.client.service("storage"), images, images::progress_reporter(self.job.as_ref()))
+                    .await?;
                 self.take_lease().await
             }
             Step::CheckLimits => self.accelerator().await,
@@ -228,7 +233,7 @@ impl Act {
     async fn take_lease(&mut self) -> Result<Outcome, Failure> {
         self.is_the_node().await?;
         let Some(lease) = &mut self.lease else { return Ok(Outcome::Nothing) };
-        let has = async |lease: &mut watch::Receiver<Standing>| {
+        let has = async |lease: &mut watch::Receiver<LeaseState>| {
             let granted = lease.wait_for(|standing| standing.deadlines.is_some()).await;
             granted
                 .map(|_standing| Outcome::Nothing)
@@ -239,7 +244,7 @@ impl Act {
         }
         match tokio::time::timeout(LEASE_LIMIT, has(lease)).await {
             Ok(had) => had,
-            Err(_elapsed) => Err(lease::not_had(&lease.borrow().reason)),
+            Err(_elapsed) => Err(lease::not_granted(&lease.borrow().reason)),
         }
     }
 
@@ -255,7 +260,7 @@ impl Act {
     /// Resumes the guest. Before that, the machine monitor learns the deadlines of the lease.
     async fn resume(&mut self) -> Result<Outcome, Failure> {
         if let Some(lease) = &mut self.lease {
-            lease::extend_once_had(&self.client, self.system.uid, lease).await?;
+            lease::extend_when_granted(&self.client, self.system.uid, lease).await?;
         }
         if self.system.spec.is_container() {
             container::link(&self.client, self.system.uid, &self.system.spec).await?;
@@ -293,7 +298,8 @@ impl Act {
             return Ok(Outcome::Nics(Vec::new()));
         }
         let is_coming = self.purpose == Purpose::Receive;
-        let coming = is_coming.then(|| Coming { name: self.system.name.clone(), spec: self.system.spec.clone() });
+        let coming =
+            is_coming.then(|| IncomingSystem { name: self.system.name.clone(), spec: self.system.spec.clone() });
         let opening = self.system.spec.nics.0.iter().map(async |(name, nic)| {
             let slot = nic.slot.ok_or_else(|| incomplete(name))?.get();
             open_nic(&self.client, self.system.uid, name, slot, coming.clone()).await
@@ -437,7 +443,7 @@ impl Act {
         } else {
             disks::delete(&self.client, &self.system.made).await?;
         }
-        forget_said(&self.client, self.system.uid, &[machine_template(&self.system.spec), VMM]).await;
+        delete_output(&self.client, self.system.uid, &[machine_template(&self.system.spec), VMM]).await;
         Ok(Outcome::Nothing)
     }
 

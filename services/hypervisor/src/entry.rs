@@ -6,7 +6,7 @@ use acp_base::{ByteSize, Failure, Name, Recurrence, Uid, WallTime};
 use acp_core_lease::Deadlines;
 use acp_core_system::{Effect, Origin, Report, Step, System, Task, command_line::Accelerator, work::Work};
 use acp_io_jobs::JobHandle;
-use acp_wire_api::jobs::Started;
+use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
     resource::Named,
     system::{NicSpec, PowerIntent, SystemSpec, SystemStatus},
@@ -18,16 +18,16 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    disks::Made,
+    disks::CreatedVolumes,
     effects::Parts,
-    host::Busy,
+    host::CpuUsage,
     opening::{OpenDisk, OpenNic},
-    persist::{Comes, Leaves, Record, Still},
-    service::{Active, Disks, Plugging, WaitingCall},
+    persist::{IncomingRecord, OutgoingRecord, PauseReason, Record},
+    service::{Active, Disks, HotplugState, WaitingCall},
 };
 
 /// Channel for the reply to a requested task.
-pub(crate) type StartedReply = oneshot::Sender<Result<Started, Failure>>;
+pub(crate) type StartedReply = oneshot::Sender<Result<StartedJob, Failure>>;
 
 /// Job of a task, with the listener for its cancellation.
 #[derive(Debug)]
@@ -41,13 +41,13 @@ pub(crate) struct TaskJob {
 
 /// Resources that a start has opened so far.
 #[derive(Debug, Default)]
-pub(crate) struct Gathered {
+pub(crate) struct OpenResources {
     pub(crate) accelerator: Option<Accelerator>,
     pub(crate) disks: Option<Vec<OpenDisk>>,
     pub(crate) nics: Option<Vec<OpenNic>>,
 }
 
-impl Gathered {
+impl OpenResources {
     /// Returns everything once it is complete.
     pub(crate) fn take(&mut self) -> Option<Parts> {
         let gathered = std::mem::take(self);
@@ -67,9 +67,9 @@ pub(crate) struct Entry {
     /// Newest version whose disks were created, or cannot be.
     pub(crate) observed: u64,
     /// Volumes that were created for the system.
-    pub(crate) made: Made,
+    pub(crate) made: CreatedVolumes,
     pub(crate) disks: Disks,
-    pub(crate) plugging: Plugging,
+    pub(crate) plugging: HotplugState,
     /// Spec with which the current or last run was started.
     pub(crate) started: Option<SystemSpec>,
     /// Two tasks at most: the current one and the one that it replaces.
@@ -79,7 +79,7 @@ pub(crate) struct Entry {
     /// Operations that no call waits for and that begin as soon as possible. The value is whether a user has requested
     /// them.
     pub(crate) due: BTreeMap<Work, bool>,
-    pub(crate) gathered: Gathered,
+    pub(crate) gathered: OpenResources,
     /// Memory limit while the system runs or is being started.
     pub(crate) limit: Option<ByteSize>,
     pub(crate) accelerator: Option<Accelerator>,
@@ -99,7 +99,7 @@ pub(crate) struct Entry {
     /// Reason why the last record could not be written; `None` if it was written.
     pub(crate) unsaved: Option<Failure>,
     /// CPU usage at the last measurement.
-    pub(crate) measured: Option<Busy>,
+    pub(crate) measured: Option<CpuUsage>,
     pub(crate) used: ByteSize,
     /// Last problem that the machine monitor has reported; empty if there is none.
     pub(crate) said: String,
@@ -112,7 +112,7 @@ pub(crate) struct Entry {
     /// Whether the system runs, or is being started, under a lease.
     pub(crate) leased: bool,
     /// State of the lease. Steps watch it.
-    pub(crate) lease: watch::Sender<Standing>,
+    pub(crate) lease: watch::Sender<LeaseState>,
     /// Whether the system is an orphan: missing in the cluster database, although nobody has deleted it.
     pub(crate) orphan: bool,
     /// Power intent in the declaration of a floating system that this node has applied last.
@@ -120,11 +120,11 @@ pub(crate) struct Entry {
     /// Whether an update of the declaration is in progress, with state that only this node knows.
     pub(crate) is_telling: bool,
     /// Reason why the hypervisor keeps the guest paused, if it does.
-    pub(crate) still: Option<Still>,
+    pub(crate) still: Option<PauseReason>,
     /// See [`Record::leaves`].
-    pub(crate) leaves: Option<Leaves>,
+    pub(crate) leaves: Option<OutgoingRecord>,
     /// See [`Record::comes`].
-    pub(crate) comes: Option<Comes>,
+    pub(crate) comes: Option<IncomingRecord>,
     /// See [`Record::reverts`].
     pub(crate) reverts: Option<Name>,
     /// See [`Record::starts_again`].
@@ -149,7 +149,7 @@ pub(crate) struct Entry {
 
 /// State of a system's lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct LeaseState {
     /// Deadlines until which the system may run; `None` if it may not run.
     pub(crate) deadlines: Option<Deadlines>,
     /// Reason why the system may not run, as a sentence; empty if it may run or the control plane has not answered yet.
@@ -169,12 +169,12 @@ impl Entry {
             observed: 0,
             made: record.made,
             disks: Disks::default(),
-            plugging: Plugging::default(),
+            plugging: HotplugState::default(),
             started: record.started,
             tasks: Vec::new(),
             active: Vec::new(),
             due: BTreeMap::new(),
-            gathered: Gathered::default(),
+            gathered: OpenResources::default(),
             limit: None,
             accelerator: None,
             watch: None,

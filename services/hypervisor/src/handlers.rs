@@ -18,7 +18,7 @@ use acp_wire_api::{
         ResumeSystem, RevertSystem, RevertSystemRequest, SetVariables, ShutdownSystem, ShutdownSystemRequest,
         StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot, TakeSnapshotRequest,
     },
-    jobs::{JobRequest, Started, Watch},
+    jobs::{JobRequest, StartedJob, Watch},
     vmm,
 };
 use acp_wire_model::{Kind, system::PowerIntent};
@@ -30,11 +30,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    audit::AuditQueue,
     effects::VMM,
     firmware,
-    notes::Notes,
-    receiving::Arrivals,
-    service::{Change as RecordChange, Message, write_down},
+    migration_target::IncomingMigrations,
+    service::{Change as RecordChange, Message, persist_change},
     snapshots,
 };
 
@@ -51,12 +51,17 @@ const STOP_LIMIT: Duration = Duration::from_secs(120);
 pub(crate) struct Handlers {
     context: Context,
     owner: mpsc::Sender<Message>,
-    notes: Notes,
-    arrivals: Arrivals,
+    notes: AuditQueue,
+    arrivals: IncomingMigrations,
 }
 
 impl Handlers {
-    pub(crate) fn new(context: &Context, owner: mpsc::Sender<Message>, notes: Notes, arrivals: Arrivals) -> Self {
+    pub(crate) fn new(
+        context: &Context,
+        owner: mpsc::Sender<Message>,
+        notes: AuditQueue,
+        arrivals: IncomingMigrations,
+    ) -> Self {
         Self { context: context.clone(), owner, notes, arrivals }
     }
 
@@ -69,7 +74,7 @@ impl Handlers {
             let TakeSnapshotRequest { name, snapshot, keep_ms, memory } = call.request;
             let (own, keep) = (this, keep_ms.map(Duration::from_millis));
             async move {
-                let deed = snapshots::Deed::Take { snapshot, keep, memory, schedule: None };
+                let deed = snapshots::LayerOperation::Take { snapshot, keep, memory, schedule: None };
                 own.change_layers(name, deed, true).await.map(|_outcome| Empty {})
             }
         });
@@ -81,7 +86,7 @@ impl Handlers {
         routes.once::<PlanMove, _>(|this, call| this.plan_move(call.request));
         let mut routes = router.with(&self.arrivals);
         routes.stream::<ReceiveSystem, _>(|arrivals, call, sink| arrivals.receive(call, sink));
-        routes.upgrade::<CarryPart, _, _, _>(|arrivals, call| arrivals.carry(call));
+        routes.upgrade::<CarryPart, _, _, _>(|arrivals, call| arrivals.connect_stream(call));
         routes.once::<KeepSystem, _>(|arrivals, call| arrivals.keep(call));
         routes.once::<FreezePart, _>(|arrivals, call| arrivals.freeze(call));
     }
@@ -95,7 +100,7 @@ impl Handlers {
         let TakeRestorePointRequest { name, restore_point, base_for, is_scheduled } = request;
         let reading = CancellationToken::new();
         let _ended = reading.clone().drop_guard();
-        let deed = snapshots::Deed::TakeBase { restore_point, base_for, reading: reading.clone() };
+        let deed = snapshots::LayerOperation::TakeBase { restore_point, base_for, reading: reading.clone() };
         let taken = self.change_layers(name.clone(), deed, !is_scheduled).await?;
         let variables = taken.variables.map(|file| file.try_clone()).transpose();
         let variables = variables.map_err(|error| Failure::unavailable(format!("the UEFI variables: {error}")))?;
@@ -122,20 +127,20 @@ impl Handlers {
         routes.once::<RestartSystem, _>(|this, call| this.shutdown(call.request, true, call.caller.actor()));
         routes.once::<ResetSystem, _>(|this, call| async move {
             this.press::<vmm::Reset>(call.request.name, None, call.caller.actor(), "reset").await?;
-            Ok(Started::default())
+            Ok(StartedJob::default())
         });
         routes.once::<PauseSystem, _>(|this, call| async move {
             this.press::<vmm::Pause>(call.request.name, Some(true), call.caller.actor(), "paused").await?;
-            Ok(Started::default())
+            Ok(StartedJob::default())
         });
         routes.once::<ResumeSystem, _>(|this, call| async move {
             let resumed = this.press::<vmm::Resume>(call.request.name, Some(false), call.caller.actor(), "resumed");
             let reason = resumed.await?.reason;
-            Ok(Started { notes: Some(reason).filter(|reason| !reason.is_empty()).into_iter().collect(), job: None })
+            Ok(StartedJob { notes: Some(reason).filter(|reason| !reason.is_empty()).into_iter().collect(), job: None })
         });
     }
 
-    async fn delete(self, request: DeleteSystemRequest, by: String) -> Result<Started, Failure> {
+    async fn delete(self, request: DeleteSystemRequest, by: String) -> Result<StartedJob, Failure> {
         if request.force {
             self.clone().stop(&request.name, &by).await?;
         }
@@ -144,7 +149,7 @@ impl Handlers {
 
     /// Reverts a system in a task of its own. So a system that was stopped for the revert starts again even if the
     /// caller has given up.
-    async fn revert(self, request: RevertSystemRequest, by: String) -> Result<Started, Failure> {
+    async fn revert(self, request: RevertSystemRequest, by: String) -> Result<StartedJob, Failure> {
         let (reply, answer) = oneshot::channel();
         let context = self.context.clone();
         context.tasks.spawn("revert", async move {
@@ -157,18 +162,18 @@ impl Handlers {
         answer.await.map_err(|_dropped| ending())?
     }
 
-    async fn stop_and_revert(self, request: RevertSystemRequest, by: String) -> Result<Started, Failure> {
+    async fn stop_and_revert(self, request: RevertSystemRequest, by: String) -> Result<StartedJob, Failure> {
         if !request.restart {
             return self.revert_disks(request, false, by).await;
         }
         snapshots::find_whole(&self.context.client, &request.name, &request.snapshot).await?;
         let uid = self.context.client.service("cluster").call::<Get>(declared(&request.name)).await?.object.uid;
-        write_down(&self.owner, uid, RecordChange::StopsToRevert(true)).await?;
+        persist_change(&self.owner, uid, RecordChange::StopsToRevert(true)).await?;
         let reverted = match self.clone().stop(&request.name, &by).await {
             Ok(ran) => self.clone().revert_disks(request, ran, by).await,
             Err(failure) => Err(failure),
         };
-        if let Err(failure) = write_down(&self.owner, uid, RecordChange::StopsToRevert(false)).await {
+        if let Err(failure) = persist_change(&self.owner, uid, RecordChange::StopsToRevert(false)).await {
             tracing::warn!(%failure, "cannot record the end of a revert yet");
         }
         reverted
@@ -176,22 +181,22 @@ impl Handlers {
 
     /// Reverts the disks of a system. The system starts again if the snapshot includes memory, or if it `ran` until it
     /// was stopped for the revert, even if the revert failed.
-    async fn revert_disks(self, request: RevertSystemRequest, ran: bool, by: String) -> Result<Started, Failure> {
+    async fn revert_disks(self, request: RevertSystemRequest, ran: bool, by: String) -> Result<StartedJob, Failure> {
         let RevertSystemRequest { name, snapshot, disk, no_memory, .. } = request;
-        let deed = snapshots::Deed::Revert { snapshot, disk, no_memory };
+        let deed = snapshots::LayerOperation::Revert { snapshot, disk, no_memory };
         let reverted = self.clone().change_layers(name.clone(), deed, true).await;
         if !ran && !reverted.as_ref().is_ok_and(|outcome| outcome.has_memory) {
-            return reverted.map(|snapshots::DeedOutcome { notes, .. }| Started { job: None, notes });
+            return reverted.map(|snapshots::LayerOutcome { notes, .. }| StartedJob { job: None, notes });
         }
         let started = self.ask_for_power(name.clone(), Task::Start, by).await;
         match reverted {
-            Ok(snapshots::DeedOutcome { notes, .. }) => {
+            Ok(snapshots::LayerOutcome { notes, .. }) => {
                 let failed = |failure: Failure| {
                     failure
                         .context(format!("the disks of {name} were reverted, but the system did not start"))
                         .changed(Change::Partial)
                 };
-                started.map(|started| Started { notes, ..started }).map_err(failed)
+                started.map(|started| StartedJob { notes, ..started }).map_err(failed)
             }
             Err(failure) => Err(failure.context(match started {
                 Ok(_started) => format!("the disks of {name} were not reverted, and the system is running again"),
@@ -217,7 +222,7 @@ impl Handlers {
         }
     }
 
-    async fn move_system(self, request: MoveSystemRequest, by: String) -> Result<Started, Failure> {
+    async fn move_system(self, request: MoveSystemRequest, by: String) -> Result<StartedJob, Failure> {
         let MoveSystemRequest { name, to, why } = request;
         let why = why.unwrap_or_else(|| format!("requested by {by}"));
         let message =
@@ -232,7 +237,7 @@ impl Handlers {
         journey.plan(obstacles).await
     }
 
-    async fn shutdown(self, request: ShutdownSystemRequest, again: bool, by: String) -> Result<Started, Failure> {
+    async fn shutdown(self, request: ShutdownSystemRequest, again: bool, by: String) -> Result<StartedJob, Failure> {
         let timeout = request.within_ms.map_or(policy::SHUTDOWN_DEFAULT, Duration::from_millis);
         if timeout > policy::SHUTDOWN_MAX {
             let (given, most) = (timeout.as_millis(), policy::SHUTDOWN_MAX.as_millis());
@@ -244,7 +249,7 @@ impl Handlers {
 
     /// Performs a power operation. For a floating system, also writes the power intent to the cluster log before the
     /// reply, so that it holds even if this node fails.
-    async fn ask_for_power(self, name: Name, task: Task, by: String) -> Result<Started, Failure> {
+    async fn ask_for_power(self, name: Name, task: Task, by: String) -> Result<StartedJob, Failure> {
         let started = self.clone().ask(name.clone(), task, by.clone()).await?;
         let (reply, answer) = oneshot::channel();
         self.tell(Message::AskFloating { name: name.clone(), reply }).await?;
@@ -265,7 +270,7 @@ impl Handlers {
         Ok(started)
     }
 
-    async fn ask(self, name: Name, task: Task, by: String) -> Result<Started, Failure> {
+    async fn ask(self, name: Name, task: Task, by: String) -> Result<StartedJob, Failure> {
         self.ask_owner(&name, |reply| Message::Ask { name: name.clone(), task, by: by.clone(), reply }).await
     }
 
@@ -325,9 +330,9 @@ impl Handlers {
     async fn change_layers(
         self,
         name: Name,
-        deed: snapshots::Deed,
+        deed: snapshots::LayerOperation,
         is_wanted: bool,
-    ) -> Result<snapshots::DeedOutcome, Failure> {
+    ) -> Result<snapshots::LayerOutcome, Failure> {
         let message = |reply| Message::ChangeLayers { name: name.clone(), deed: deed.clone(), is_wanted, reply };
         self.ask_owner(&name, message).await
     }

@@ -6,7 +6,7 @@ use acp_base::{ByteSize, fnv1a};
 
 /// Measurements at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct HostLook {
+pub(crate) struct HostSample {
     /// `MemTotal`.
     pub(crate) memory_total: ByteSize,
     /// `MemAvailable`.
@@ -19,7 +19,7 @@ pub(crate) struct HostLook {
     pub(crate) ticks: (u64, u64),
 }
 
-impl HostLook {
+impl HostSample {
     /// Reads all values.
     pub(crate) fn take() -> io::Result<Self> {
         let text = |name: &str| std::fs::read_to_string(format!("/proc/{name}"));
@@ -43,7 +43,7 @@ impl HostLook {
 
 /// CPU usage of a unit, computed from its CPU time. The framework updates the CPU time less often than it is queried.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Busy {
+pub(crate) struct CpuUsage {
     cpu_ms: u64,
     /// Time at which the CPU time changed last.
     at_ms: u64,
@@ -51,7 +51,7 @@ pub(crate) struct Busy {
     pub(crate) percent: f64,
 }
 
-impl Busy {
+impl CpuUsage {
     /// If the CPU time has not changed for this long, the unit is idle, and not just waiting for an update.
     const IDLE_MS: u64 = 15_000;
 
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn proc_is_read() {
-        let look = HostLook::take().expect("/proc is mounted");
+        let look = HostSample::take().expect("/proc is mounted");
         assert!(look.memory_total >= look.memory_available && look.memory_available.0 > 0, "{look:?}");
         assert!(look.ticks.1 > 0 && look.uptime_s > 0, "{look:?}");
         assert_eq!(boot_id().expect("a boot id").len(), 36);
@@ -140,9 +140,9 @@ mod tests {
 
     #[test]
     fn usage_is_measured_between_two_samples() {
-        let earlier = HostLook { ticks: ticks("cpu  10 0 10 70 10 0 0 0 5 0\ncpu0 1"), ..HostLook::default() };
+        let earlier = HostSample { ticks: ticks("cpu  10 0 10 70 10 0 0 0 5 0\ncpu0 1"), ..HostSample::default() };
         assert_eq!(earlier.ticks, (20, 100));
-        let later = HostLook { ticks: (70, 200), ..HostLook::default() };
+        let later = HostSample { ticks: (70, 200), ..HostSample::default() };
         assert!((later.cpu_percent_since(&earlier) - 50.0).abs() < f64::EPSILON);
         assert!(later.cpu_percent_since(&later).abs() < f64::EPSILON);
     }
@@ -154,7 +154,7 @@ mod tests {
             [(1_000, 0), (1_000, 5), (6_000, 10), (6_000, 15), (11_000, 20), (11_000, 25), (11_000, 30), (11_000, 35)];
         let mut busy = None;
         let percents = counts.map(|(cpu_ms, at_s)| {
-            let now = Busy::after(busy, cpu_ms, at_s * 1_000);
+            let now = CpuUsage::after(busy, cpu_ms, at_s * 1_000);
             busy = Some(now);
             now.percent
         });

@@ -9,17 +9,17 @@ use acp_io_jobs::JobHandle;
 use acp_wire_api::storage::{FetchImage, FetchImageRequest};
 use acp_wire_model::system::{DiskSpec, SystemSpec};
 
-use crate::disks::{Made, key};
+use crate::disks::{CreatedVolumes, key};
 
 /// Maximum number of jobs to wait for per image.
 const JOBS_MAX: u32 = 4;
 
 /// Image, and the pool in which a disk needs it as its backing file; `None`: the image's own pool.
-pub(crate) type Needed = BTreeSet<(Name, Option<Name>)>;
+pub(crate) type RequiredImages = BTreeSet<(Name, Option<Name>)>;
 
 /// Lists the images that a system needs to start: the image of a container, the disc in the drive, and the images of
 /// disks that are not created yet.
-pub(crate) fn needed(spec: &SystemSpec, made: &Made) -> Needed {
+pub(crate) fn needed(spec: &SystemSpec, made: &CreatedVolumes) -> RequiredImages {
     let is_unmade = |disk: &&DiskSpec| match key(disk) {
         None => true,
         Some(volume) => !spec.floating && disk.snapshot.is_none() && !matches!(made.get(&volume), Some(Some(_size))),
@@ -63,7 +63,7 @@ pub(crate) async fn fetch(
 }
 
 /// Reports progress to a job, if there is one.
-pub(crate) fn say_in(job: Option<&JobHandle>) -> impl Fn(&str, Option<u32>) {
+pub(crate) fn progress_reporter(job: Option<&JobHandle>) -> impl Fn(&str, Option<u32>) {
     move |step, percent| {
         if let Some(job) = job {
             job.step(step, percent);

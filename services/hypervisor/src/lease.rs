@@ -15,7 +15,7 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{
     effects::{QEMU, VMM},
-    entry::Standing,
+    entry::LeaseState,
 };
 
 /// Time limit for a machine monitor to store new deadlines. It needs a millisecond, and the next deadlines follow in
@@ -44,18 +44,18 @@ pub(crate) async fn extend(client: &Client, uid: Uid, deadlines: Deadlines) -> R
 }
 
 /// Waits until this node has the lease, then sends the deadlines. After a migration, the guest is paused until then.
-pub(crate) async fn extend_once_had(
+pub(crate) async fn extend_when_granted(
     client: &Client,
     uid: Uid,
-    lease: &mut watch::Receiver<Standing>,
+    lease: &mut watch::Receiver<LeaseState>,
 ) -> Result<(), Failure> {
-    extend(client, uid, once_had(lease).await?).await
+    extend(client, uid, wait_for_grant(lease).await?).await
 }
 
-async fn once_had(lease: &mut watch::Receiver<Standing>) -> Result<Deadlines, Failure> {
+async fn wait_for_grant(lease: &mut watch::Receiver<LeaseState>) -> Result<Deadlines, Failure> {
     let granted = timeout(GRANT_LIMIT, lease.wait_for(|standing| standing.deadlines.is_some())).await;
     let deadlines = granted.ok().and_then(Result::ok).and_then(|standing| standing.deadlines);
-    deadlines.ok_or_else(|| not_had(&lease.borrow().reason))
+    deadlines.ok_or_else(|| not_granted(&lease.borrow().reason))
 }
 
 /// Ends the control group of a QEMU whose lease is lost. Normally, its machine monitor has killed QEMU already.
@@ -64,7 +64,7 @@ pub(crate) async fn end(client: &Client, uid: Uid) -> Result<(), Failure> {
 }
 
 /// Failure of a start that got no lease.
-pub(crate) fn not_had(reason: &str) -> Failure {
+pub(crate) fn not_granted(reason: &str) -> Failure {
     let reason = if reason.is_empty() { "the control plane does not answer" } else { reason };
     Failure::unavailable(reason)
 }
@@ -82,11 +82,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_migrated_guest_waits_for_its_lease() {
-        let (sender, mut lease) = watch::channel(Standing::default());
+        let (sender, mut lease) = watch::channel(LeaseState::default());
         let at = BootInstant::from_millis;
         let deadlines = Deadlines { term: 2, pause_at: at(3), kill_at: at(4) };
-        let granted = Standing { deadlines: Some(deadlines), ..Standing::default() };
-        let (had, _before) = join(once_had(&mut lease), async { sender.send_replace(granted) }).await;
+        let granted = LeaseState { deadlines: Some(deadlines), ..LeaseState::default() };
+        let (had, _before) = join(wait_for_grant(&mut lease), async { sender.send_replace(granted) }).await;
         assert_eq!(had, Ok(deadlines));
     }
 }

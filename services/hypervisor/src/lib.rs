@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod accelerator;
+mod audit;
 mod config;
 mod container;
 mod disks;
@@ -9,19 +10,19 @@ mod entry;
 mod firmware;
 mod handlers;
 mod host;
+mod hotplug;
 mod images;
 mod lease;
 mod memory;
 mod merging;
 mod metrics;
-mod moving;
+mod migration_source;
+mod migration_stream;
+mod migration_target;
 mod names;
-mod notes;
 mod observe;
 mod opening;
 mod persist;
-mod plug;
-mod receiving;
 mod schedules;
 mod seed;
 mod service;
@@ -29,7 +30,6 @@ mod shares;
 mod snapshots;
 mod start;
 mod task;
-mod way;
 
 use acp_io_daemon::{Context, Daemon, Fatal};
 use acp_wire_api::Interface;

@@ -16,7 +16,7 @@ use acp_wire_api::{
 
 use tokio::time::sleep;
 
-use crate::{effects::VMM, snapshots::Stacks};
+use crate::{effects::VMM, snapshots::DiskChains};
 
 /// Time limit for merging two layers: all that a guest has written between two snapshots, on a slow disk.
 const MERGE_DEADLINE: Duration = Duration::from_secs(3_600);
@@ -24,7 +24,7 @@ const MERGE_DEADLINE: Duration = Duration::from_secs(3_600);
 /// Interval between two attempts to cancel a merge. QEMU cannot cancel a merge that has not started yet.
 const CANCEL_EVERY: Duration = Duration::from_millis(50);
 
-impl Stacks {
+impl DiskChains {
     /// Merges all layers that can be merged, until it is cancelled. Returns the number of removed layers.
     pub(crate) async fn merge(&self) -> Result<u32, Failure> {
         let mut merged = 0;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::Uid;
-use acp_core_system::{Guest, Off, Sight};
+use acp_core_system::{Guest, OffReason, UnitObservation};
 use acp_io_client::{Client, persistently};
 use acp_wire_api::{
     Empty,
@@ -94,9 +94,9 @@ pub(crate) async fn measurements(client: Client, owner: mpsc::Sender<Message>, i
 
 fn guest(status: &MachineStatus) -> Guest {
     let why = match (status.is_reset, status.guest_shutdown) {
-        (true, _) => Off::Reset,
-        (false, true) => Off::ByGuest,
-        (false, false) => Off::ByHost,
+        (true, _) => OffReason::Reset,
+        (false, true) => OffReason::ByGuest,
+        (false, false) => OffReason::ByHost,
     };
     match status.state {
         MachineState::Connecting => Guest::Connecting,
@@ -109,16 +109,18 @@ fn guest(status: &MachineStatus) -> Guest {
 }
 
 /// Converts the state of a unit for the core.
-pub(crate) fn sight(unit: Option<&Unit>) -> Sight {
-    let Some(unit) = unit else { return Sight::Absent };
+pub(crate) fn sight(unit: Option<&Unit>) -> UnitObservation {
+    let Some(unit) = unit else { return UnitObservation::Absent };
     match unit.status.state {
-        UnitState::Waiting | UnitState::Starting | UnitState::Ready | UnitState::Backoff => Sight::Alive,
-        UnitState::Stopping => Sight::Leaving,
-        UnitState::Stopped | UnitState::Failed => Sight::Ended(unit.status.exit.clone().unwrap_or(UnitExit {
-            status: None,
-            signal: None,
-            out_of_memory: false,
-            lost: true,
-        })),
+        UnitState::Waiting | UnitState::Starting | UnitState::Ready | UnitState::Backoff => UnitObservation::Alive,
+        UnitState::Stopping => UnitObservation::Leaving,
+        UnitState::Stopped | UnitState::Failed => {
+            UnitObservation::Ended(unit.status.exit.clone().unwrap_or(UnitExit {
+                status: None,
+                signal: None,
+                out_of_memory: false,
+                lost: true,
+            }))
+        }
     }
 }

@@ -6,7 +6,7 @@ use acp_base::{Failure, Name, Uid};
 use acp_core_system::command_line::{Disk, DiskLayer, Nic};
 use acp_io_client::{Client, while_passing};
 use acp_wire_api::{
-    network::{Coming, OpenTap, OpenTapRequest},
+    network::{IncomingSystem, OpenTap, OpenTapRequest},
     storage::{ImageRequest, OpenImage, OpenVolume, OpenVolumeRequest},
 };
 use acp_wire_model::{image::DiskFormat, system::DiskSpec};
@@ -77,7 +77,7 @@ pub(crate) async fn open_nic(
     system: Uid,
     name: &Name,
     slot: u32,
-    coming: Option<Coming>,
+    coming: Option<IncomingSystem>,
 ) -> Result<OpenNic, Failure> {
     let request = OpenTapRequest { system, nic: name.clone(), process: None, coming };
     let (reply, fds) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;

@@ -25,7 +25,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     keep::Keep,
-    object::{Declared, Facet},
+    object::{DeclaredObject, Facet},
     schedule::{ScheduleSpec, ScheduleStatus},
     snapshot::SnapshotStatus,
     system::{DiskSpec, SystemSpec, SystemState, SystemStatus},
@@ -35,7 +35,7 @@ use tokio::{
     time::MissedTickBehavior,
 };
 
-use crate::{service::Message, snapshots::Deed};
+use crate::{service::Message, snapshots::LayerOperation};
 
 /// Interval between two checks. Failed snapshots are tried again at the next check.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -76,7 +76,7 @@ struct Disks {
 
 /// System that matches a schedule.
 #[derive(Clone, Debug)]
-struct Kept {
+struct ScheduledSystem {
     uid: Uid,
     name: Name,
     /// Existing snapshots of the schedule.
@@ -128,7 +128,7 @@ impl Schedules {
         }
     }
 
-    async fn round(&mut self, schedules: &[Declared<ScheduleSpec>]) -> Result<(), Failure> {
+    async fn round(&mut self, schedules: &[DeclaredObject<ScheduleSpec>]) -> Result<(), Failure> {
         // The backup service follows the schedules with a repository.
         let (backups, schedules): (Vec<_>, Vec<_>) =
             schedules.iter().partition(|schedule| schedule.spec.backup.is_some());
@@ -167,13 +167,14 @@ impl Schedules {
     /// repeatedly, or a limit below the requested number of snapshots.
     async fn keep(
         &mut self,
-        schedule: &Declared<ScheduleSpec>,
+        schedule: &DeclaredObject<ScheduleSpec>,
         systems: &[Object],
         disks: &Disks,
         wanted: &BTreeMap<Uid, u32>,
     ) -> String {
         let (mut troubles, mut short) = (Vec::new(), Vec::new());
-        let all: Vec<Kept> = systems.iter().filter_map(|system| self.look(schedule, disks, system)).collect();
+        let all: Vec<ScheduledSystem> =
+            systems.iter().filter_map(|system| self.look(schedule, disks, system)).collect();
         for mut kept in all {
             let (keep, all) = (schedule.spec.keep.total(), wanted.get(&kept.uid).copied().unwrap_or_default());
             let room = schedule::room(keep, all);
@@ -213,7 +214,11 @@ impl Schedules {
 
     /// Takes a snapshot. If the disks have no layer left for schedules, deletes the schedule's oldest snapshot and tries
     /// again.
-    async fn take_due(&mut self, schedule: &Declared<ScheduleSpec>, kept: &mut Kept) -> Result<(), Failure> {
+    async fn take_due(
+        &mut self,
+        schedule: &DeclaredObject<ScheduleSpec>,
+        kept: &mut ScheduledSystem,
+    ) -> Result<(), Failure> {
         let (pair, now) = ((schedule.uid, kept.uid), wall_now());
         let mut taken = self.take(schedule, kept, now).await;
         let is_full = taken.as_ref().is_err_and(|failure| failure.code == Code::ResourceExhausted);
@@ -239,7 +244,7 @@ impl Schedules {
     }
 
     /// Lists the systems on this node that match a schedule.
-    async fn systems(&self, schedule: &Declared<ScheduleSpec>) -> Result<Vec<Object>, Failure> {
+    async fn systems(&self, schedule: &DeclaredObject<ScheduleSpec>) -> Result<Vec<Object>, Failure> {
         let mut selectors = conditions(Kind::System, &schedule.spec.systems)?;
         let here = vec![self.context.node().to_string()];
         selectors.push(Selector { path: "spec.node".to_owned(), op: SelectorOp::Eq, values: here });
@@ -247,7 +252,7 @@ impl Schedules {
     }
 
     /// Explains why a schedule matches no virtual machine in the cluster; empty if it does, or if it is new.
-    async fn idle(&mut self, schedule: &Declared<ScheduleSpec>) -> Result<String, Failure> {
+    async fn idle(&mut self, schedule: &DeclaredObject<ScheduleSpec>) -> Result<String, Failure> {
         let systems = self.list(Kind::System, conditions(Kind::System, &schedule.spec.systems)?).await?;
         if systems.iter().any(is_machine) {
             self.idle.remove(&schedule.uid);
@@ -268,7 +273,7 @@ impl Schedules {
 
     /// Returns the schedule's snapshots of a system, and whether the next one is due. None is due if the system has
     /// been off since the last one: the disks have not changed, and the snapshot would replace an older one.
-    fn look(&self, schedule: &Declared<ScheduleSpec>, disks: &Disks, system: &Object) -> Option<Kept> {
+    fn look(&self, schedule: &DeclaredObject<ScheduleSpec>, disks: &Disks, system: &Object) -> Option<ScheduledSystem> {
         let (name, spec) = (system.name.parse::<Name>().ok()?, system.spec_as::<SystemSpec>().ok()?);
         let is_known = |(pool, volume): (&Name, &Name)| disks.volumes.contains(&format!("{pool}/{volume}"));
         // Until the storage service has reported all disks, the existing snapshots are unknown.
@@ -290,10 +295,15 @@ impl Schedules {
         let status = system.status_as::<SystemStatus>()?;
         let is_unchanged = status.state == SystemState::Stopped && last.is_some_and(|last| status.since_ms < last.0);
         let is_due = !is_unchanged && schedule::is_due(&schedule.spec, now, last);
-        Some(Kept { uid: system.uid, name, own, is_due, disks: spec.disks.0.into_values().collect() })
+        Some(ScheduledSystem { uid: system.uid, name, own, is_due, disks: spec.disks.0.into_values().collect() })
     }
 
-    async fn take(&self, schedule: &Declared<ScheduleSpec>, kept: &Kept, now: WallTime) -> Result<Name, Failure> {
+    async fn take(
+        &self,
+        schedule: &DeclaredObject<ScheduleSpec>,
+        kept: &ScheduledSystem,
+        now: WallTime,
+    ) -> Result<Name, Failure> {
         let snapshot = schedule::name(&schedule.name, now).ok_or_else(|| {
             let name = &schedule.name;
             Failure::invalid(format!(
@@ -303,7 +313,7 @@ impl Schedules {
         let ending = || Failure::unavailable("the hypervisor is ending");
         let (reply, answer) = oneshot::channel();
         let schedule = Some(schedule.uid);
-        let deed = Deed::Take { snapshot: snapshot.clone(), keep: None, memory: false, schedule };
+        let deed = LayerOperation::Take { snapshot: snapshot.clone(), keep: None, memory: false, schedule };
         let order = Message::ChangeLayers { name: kept.name.clone(), deed, is_wanted: false, reply };
         self.owner.send(order).await.map_err(|_closed| ending())?;
         answer.await.map_err(|_dropped| ending())??;
@@ -328,7 +338,7 @@ impl Schedules {
     }
 
     /// Deletes snapshots. A failed deletion is repeated at the next check.
-    async fn forget(&self, schedule: &Declared<ScheduleSpec>, kept: &Kept, old: Vec<Name>) {
+    async fn forget(&self, schedule: &DeclaredObject<ScheduleSpec>, kept: &ScheduledSystem, old: Vec<Name>) {
         for snapshot in old {
             let request = DeleteSnapshotRequest { system: kept.name.clone(), snapshot };
             if let Err(failure) = self.context.client.service("storage").call::<DeleteSnapshot>(request).await {
@@ -341,7 +351,7 @@ impl Schedules {
     /// layers after some weeks.
     async fn merge(&self, name: Name) {
         let (reply, _nobody) = oneshot::channel();
-        let order = Message::ChangeLayers { name, deed: Deed::Merge, is_wanted: false, reply };
+        let order = Message::ChangeLayers { name, deed: LayerOperation::Merge, is_wanted: false, reply };
         if self.owner.send(order).await.is_err() {
             tracing::debug!("the hypervisor is ending; layers are merged after the next snapshot");
         }

@@ -1,17 +1,17 @@
 //! Owner task: the only task that changes the state of the node's systems. Handlers, observers and effects send it
 //! messages. It passes them to the state machines and performs the resulting effects.
 
-mod asks;
 mod disks;
 mod drive;
 mod floating;
+mod full_pools;
+mod hotplug;
 mod leases;
-mod moving;
+mod migrations;
 mod objects;
-mod plugging;
 mod publish;
 mod records;
-mod room;
+mod requests;
 mod snapshots;
 mod start_order;
 mod units;
@@ -20,7 +20,7 @@ mod work;
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{ByteSize, Failure, Name, Uid};
-use acp_core_system::{Guest, Input, Step, Task, leaving::End, work::Work};
+use acp_core_system::{Guest, Input, Step, Task, migration_source::End, work::Work};
 use acp_io_client::{Client, Mirror, Reporter};
 use acp_io_daemon::{Context, boot_now};
 use acp_io_jobs::Jobs;
@@ -34,23 +34,23 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     accelerator::Verdict,
+    audit::AuditQueue,
     config::Config,
-    disks::Missing,
+    disks::MissingDisk,
     effects::Outcome,
     entry::{Entry, StartedReply, TaskJob},
-    host::HostLook,
-    moving::Journey,
-    notes::Notes,
+    host::HostSample,
+    hotplug::HotplugResult,
+    migration_source::MigrationPlan,
+    migration_target::IncomingMigrations,
     persist::{Record, Store},
-    plug::Plugged,
-    receiving::Arrivals,
-    snapshots::{Deed, DeedOutcome},
+    snapshots::{LayerOperation, LayerOutcome},
 };
 
 pub(crate) use disks::Disks;
-pub(crate) use moving::Leased;
-pub(crate) use plugging::Plugging;
-pub(crate) use records::{Change, write_down};
+pub(crate) use hotplug::HotplugState;
+pub(crate) use migrations::LeaseWatch;
+pub(crate) use records::{Change, persist_change};
 pub(crate) use work::{Active, WaitingCall};
 use work::{Cancel, PendingCall};
 
@@ -73,11 +73,11 @@ pub(crate) enum Message {
     /// Asks for the properties and the load of the node.
     AskNode { reply: oneshot::Sender<GetNodeReply> },
     /// Result of the check whether the volumes of disks exist, or can be created.
-    DisksSeen { uid: Uid, missing: Vec<Missing>, result: Result<(), Failure> },
+    DisksSeen { uid: Uid, missing: Vec<MissingDisk>, result: Result<(), Failure> },
     /// Progress of fetching an image for a system's disks.
     ImageComes { uid: Uid, step: String, percent: Option<u32> },
     /// Result of creating volumes.
-    DisksMade { uid: Uid, made: crate::disks::News, result: Result<(), Failure> },
+    DisksMade { uid: Uid, made: crate::disks::CreationResults, result: Result<(), Failure> },
     /// Result of a step.
     Done { uid: Uid, step: Step, attempt: u32, result: Result<Outcome, Failure> },
     /// All units of systems.
@@ -101,24 +101,24 @@ pub(crate) enum Message {
     /// The accelerator was selected.
     Accelerator,
     /// Result of hot-plugging the changes of this version of the spec.
-    Plugged { uid: Uid, run: Option<Uid>, version: u64, result: Result<Plugged, Failure> },
+    Plugged { uid: Uid, run: Option<Uid>, version: u64, result: Result<HotplugResult, Failure> },
     /// Request to take a snapshot, to revert to one, or to merge layers, from a user (`is_wanted`) or a schedule.
-    ChangeLayers { name: Name, deed: Deed, is_wanted: bool, reply: snapshots::SnapshotReply },
+    ChangeLayers { name: Name, deed: LayerOperation, is_wanted: bool, reply: snapshots::SnapshotReply },
     /// An operation has ended.
     Ended { uid: Uid, work: Work },
     /// The disks of a system have been reverted.
-    Reverted { uid: Uid, outcome: DeedOutcome },
+    Reverted { uid: Uid, outcome: LayerOutcome },
     /// Request to migrate a system to another node.
     Move { name: Name, to: Name, by: String, why: String, reply: StartedReply },
     /// Asks for the data and the obstacles of a migration.
-    PlanMove { name: Name, to: Name, reply: oneshot::Sender<Result<(Journey, Vec<String>), Failure>> },
+    PlanMove { name: Name, to: Name, reply: oneshot::Sender<Result<(MigrationPlan, Vec<String>), Failure>> },
     /// Result of a migration to another node.
     Moved { uid: Uid, end: End },
     /// Asks whether this node has room for an incoming system. The reply is the obstacle, if there is one. `memory` is
     /// set for a live migration.
     AskRoom { uid: Uid, memory: Option<ByteSize>, reply: oneshot::Sender<Option<String>> },
     /// All data of an incoming system has arrived, and the log has given the system to this node.
-    Arrived { record: Box<Record>, reply: oneshot::Sender<Option<Leased>> },
+    Arrived { record: Box<Record>, reply: oneshot::Sender<Option<LeaseWatch>> },
     /// Change of a system's record. The operation continues after the reply, when the change is durable.
     WriteDown { uid: Uid, change: Change, reply: oneshot::Sender<Result<(), Failure>> },
     /// An incoming migration is over: the system runs here, or the received data was deleted.
@@ -143,8 +143,8 @@ pub(crate) struct Setup {
     pub(crate) verdict: watch::Receiver<Option<Verdict>>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) same_boot: bool,
-    pub(crate) notes: Notes,
-    pub(crate) arrivals: Arrivals,
+    pub(crate) notes: AuditQueue,
+    pub(crate) arrivals: IncomingMigrations,
 }
 
 /// State of the owner task.
@@ -166,12 +166,12 @@ pub(crate) struct Owner {
     /// IDs, so a rename changes nothing about systems and guests.
     objects: Mirror,
     leases: leases::Leases,
-    notes: Notes,
-    arrivals: Arrivals,
-    turns: start_order::Turns,
+    notes: AuditQueue,
+    arrivals: IncomingMigrations,
+    turns: start_order::StartOrderState,
     node_status: NodeStatus,
     node_stats: NodeStats,
-    last_look: HostLook,
+    last_look: HostSample,
 }
 
 impl Owner {
@@ -193,21 +193,21 @@ impl Owner {
             leases: leases::Leases::default(),
             notes: setup.notes,
             arrivals: setup.arrivals,
-            turns: start_order::Turns::default(),
+            turns: start_order::StartOrderState::default(),
             node_status: NodeStatus::default(),
             node_stats: NodeStats::default(),
-            last_look: HostLook::default(),
+            last_look: HostSample::default(),
         };
         // The guests of these systems have not been resumed since their migration to this node.
         for entry in owner.entries.values_mut().filter(|entry| entry.comes.is_some()) {
             entry.begin_work(Work::Come, true, Cancel::Never);
         }
-        owner.look_at_node();
+        owner.sample_node();
         owner
     }
 
     /// Listens for the cancellation of resumed jobs, and saves the changed records.
-    pub(crate) fn take_up(&mut self, interrupted: Vec<(Uid, TaskJob)>) {
+    pub(crate) fn recover(&mut self, interrupted: Vec<(Uid, TaskJob)>) {
         for (uid, task) in interrupted {
             self.add_task(uid, task);
             self.save_now(uid);
@@ -244,7 +244,7 @@ impl Owner {
             }
             Message::AskNode { reply } => drop(reply.send(self.node())),
             Message::DisksSeen { uid, missing, result } => self.disks_seen(uid, missing, result),
-            Message::ImageComes { uid, step, percent } => self.image_comes(uid, &step, percent),
+            Message::ImageComes { uid, step, percent } => self.report_image_progress(uid, &step, percent),
             Message::DisksMade { uid, made, result } => self.disks_made(uid, made, result),
             Message::Done { uid, step, attempt, result } => self.done(uid, step, attempt, result),
             Message::AllUnits(units) => self.all_units(units),
@@ -278,14 +278,14 @@ impl Owner {
             Message::Moved { uid, end } => self.moved(uid, end),
             Message::AskRoom { uid, memory, reply } => drop(reply.send(self.lacks_room(uid, memory))),
             Message::Arrived { record, reply } => self.arrived(*record, reply),
-            Message::WriteDown { uid, change, reply } => drop(reply.send(self.write_down(uid, change))),
+            Message::WriteDown { uid, change, reply } => drop(reply.send(self.persist_change(uid, change))),
             Message::Settled { uid } => self.settled(uid),
             Message::Elsewhere { uid } => self.elsewhere(uid),
             Message::PowerTold { uid, result } => self.power_told(uid, result),
             Message::VolumesTold { uid, result } => self.volumes_told(uid, result),
             Message::NodeEnds => self.node_ends(),
             Message::Accelerator => {
-                self.look_at_node();
+                self.sample_node();
                 self.publish_node();
             }
         }
@@ -301,7 +301,7 @@ impl Owner {
     }
 
     fn tick(&mut self) {
-        self.keep_leases();
+        self.renew_leases();
         let now = boot_now();
         let due = |entry: &&Entry| {
             entry.leaving().is_none() && entry.system.next_deadline().is_some_and(|deadline| deadline <= now)
@@ -310,7 +310,7 @@ impl Owner {
         for uid in due {
             self.drive(uid, Input::Tick);
         }
-        self.keep_turns();
+        self.advance_start_order();
         self.refuse_late_calls();
     }
 

@@ -32,9 +32,9 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     accelerator, disks,
     effects::{Subject, VMM},
-    entry::Standing,
+    entry::LeaseState,
     firmware,
-    lease::not_had,
+    lease::not_granted,
     memory::SavedMachine,
     service::Message,
 };
@@ -52,7 +52,7 @@ const MEMORY_DEADLINE: Duration = Duration::from_secs(2_000);
 
 /// Operation on the layers of a system's disks.
 #[derive(Clone, Debug)]
-pub(crate) enum Deed {
+pub(crate) enum LayerOperation {
     /// Takes a snapshot, with the guest's memory if `memory` is set. The snapshot is deleted after `keep`. `schedule`
     /// is set if a schedule has requested it.
     Take { snapshot: Name, keep: Option<Duration>, memory: bool, schedule: Option<Uid> },
@@ -67,7 +67,7 @@ pub(crate) enum Deed {
 
 /// Result of an operation.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DeedOutcome {
+pub(crate) struct LayerOutcome {
     /// Whether the guest can continue from the memory of the snapshot.
     pub(crate) has_memory: bool,
     /// Differences between the reverted system and the snapshot, as sentences.
@@ -81,7 +81,7 @@ pub(crate) type Disk = (u32, Name, Name);
 
 /// Disks of a system that no other operation changes at the same time.
 #[derive(Debug)]
-pub(crate) struct Stacks {
+pub(crate) struct DiskChains {
     pub(crate) client: Client,
     pub(crate) owner: mpsc::Sender<Message>,
     pub(crate) uid: Uid,
@@ -95,23 +95,23 @@ pub(crate) struct Stacks {
     /// Cancelled when a merge has to stop for another operation.
     pub(crate) cancelled: CancellationToken,
     /// Lease of a running floating system.
-    pub(crate) lease: Option<watch::Receiver<Standing>>,
+    pub(crate) lease: Option<watch::Receiver<LeaseState>>,
 }
 
-impl Stacks {
-    pub(crate) async fn perform(&self, deed: Deed) -> Result<DeedOutcome, Failure> {
+impl DiskChains {
+    pub(crate) async fn perform(&self, deed: LayerOperation) -> Result<LayerOutcome, Failure> {
         if self.disks.is_empty() {
             return Err(Failure::precondition(format!("system {} has no disks", self.name)));
         }
         match deed {
-            Deed::Take { snapshot, keep, memory, schedule } => {
+            LayerOperation::Take { snapshot, keep, memory, schedule } => {
                 if self.has(&snapshot).await? {
                     let text = format!("snapshot {}/{snapshot} already exists: choose another name", self.name);
                     return Err(Failure::new(Code::AlreadyExists, text));
                 }
                 let label = Label { schedule, ..self.label(Some(snapshot), keep) };
                 if !self.is_running {
-                    return self.freeze(&label, None).await.map(|()| DeedOutcome::default());
+                    return self.freeze(&label, None).await.map(|()| LayerOutcome::default());
                 }
                 if memory && !self.system.spec.shares.is_empty() {
                     return Err(Failure::precondition(format!(
@@ -121,21 +121,23 @@ impl Stacks {
                     )));
                 }
                 let machine = if memory { Some(self.machine().await?) } else { None };
-                self.freeze_or_merge(&label, machine.as_ref()).await.map(|()| DeedOutcome::default())
+                self.freeze_or_merge(&label, machine.as_ref()).await.map(|()| LayerOutcome::default())
             }
-            Deed::TakeBase { restore_point, base_for, .. } => {
+            LayerOperation::TakeBase { restore_point, base_for, .. } => {
                 let label = Label { restore_point, base_for: [base_for].into(), ..self.label(None, None) };
                 let taken = match self.is_running {
                     true => self.freeze_or_merge(&label, None).await,
                     false => self.freeze(&label, None).await,
                 };
                 taken?;
-                Ok(DeedOutcome { variables: self.variables().await?, ..DeedOutcome::default() })
+                Ok(LayerOutcome { variables: self.variables().await?, ..LayerOutcome::default() })
             }
-            Deed::Merge => self.merge().await.map(|_layers| DeedOutcome::default()).inspect_err(|failure| {
+            LayerOperation::Merge => self.merge().await.map(|_layers| LayerOutcome::default()).inspect_err(|failure| {
                 tracing::warn!(system = %self.name, %failure, "cannot merge unused layers; trying again later");
             }),
-            Deed::Revert { snapshot, disk, no_memory } => self.revert(&snapshot, disk.as_ref(), no_memory).await,
+            LayerOperation::Revert { snapshot, disk, no_memory } => {
+                self.revert(&snapshot, disk.as_ref(), no_memory).await
+            }
         }
     }
 
@@ -247,8 +249,8 @@ impl Stacks {
     /// other node gets it for as long as a lease lasts.
     async fn until(&self) -> Result<Option<BootInstant>, Failure> {
         if let Some(lease) = &self.lease {
-            let Standing { deadlines, reason } = lease.borrow().clone();
-            return deadlines.map(|deadlines| Some(deadlines.pause_at)).ok_or_else(|| not_had(&reason));
+            let LeaseState { deadlines, reason } = lease.borrow().clone();
+            return deadlines.map(|deadlines| Some(deadlines.pause_at)).ok_or_else(|| not_granted(&reason));
         }
         if !self.system.spec.floating || self.is_running {
             return Ok(None);

@@ -6,7 +6,7 @@ use acp_base::{Code, Failure, Uid};
 use acp_core_system::Task;
 use acp_io_client::persistently;
 use acp_io_daemon::{Context, Fatal, Router};
-use acp_io_jobs::{Interrupted, Jobs};
+use acp_io_jobs::{InterruptedJob, Jobs};
 use acp_wire_api::{Empty, framework::GetHost};
 use acp_wire_model::{
     job::SYSTEM_MOVE,
@@ -15,15 +15,16 @@ use acp_wire_model::{
 use tokio::sync::{mpsc, watch};
 
 use crate::{
-    accelerator,
+    accelerator, audit,
     config::Config,
     entry::{Entry, TaskJob},
     handlers::Handlers,
-    host, notes, observe,
+    host,
+    migration_target::IncomingMigrations,
+    observe,
     persist::{self, Progress, Record, Store},
-    receiving::Arrivals,
     schedules::Schedules,
-    service::{INBOX_MAX, Message, Owner, Plugging, Setup},
+    service::{HotplugState, INBOX_MAX, Message, Owner, Setup},
     task,
 };
 
@@ -46,16 +47,16 @@ pub(crate) async fn run(config: Config, context: Context) -> Result<(), Fatal> {
         // This is written last: if the process ends earlier, the next one repeats the autostart.
         persist::write(&boot_file(&context), &boot).map_err(broken)?;
     }
-    let is_departure = |(job, _detail): &Interrupted| job.job().is_some_and(|job| job.verb == SYSTEM_MOVE);
+    let is_departure = |(job, _detail): &InterruptedJob| job.job().is_some_and(|job| job.verb == SYSTEM_MOVE);
     let (departures, interrupted): (Vec<_>, Vec<_>) = interrupted.into_iter().partition(is_departure);
-    let at_work = take_up(&records, interrupted);
+    let at_work = recover(&records, interrupted);
     let entries = entries(records, &at_work, same_boot);
 
     let (inbox, messages) = mpsc::channel(INBOX_MAX);
     let (decided, verdict) = watch::channel(None);
     let mut router = Router::new();
-    let notes = notes::start(&context);
-    let arrivals = Arrivals::open(&context, inbox.clone(), store.clone(), verdict.clone(), coming);
+    let notes = audit::start(&context);
+    let arrivals = IncomingMigrations::open(&context, inbox.clone(), store.clone(), verdict.clone(), coming);
     Handlers::new(&context, inbox.clone(), notes.clone(), arrivals.clone()).routes(&mut router);
     acp_io_jobs::routes(&mut router, jobs.clone());
     let _server = context.serve(router)?;
@@ -64,7 +65,7 @@ pub(crate) async fn run(config: Config, context: Context) -> Result<(), Fatal> {
     context.spawn("schedules", schedules.run());
     let setup = Setup { config, store, jobs, reporter, verdict, entries, same_boot, notes, arrivals };
     let mut owner = Owner::new(&context, setup, inbox);
-    owner.take_up(at_work);
+    owner.recover(at_work);
     owner.resume_departures(departures)?;
     context.ready();
     owner.run(messages).await;
@@ -96,7 +97,7 @@ fn autostart(store: &Store, records: &mut [Record]) -> Result<(), Fatal> {
 
 /// Returns the interrupted jobs whose systems exist. If the system of a deletion does not exist any more, the deletion
 /// is complete.
-fn take_up(records: &[Record], interrupted: Vec<Interrupted>) -> Vec<(Uid, TaskJob)> {
+fn recover(records: &[Record], interrupted: Vec<InterruptedJob>) -> Vec<(Uid, TaskJob)> {
     let mut at_work = Vec::new();
     for (job, detail) in interrupted {
         let verb = job.job().map(|job| job.verb).unwrap_or_default();
@@ -129,7 +130,7 @@ fn entries(records: Vec<Record>, at_work: &[(Uid, TaskJob)], same_boot: bool) ->
             let mut entry = Entry::new(record, task, same_boot);
             // For a floating system, the log may still say that it is off.
             entry.heeded = starts_again.then_some(PowerIntent::Off);
-            entry.plugging = Plugging::unsure();
+            entry.plugging = HotplugState::unsure();
             entry
         })
         .collect()

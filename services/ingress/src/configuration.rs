@@ -19,14 +19,14 @@ use crate::peers::{self, Peers};
 
 /// A declared object that affects the configuration.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Declared {
+pub(crate) enum DeclaredObject {
     /// An ingress.
     Ingress(IngressSpec),
     /// A system: its name, its node, and the address of its first network interface that has one.
     System(Name, Name, Option<IpAddr>),
 }
 
-impl Declared {
+impl DeclaredObject {
     /// Returns all declared objects with the versions of their specs.
     pub(crate) fn all(mirror: &Mirror) -> BTreeMap<Uid, (u64, Self)> {
         let objects = mirror.objects();
@@ -47,7 +47,7 @@ impl Declared {
 
 /// State of an ingress on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Way {
+pub(crate) struct IngressRoutes {
     /// Whether this node accepts requests from outside for it.
     pub(crate) takes_requests: bool,
     /// Its systems on this node, with their addresses.
@@ -62,7 +62,7 @@ pub(crate) struct Way {
     pub(crate) awaited: Vec<String>,
 }
 
-impl Way {
+impl IngressRoutes {
     /// Returns whether requests from outside can reach a system through this node.
     pub(crate) fn is_entrance(&self) -> bool {
         self.takes_requests && !(self.own.is_empty() && self.far.is_empty())
@@ -84,34 +84,34 @@ impl Way {
 }
 
 /// Returns each ingress that concerns this node, with its state here.
-pub(crate) fn ways(
+pub(crate) fn local_ingresses(
     node: &Name,
-    all: &BTreeMap<Uid, (u64, Declared)>,
+    all: &BTreeMap<Uid, (u64, DeclaredObject)>,
     peers: &Peers,
-) -> BTreeMap<Uid, (IngressSpec, Way)> {
-    let system = |(_, declared): &(u64, Declared)| match declared {
-        Declared::System(name, at, address) => Some((name.clone(), (at.clone(), *address))),
-        Declared::Ingress(_) => None,
+) -> BTreeMap<Uid, (IngressSpec, IngressRoutes)> {
+    let system = |(_, declared): &(u64, DeclaredObject)| match declared {
+        DeclaredObject::System(name, at, address) => Some((name.clone(), (at.clone(), *address))),
+        DeclaredObject::Ingress(_) => None,
     };
     let systems: BTreeMap<Name, (Name, Option<IpAddr>)> = all.values().filter_map(system).collect();
-    let way = |(uid, (_, declared)): (&Uid, &(u64, Declared))| {
-        let Declared::Ingress(spec) = declared else { return None };
+    let way = |(uid, (_, declared)): (&Uid, &(u64, DeclaredObject))| {
+        let DeclaredObject::Ingress(spec) = declared else { return None };
         let is_named = spec.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
-        let way = way(node, *uid, spec, is_named, &systems, peers);
+        let way = routes_of(node, *uid, spec, is_named, &systems, peers);
         (is_named || !way.own.is_empty()).then(|| (*uid, (spec.clone(), way)))
     };
     all.iter().filter_map(way).collect()
 }
 
-fn way(
+fn routes_of(
     node: &Name,
     uid: Uid,
     spec: &IngressSpec,
     is_named: bool,
     systems: &BTreeMap<Name, (Name, Option<IpAddr>)>,
     peers: &Peers,
-) -> Way {
-    let mut way = Way { takes_requests: is_named && peers.takes_requests, ..Way::default() };
+) -> IngressRoutes {
+    let mut way = IngressRoutes { takes_requests: is_named && peers.takes_requests, ..IngressRoutes::default() };
     let mut reasons = Vec::new();
     for name in &spec.systems {
         match systems.get(name) {
@@ -136,7 +136,7 @@ fn way(
 
 /// Properties of this node for the configuration.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Site<'a> {
+pub(crate) struct NodeSettings<'a> {
     /// State directory of nginx.
     pub(crate) directory: &'a str,
     /// Directory of the key and the certificates with which nodes identify each other.
@@ -153,9 +153,13 @@ pub(crate) struct Site<'a> {
 /// If all systems of an ingress are on this node, requests from outside are forwarded directly to them. Otherwise they
 /// are forwarded to the nodes that have the systems, including this one, on a port that accepts only nodes. Requests on
 /// that port are forwarded only to systems of the node itself, so there are no loops.
-pub(crate) fn configuration(ways: &BTreeMap<Uid, (IngressSpec, Way)>, peers: &Peers, site: Site<'_>) -> Option<String> {
+pub(crate) fn configuration(
+    ways: &BTreeMap<Uid, (IngressSpec, IngressRoutes)>,
+    peers: &Peers,
+    site: NodeSettings<'_>,
+) -> Option<String> {
     let all = ways.iter().map(|(uid, (spec, way))| (uid, spec, way));
-    let open: Vec<(&Uid, &IngressSpec, &Way)> = all.filter(|(.., way)| way.is_open(peers)).collect();
+    let open: Vec<(&Uid, &IngressSpec, &IngressRoutes)> = all.filter(|(.., way)| way.is_open(peers)).collect();
     if open.is_empty() {
         return None;
     }
@@ -187,7 +191,7 @@ pub(crate) fn configuration(ways: &BTreeMap<Uid, (IngressSpec, Way)>, peers: &Pe
 }
 
 /// Writes the servers for requests from outside.
-fn from_outside(open: &[(&Uid, &IngressSpec, &Way)], site: Site<'_>, say: &mut impl FnMut(&str)) {
+fn from_outside(open: &[(&Uid, &IngressSpec, &IngressRoutes)], site: NodeSettings<'_>, say: &mut impl FnMut(&str)) {
     // Requests for unknown hosts.
     say(&format!("    server {{ {} return 404; }}", listen(80, " default_server", site.has_ipv6)));
     if open.iter().any(|(_, spec, _)| spec.tls.is_some()) {
@@ -215,8 +219,8 @@ fn from_outside(open: &[(&Uid, &IngressSpec, &Way)], site: Site<'_>, say: &mut i
 
 /// Writes the settings for connections between nodes, and the servers for forwarded requests. If a system is not on
 /// this node, the answer is the same as for a failed server, so that the other node tries the next one.
-fn from_nodes(own: &[(&Uid, &IngressSpec, &Way)], site: Site<'_>, say: &mut impl FnMut(&str)) {
-    let Site { keys, has_ipv6, certificates, .. } = site;
+fn from_nodes(own: &[(&Uid, &IngressSpec, &IngressRoutes)], site: NodeSettings<'_>, say: &mut impl FnMut(&str)) {
+    let NodeSettings { keys, has_ipv6, certificates, .. } = site;
     say(&format!(
         "    # The nodes' certificates: {certificates:x}\n    \
          proxy_ssl_certificate {keys}/peer.pem; proxy_ssl_certificate_key {keys}/peer.key; \
@@ -241,23 +245,23 @@ fn from_nodes(own: &[(&Uid, &IngressSpec, &Way)], site: Site<'_>, say: &mut impl
     }
 }
 
-fn hosts<'a>(open: &[(&Uid, &'a IngressSpec, &Way)]) -> BTreeSet<&'a HostName> {
+fn hosts<'a>(open: &[(&Uid, &'a IngressSpec, &IngressRoutes)]) -> BTreeSet<&'a HostName> {
     open.iter().map(|(_, spec, _)| &spec.host).collect()
 }
 
 /// Returns whether an earlier configuration forwards requests to a system that does not belong to the ingress. This
 /// happens when addresses are reassigned.
-pub(crate) fn leads_astray(text: &str, node: &Name, all: &BTreeMap<Uid, (u64, Declared)>) -> bool {
+pub(crate) fn has_stale_upstream(text: &str, node: &Name, all: &BTreeMap<Uid, (u64, DeclaredObject)>) -> bool {
     let holder = |server: &str| {
         let address = server.split(';').next()?.parse::<SocketAddr>().ok()?.ip();
         all.values().find_map(|(_, declared)| match declared {
-            Declared::System(name, at, held) => (at == node && *held == Some(address)).then_some(name),
-            Declared::Ingress(_) => None,
+            DeclaredObject::System(name, at, held) => (at == node && *held == Some(address)).then_some(name),
+            DeclaredObject::Ingress(_) => None,
         })
     };
     let is_meant = |uid: &str, system: &Name| {
         let ingress = uid.parse().ok().and_then(|uid: Uid| all.get(&uid));
-        matches!(ingress, Some((_, Declared::Ingress(spec))) if spec.systems.contains(system))
+        matches!(ingress, Some((_, DeclaredObject::Ingress(spec))) if spec.systems.contains(system))
     };
     let mut upstreams = text.lines().filter_map(|line| line.trim().strip_prefix("upstream own_")?.split_once(" {"));
     upstreams.any(|(uid, servers)| servers.split(" server ").filter_map(holder).any(|system| !is_meant(uid, system)))
@@ -362,11 +366,11 @@ mod tests {
 
     use super::*;
 
-    fn declared(objects: &[(Kind, &str, Value)]) -> BTreeMap<Uid, (u64, Declared)> {
+    fn declared(objects: &[(Kind, &str, Value)]) -> BTreeMap<Uid, (u64, DeclaredObject)> {
         let read = |(uid, (kind, name, spec)): (u128, &(Kind, &str, Value))| {
             let (uid, name, spec) = (Uid::from_u128(uid), (*name).to_owned(), spec.clone());
             let object = Object { kind: *kind, name, uid, version: 1, spec, slots: Vec::new() };
-            (uid, (1, Declared::read(&object).expect("it is readable")))
+            (uid, (1, DeclaredObject::read(&object).expect("it is readable")))
         };
         (1..).zip(objects).map(read).collect()
     }
@@ -376,7 +380,7 @@ mod tests {
         node: &str,
         objects: &[(Kind, &str, Value)],
         relayed: &[&str],
-    ) -> (BTreeMap<Uid, (IngressSpec, Way)>, Peers) {
+    ) -> (BTreeMap<Uid, (IngressSpec, IngressRoutes)>, Peers) {
         let name = |text: &str| text.parse::<Name>().expect("a name");
         let other = if node == "n1" { ("n2", [192, 0, 2, 2]) } else { ("n1", [192, 0, 2, 1]) };
         let said = json!({ "relayed": relayed });
@@ -386,7 +390,7 @@ mod tests {
             addresses: [(name(other.0), other.1.into())].into(),
             said: (1..9).map(|uid| (Uid::from_u128(uid), said.clone())).collect(),
         };
-        (ways(&name(node), &declared(objects), &peers), peers)
+        (local_ingresses(&name(node), &declared(objects), &peers), peers)
     }
 
     fn system(name: &str, node: &str, address: &str) -> (Kind, &'static str, Value) {
@@ -394,8 +398,8 @@ mod tests {
         (Kind::System, name, json!({"node": node, "nics": {"lan": {"slot": 1, "address": address}}}))
     }
 
-    fn site() -> Site<'static> {
-        Site { directory: "/d", keys: "/k", has_ipv6: false, certificates: 7 }
+    fn site() -> NodeSettings<'static> {
+        NodeSettings { directory: "/d", keys: "/k", has_ipv6: false, certificates: 7 }
     }
 
     /// Returns the lines after the constant part.
@@ -475,7 +479,7 @@ mod tests {
         let shop = |system: &str| (Kind::Ingress, "shop", json!({"host": "shop.example.org", "systems": [system]}));
         let (before, peers) = ways_on("n1", &[system("web", "n1", "10.77.0.2"), shop("web")], &[]);
         let text = configuration(&before, &peers, site()).expect("it is open");
-        let is_astray = |objects: &[_]| leads_astray(&text, &"n1".parse().expect("a name"), &declared(objects));
+        let is_astray = |objects: &[_]| has_stale_upstream(&text, &"n1".parse().expect("a name"), &declared(objects));
         assert!(!is_astray(&[system("web", "n1", "10.77.0.2"), shop("web")]));
         assert!(!is_astray(&[system("api", "n1", "10.77.0.3"), shop("api")]), "nobody has it");
         assert!(!is_astray(&[system("api", "n2", "10.77.0.2"), shop("web")]), "that is another node's");

@@ -55,7 +55,7 @@ pub(crate) struct Peers {
 
 /// Collects the data about the other nodes, and publishes this node's certificate.
 #[derive(Debug)]
-pub(crate) struct Scout {
+pub(crate) struct PeerDiscovery {
     client: Client,
     reporter: Reporter,
     directory: PathBuf,
@@ -64,7 +64,7 @@ pub(crate) struct Scout {
     told: Option<(Uid, String)>,
 }
 
-impl Scout {
+impl PeerDiscovery {
     pub(crate) fn new(client: Client, reporter: Reporter, directory: PathBuf) -> Self {
         // The roles are unknown until the agent has answered.
         let peers = Peers { takes_requests: true, ..Peers::default() };
@@ -82,7 +82,7 @@ impl Scout {
     }
 
     /// Updates the data. If a service does not answer, the previous data remains.
-    pub(crate) async fn look(&mut self, node: &Name) -> Result<(), String> {
+    pub(crate) async fn refresh(&mut self, node: &Name) -> Result<(), String> {
         let own = certificate(&self.directory)
             .map_err(|error| format!("cannot create the key for requests from other nodes: {error}"))?;
         match self.ask(node, &own).await {

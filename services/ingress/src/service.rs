@@ -23,9 +23,9 @@ use tokio::time::Instant;
 use crate::{
     certificates,
     config::Config,
-    configuration::{Declared, Site, Way, configuration, leads_astray, ways},
+    configuration::{DeclaredObject, IngressRoutes, NodeSettings, configuration, has_stale_upstream, local_ingresses},
     nginx::{Nginx, is_installed},
-    peers::{Peers, Scout},
+    peers::{PeerDiscovery, Peers},
 };
 
 /// Time for which changes are collected, because nginx starts new workers with each reload.
@@ -59,7 +59,7 @@ pub(crate) fn pace(config: Config) -> Pace {
 }
 
 /// The ingresses of this node, with their state here.
-type Ways = BTreeMap<Uid, (IngressSpec, Way)>;
+type LocalIngresses = BTreeMap<Uid, (IngressSpec, IngressRoutes)>;
 
 /// The reconciler of nginx.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ pub(crate) struct Service {
     refused: Option<(String, String, Instant)>,
     /// Whether nginx did not run with the current file. A certificate may have been deleted since the test.
     is_in_doubt: bool,
-    scout: Scout,
+    scout: PeerDiscovery,
     /// Ingresses for which other nodes still have to do something, with the version of the spec and the start of the
     /// wait.
     awaited: BTreeMap<Uid, (u64, Instant)>,
@@ -93,7 +93,7 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn new(context: &Context, reporter: Reporter) -> Self {
-        let scout = Scout::new(context.client.clone(), reporter.clone(), context.paths.state.clone());
+        let scout = PeerDiscovery::new(context.client.clone(), reporter.clone(), context.paths.state.clone());
         Self {
             scout,
             awaited: BTreeMap::new(),
@@ -132,7 +132,7 @@ impl Service {
                     if is_starting {
                         reconciler.within(START_PAUSE);
                     }
-                    self.look_at_certificates(&mirror).await;
+                    self.check_certificates(&mirror).await;
                     self.health.degrade(self.expiring.join("; "));
                 }
             }
@@ -140,11 +140,11 @@ impl Service {
     }
 
     /// Checks the expiry dates of the certificates that nginx uses here: regularly, and whenever other hosts are served.
-    async fn look_at_certificates(&mut self, mirror: &Mirror) {
+    async fn check_certificates(&mut self, mirror: &Mirror) {
         if self.read.is_none() {
             return;
         }
-        let ways = ways(&self.node, &Declared::all(mirror), &self.scout.peers);
+        let ways = local_ingresses(&self.node, &DeclaredObject::all(mirror), &self.scout.peers);
         let served = ways.values().filter(|(spec, way)| spec.tls.is_some() && way.is_entrance());
         let hosts: BTreeSet<HostName> = served.map(|(spec, _)| spec.host.clone()).collect();
         let is_current = |(at, known): &(Instant, BTreeSet<HostName>)| {
@@ -166,18 +166,18 @@ impl Service {
             return Ok(());
         }
         self.node = mirror.here().cloned().unwrap_or_else(|| self.node.clone());
-        let all = &Declared::all(mirror);
+        let all = &DeclaredObject::all(mirror);
         // This node's certificate is published before the first ingress needs it.
-        let has_ingress = all.values().any(|(_, declared)| matches!(declared, Declared::Ingress(_)));
-        let looked = if has_ingress || !self.scout.confirm() { self.scout.look(&self.node).await } else { Ok(()) };
+        let has_ingress = all.values().any(|(_, declared)| matches!(declared, DeclaredObject::Ingress(_)));
+        let looked = if has_ingress || !self.scout.confirm() { self.scout.refresh(&self.node).await } else { Ok(()) };
         let peers = self.scout.peers.clone();
-        let mut ways = ways(&self.node, all, &peers);
+        let mut ways = local_ingresses(&self.node, all, &peers);
         let mut result = match looked {
-            Ok(()) => self.tell(&mut ways, &peers).await,
+            Ok(()) => self.configure_nginx(&mut ways, &peers).await,
             failed => failed,
         };
         if let Err(reason) = &mut result
-            && fs::read_to_string(self.conf()).is_ok_and(|text| leads_astray(&text, &self.node, all))
+            && fs::read_to_string(self.conf()).is_ok_and(|text| has_stale_upstream(&text, &self.node, all))
         {
             // Requests must not reach a system for which they were not intended, so nginx is stopped instead.
             reason.push_str(
@@ -198,7 +198,14 @@ impl Service {
     }
 
     /// Returns the reported state of an ingress. Missing parts on other nodes are reported only after a while.
-    fn status(&mut self, uid: Uid, version: u64, way: &Way, peers: &Peers, trouble: Option<&String>) -> IngressStatus {
+    fn status(
+        &mut self,
+        uid: Uid,
+        version: u64,
+        way: &IngressRoutes,
+        peers: &Peers,
+        trouble: Option<&String>,
+    ) -> IngressStatus {
         let is_open = way.is_open(peers) && trouble.is_none();
         let own = || way.own.iter().map(|(name, _)| name.clone()).filter(|_| is_open);
         let reached: Vec<Name> = match way.takes_requests {
@@ -237,7 +244,7 @@ impl Service {
         IngressStatus { reason: reasons.join("; "), observed, reached, relayed: own().collect(), served_by }
     }
 
-    async fn tell(&mut self, ways: &mut Ways, peers: &Peers) -> Result<(), String> {
+    async fn configure_nginx(&mut self, ways: &mut LocalIngresses, peers: &Peers) -> Result<(), String> {
         if is_open(ways, peers) && !is_installed() {
             return Err(missing(ways).to_owned());
         }
@@ -270,11 +277,11 @@ impl Service {
 
     /// Writes a configuration that nginx accepts. An ingress whose certificate is rejected is omitted, so that the
     /// others work.
-    async fn write(&mut self, ways: &mut Ways, peers: &Peers) -> Result<(), String> {
+    async fn write(&mut self, ways: &mut LocalIngresses, peers: &Peers) -> Result<(), String> {
         let (directory, keys) = (self.nginx_state.display().to_string(), self.state.display().to_string());
         let mut certificates = DefaultHasher::new();
         fs::read(self.state.join("peers.pem")).unwrap_or_default().hash(&mut certificates);
-        let site = Site {
+        let site = NodeSettings {
             directory: &directory,
             keys: &keys,
             has_ipv6: Path::new("/proc/net/if_inet6").exists(),
@@ -312,12 +319,12 @@ impl Service {
 }
 
 /// Returns whether nginx has anything to do.
-fn is_open(ways: &Ways, peers: &Peers) -> bool {
+fn is_open(ways: &LocalIngresses, peers: &Peers) -> bool {
     ways.values().any(|(_, way)| way.is_open(peers))
 }
 
 /// Returns the problem if nginx is not installed. A node without any of the systems can leave the task to others.
-fn missing(ways: &Ways) -> &'static str {
+fn missing(ways: &LocalIngresses) -> &'static str {
     if ways.values().any(|(_, way)| !way.own.is_empty()) {
         return "nginx is not installed on this node: apt install nginx";
     }
@@ -326,7 +333,7 @@ fn missing(ways: &Ways) -> &'static str {
 }
 
 /// Closes the ingresses whose certificate files are part of an error of nginx. Returns the error if there are none.
-fn refuse(ways: &mut Ways, complaint: &str) -> Result<(), String> {
+fn refuse(ways: &mut LocalIngresses, complaint: &str) -> Result<(), String> {
     // The file names are included in the comparison, because certbot may name another directory for the same host with
     // the suffix `-0001`.
     let is_meant = |spec: &IngressSpec| {
@@ -348,7 +355,7 @@ fn refuse(ways: &mut Ways, complaint: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// What nginx says of a file that it cannot open, with what helps and without the functions that have failed.
+/// Rewrites an nginx error about a file that cannot be opened: adds the remedy and omits the failed functions.
 fn in_words(complaint: &str) -> String {
     let file = complaint.split_once('"').and_then(|(what, rest)| Some((what, rest.split_once('"')?.0)));
     match file {
@@ -374,9 +381,9 @@ mod tests {
             let spec = json!({"host": "a.example.org", "systems": ["web"], "tls": tls});
             let own = vec![("web".parse().expect("a name"), [10, 77, 0, 2].into())];
             let spec = serde_json::from_value(spec).expect("an ingress");
-            (Uid::from_u128(uid), (spec, Way { takes_requests: true, own, ..Way::default() }))
+            (Uid::from_u128(uid), (spec, IngressRoutes { takes_requests: true, own, ..IngressRoutes::default() }))
         };
-        let mut ways = Ways::from([way(1, "/live/a"), way(2, "/live/a-0001")]);
+        let mut ways = LocalIngresses::from([way(1, "/live/a"), way(2, "/live/a-0001")]);
         refuse(&mut ways, "cannot load certificate \"/live/a-0001/fullchain.pem\": no such file").expect("it is one's");
         let open: Vec<bool> = ways.values().map(|(_, way)| way.takes_requests).collect();
         assert_eq!(open, [true, false]);

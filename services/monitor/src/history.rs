@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 use acp_base::{Code, Failure, Mutex};
 use acp_io_client::Client;
 use acp_io_daemon::{Health, wall_now};
-use acp_io_series::{Sample, Store, StoreError, Wanted};
+use acp_io_series::{Sample, SeriesQuery, Store, StoreError};
 use acp_wire_api::{
     cluster::{Get, GetRequest},
     monitor::{FieldSeries, Series, SeriesRequest},
@@ -72,7 +72,8 @@ impl History {
         let node = node.map_or_else(|_unknown| place.to_owned(), |reply| reply.object.uid.to_string());
         let object = key(kind, object.uid, &node);
         let store = self.store.clone().map_err(|reason| Failure::new(Code::FailedPrecondition, reason))?;
-        let wanted = Wanted { object, fields, from: from_ms / 1_000, to: to_ms.div_ceil(1_000), points: points.into() };
+        let wanted =
+            SeriesQuery { object, fields, from: from_ms / 1_000, to: to_ms.div_ceil(1_000), points: points.into() };
         let read = move || store.lock().read(&wanted, now / 1_000);
         let read = tokio::task::spawn_blocking(read).await.map_err(|error| Failure::internal(error.to_string()))?;
         let series = read.map_err(|error| Failure::internal(reason(&error)))?;

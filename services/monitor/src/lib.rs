@@ -1,15 +1,15 @@
 #![doc = include_str!("../README.md")]
 
-mod alive;
 mod cause;
 mod config;
-mod duty;
+mod heartbeat;
 mod history;
-mod look;
 mod minority;
+mod notifications;
+mod polling;
+mod primary_task;
 mod samples;
 mod service;
-mod tell;
 
 use std::sync::Arc;
 
@@ -27,8 +27,8 @@ use tokio::sync::{mpsc, watch};
 pub use config::Config;
 
 use crate::{
-    duty::{Duty, Places},
     history::History,
+    primary_task::{Dependencies, PrimaryTask},
     service::{Inputs, Service},
 };
 
@@ -62,11 +62,11 @@ impl Daemon for Monitor {
         let (questions, asked) = mpsc::channel(QUESTIONS_MAX);
         let (answers, answered) = mpsc::channel(QUESTIONS_MAX);
         let every = |period, name: &str| context.reconciler(name, Pace::every(period));
-        let schedule = every(look::NODES_PERIOD, "the list of nodes");
-        context.spawn("nodes", look::nodes(schedule, context.clone(), nodes));
+        let schedule = every(polling::NODES_PERIOD, "the list of nodes");
+        context.spawn("nodes", polling::nodes(schedule, context.clone(), nodes));
         let history = History::open(&context.paths.state, &context.health);
-        let schedule = every(look::MEASUREMENTS_PERIOD, "measurements");
-        let measuring = look::measurements(schedule, context.clone(), measured, history.clone());
+        let schedule = every(polling::MEASUREMENTS_PERIOD, "measurements");
+        let measuring = polling::measurements(schedule, context.clone(), measured, history.clone());
         context.spawn("measurements", measuring);
         context.spawn("causes", cause::find(context.client.clone(), asked, answers));
         let kinds = Kind::ALL.iter().copied().filter(|kind| *kind != Kind::Job).collect();
@@ -76,7 +76,7 @@ impl Daemon for Monitor {
         context.spawn("service", service.run(every(service::PERIOD, "health score"), inputs));
         let reporter = context.reporter();
         let (acting, acting_seen) = watch::channel(None);
-        let places = Places {
+        let places = Dependencies {
             client: context.client.clone(),
             context: context.clone(),
             reporter,
@@ -85,14 +85,20 @@ impl Daemon for Monitor {
             nodes: duty_nodes,
             acting,
         };
-        context.spawn("duty", Duty::new(places, config.haste).run(every(duty::PERIOD, "alarms")));
-        let signs = alive::give(context.client.clone(), acting_seen.clone(), scores.clone());
+        context.spawn("duty", PrimaryTask::new(places, config.haste).run(every(primary_task::PERIOD, "alarms")));
+        let signs = heartbeat::send_heartbeats(context.client.clone(), acting_seen.clone(), scores.clone());
         context.spawn("signs of life", signs);
         let haste = config.haste;
-        let schedule = every(tell::PERIOD / haste, "notifications");
-        context.spawn("telling", tell::tell(schedule, context.client.clone(), haste, acting_seen, scores.clone()));
+        let schedule = every(notifications::PERIOD / haste, "notifications");
+        context.spawn(
+            "telling",
+            notifications::send_notifications(schedule, context.client.clone(), haste, acting_seen, scores.clone()),
+        );
         let schedule = every(minority::PERIOD / haste, "notifications about a lost quorum");
-        context.spawn("minority", minority::tell(schedule, context.clone(), haste, scores.clone(), known_nodes));
+        context.spawn(
+            "minority",
+            minority::send_notifications(schedule, context.clone(), haste, scores.clone(), known_nodes),
+        );
         let _server = context.serve(router(&scores, &context.client, &history))?;
         context.ready();
         context.drain.cancelled().await;

@@ -20,9 +20,9 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use crate::{
-    duty::living,
-    look::{Nodes, each},
-    tell::hand_over,
+    notifications::hand_over,
+    polling::{Nodes, each},
+    primary_task::living,
 };
 
 /// Interval at which the quorum is checked and failed notifications are repeated.
@@ -36,7 +36,7 @@ const TRIES_MAX: u32 = 100;
 
 /// Loss of the quorum that is being reported.
 #[derive(Debug)]
-struct Loss {
+struct QuorumLoss {
     /// Name of the cluster.
     cluster: String,
     alarm: (Name, Alarm),
@@ -49,14 +49,14 @@ struct Loss {
 }
 
 /// Sends notifications until the daemon stops.
-pub(crate) async fn tell(
+pub(crate) async fn send_notifications(
     mut reconciler: Reconciler,
     context: Context,
     haste: u32,
     scores: watch::Receiver<Option<Arc<Score>>>,
     nodes: watch::Receiver<Arc<Nodes>>,
 ) {
-    let (client, mut told) = (&context.client, None::<Loss>);
+    let (client, mut told) = (&context.client, None::<QuorumLoss>);
     while reconciler.due().await {
         let score = scores.borrow().clone();
         let now = WallTime(score.as_ref().map_or(0, |score| score.at_ms));
@@ -66,7 +66,7 @@ pub(crate) async fn tell(
         let offered = match score.and_then(|score| lost(&score)) {
             Some(alarm) if has_lasted(&alarm) => {
                 let cluster = nodes.borrow().cluster.clone();
-                let fresh = Loss { cluster, alarm, taken: Vec::new(), left: None, tries: 0 };
+                let fresh = QuorumLoss { cluster, alarm, taken: Vec::new(), left: None, tries: 0 };
                 begun(client, &context.node(), told.get_or_insert(fresh), now).await
             }
             Some(_) => Ok(()),
@@ -89,30 +89,30 @@ fn lost(score: &Score) -> Option<(Name, Alarm)> {
     line.troubles.first().map(|trouble| unwritten(line, trouble))
 }
 
-async fn begun(client: &Client, here: &Name, loss: &mut Loss, now: WallTime) -> Result<(), Failure> {
+async fn begun(client: &Client, here: &Name, loss: &mut QuorumLoss, now: WallTime) -> Result<(), Failure> {
     let is_done = loss.left.as_ref().is_some_and(Vec::is_empty);
     if is_done || !is_first(client, here).await? || is_silenced(client, &loss.alarm, now).await? {
         return Ok(());
     }
     tracing::warn!("there is no quorum: this monitor sends a notification");
-    let (taken, left) = hand_over(client, vec![said(loss, None)], loss.left.clone()).await?;
+    let (taken, left) = hand_over(client, vec![to_message(loss, None)], loss.left.clone()).await?;
     loss.taken.extend(taken);
     loss.left = Some(left);
     Ok(())
 }
 
 /// Notifies the pipelines that know of the loss that it is over.
-async fn over(client: &Client, loss: &mut Loss, now: WallTime) -> Result<(), Failure> {
+async fn over(client: &Client, loss: &mut QuorumLoss, now: WallTime) -> Result<(), Failure> {
     loss.tries += 1;
     if !loss.taken.is_empty() {
-        let end = said(loss, Some(now));
+        let end = to_message(loss, Some(now));
         loss.taken = hand_over(client, vec![end], Some(loss.taken.clone())).await?.1;
     }
     Ok(())
 }
 
 /// Creates the message for the alarm, marked as sent by a minority.
-fn said(Loss { cluster, alarm: (name, alarm), .. }: &Loss, ended: Option<WallTime>) -> Message {
+fn to_message(QuorumLoss { cluster, alarm: (name, alarm), .. }: &QuorumLoss, ended: Option<WallTime>) -> Message {
     let mut alarm = alarm.clone();
     alarm.spec.ended_ms = ended.map(|ended| ended.0);
     let mut message = message(cluster, name, &alarm, false);

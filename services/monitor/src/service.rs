@@ -7,13 +7,13 @@ use std::{
 };
 
 use acp_base::{Name, Uid};
-use acp_core_health::{Health, Known, Measurements, Question, Subject};
+use acp_core_health::{Health, Measurements, Question, RuleInput, Subject};
 use acp_io_client::{Change, Mirror};
 use acp_io_daemon::{Reconciler, boot_now, wall_now};
 use acp_wire_api::monitor::{Cause, Score};
 use tokio::sync::{mpsc, watch};
 
-use crate::look::Nodes;
+use crate::polling::Nodes;
 
 /// Interval at which the score is computed. It is short so that the effect of a repair is visible immediately.
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ impl Service {
             return Err("the cluster service has not sent all objects yet");
         }
         let (nodes, measured) = (Arc::clone(&inputs.nodes.borrow()), Arc::clone(&inputs.measured.borrow()));
-        let known = Known {
+        let known = RuleInput {
             subjects: &self.subjects,
             nodes: nodes.members(),
             degraded: nodes.told.as_ref().map_or("", |told| told.degraded.as_str()),

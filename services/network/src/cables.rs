@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_core_netplan::{Desired, LinkKind, ObservedLink, Problem};
+use acp_core_netplan::{DesiredState, LinkKind, ObservedLink, Problem};
 
 use crate::observe::Observation;
 
@@ -18,7 +18,7 @@ pub(crate) struct Cables(BTreeMap<String, Instant>);
 
 impl Cables {
     /// Returns the problems of links without a carrier.
-    pub(crate) fn problems(&mut self, desired: &Desired, seen: &Observation) -> Vec<Problem> {
+    pub(crate) fn problems(&mut self, desired: &DesiredState, seen: &Observation) -> Vec<Problem> {
         let (now, before) = (Instant::now(), std::mem::take(&mut self.0));
         let mut problems = Vec::new();
         for bridge in desired.bridges.values() {

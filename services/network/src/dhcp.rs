@@ -18,7 +18,7 @@ use std::{
 use acp_base::{Failure, Uid, sentence};
 use acp_core_netplan::{
     DesiredNetwork,
-    dhcp::{Resolver, WayOut, arguments},
+    dhcp::{Resolver, UplinkOptions, arguments},
 };
 use acp_io_client::{Client, Unit};
 use acp_io_daemon::{Context, Pace, Reconciler, wall_now};
@@ -30,7 +30,7 @@ use acp_wire_api::{
 use acp_wire_model::unit::UnitStatus;
 use tokio::sync::watch;
 
-use crate::{config::Config, resolver::Resolvers};
+use crate::{config::Config, resolver_probe::Resolvers};
 use hosts::HostsDirectories;
 
 /// Template of the framework for a DHCP server.
@@ -47,7 +47,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const SETTLED_MS: u64 = 2_000;
 
 /// Networks with DHCP, and the routes and name servers for their guests. `None` until the specs are known.
-pub(crate) type Wanted = Option<(BTreeMap<Uid, DesiredNetwork>, WayOut)>;
+pub(crate) type DesiredDhcp = Option<(BTreeMap<Uid, DesiredNetwork>, UplinkOptions)>;
 
 /// Actual state of the DHCP servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub(crate) struct Dhcp {
     client: Client,
     hosts: HostsDirectories,
     reconciler: Reconciler,
-    wanted: watch::Receiver<Wanted>,
+    wanted: watch::Receiver<DesiredDhcp>,
     status: watch::Sender<Status>,
     /// Arguments with which each unit was created since this service started.
     asked: BTreeMap<Uid, Vec<String>>,
@@ -78,7 +78,7 @@ impl Dhcp {
     pub(crate) fn new(
         config: &Config,
         context: &Context,
-        wanted: watch::Receiver<Wanted>,
+        wanted: watch::Receiver<DesiredDhcp>,
         status: watch::Sender<Status>,
     ) -> Self {
         let pace = Pace::every(config.reconcile_interval());
@@ -108,7 +108,7 @@ impl Dhcp {
     }
 
     /// Reconciles once. Returns whether everything is done.
-    async fn reconcile(&mut self, wanted: &BTreeMap<Uid, DesiredNetwork>, way_out: &WayOut) -> bool {
+    async fn reconcile(&mut self, wanted: &BTreeMap<Uid, DesiredNetwork>, way_out: &UplinkOptions) -> bool {
         let mut next = self.status.borrow().clone();
         let units = match self.units().await {
             Ok(units) => units,

@@ -26,7 +26,7 @@ pub(crate) enum StepError {
     Netlink(#[from] NetlinkError),
     /// Error injected by a test.
     #[error(transparent)]
-    Injected(#[from] acp_io_failpoint::Injected),
+    Injected(#[from] acp_io_failpoint::InjectedFailure),
     /// A sysctl cannot be written.
     #[error("cannot write /proc/sys/{key}")]
     Sysctl {

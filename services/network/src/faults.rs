@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
-use acp_core_netplan::{Desired, DesiredTap, Plan};
+use acp_core_netplan::{DesiredState, DesiredTap, Plan};
 
 /// Reasons why networks are not up.
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ impl Faults {
         self.reasons.entry(tap.network).or_default().push(reason);
     }
 
-    pub(crate) fn without_guard(&mut self, desired: &Desired, reason: &str) {
+    pub(crate) fn without_guard(&mut self, desired: &DesiredState, reason: &str) {
         self.can_pass = true;
         for network in desired.taps.values().map(|tap| tap.network).collect::<BTreeSet<_>>() {
             self.passing.insert(network);
@@ -55,7 +55,7 @@ impl Faults {
         }
     }
 
-    pub(crate) fn without_filter(&mut self, desired: &Desired, reason: &str) {
+    pub(crate) fn without_filter(&mut self, desired: &DesiredState, reason: &str) {
         self.can_pass = true;
         for network in desired.networks.values().filter(|network| network.nat) {
             self.passing.insert(network.uid);

@@ -1,6 +1,6 @@
 //! Guests behind firewalls on all nodes. They are watched only while a firewall on this node refers to one as a peer.
 
-use acp_core_netplan::{Desired, Members, members};
+use acp_core_netplan::{DesiredState, Members, members};
 use acp_io_client::{Client, Mirror};
 use acp_wire_model::{Kind, network::NetworkSpec, peer::Peer, system::SystemSpec};
 
@@ -29,7 +29,7 @@ impl Guests {
     }
 
     /// Adds the guests to the desired state if a firewall of this node refers to them.
-    pub(crate) fn complete(&mut self, desired: &mut Desired) {
+    pub(crate) fn complete(&mut self, desired: &mut DesiredState) {
         let mut rules = desired.firewalls.values().flat_map(|firewall| firewall.spec.rules.0.values());
         if !rules.any(|rule| matches!(rule.peer, Some(Peer::Guests(_)))) {
             (self.objects, self.members) = (None, None);

@@ -12,14 +12,14 @@ mod handlers;
 mod links;
 mod metrics;
 mod observe;
+mod overlay_paths;
 mod report;
-mod resolver;
+mod resolver_probe;
 mod resolvers;
 mod service;
 mod snapshot;
 mod taps;
 mod uplinks;
-mod ways;
 
 use acp_io_client::Mirror;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
@@ -70,9 +70,10 @@ impl Daemon for Network {
             uplinks.map_err(|error| Fatal::temporary(format!("cannot read the records of uplinks: {error}")))?;
         context.spawn("uplinks", uplinks.run());
 
-        let (need, need_seen) = watch::channel(ways::Need::Nothing);
-        let (ways, ways_seen) = watch::channel(ways::Found::default());
-        context.spawn("ways", ways::Scout::new(&config, &context, netlink.clone(), need_seen, ways).run());
+        let (need, need_seen) = watch::channel(overlay_paths::OverlayNeed::Nothing);
+        let (ways, ways_seen) = watch::channel(overlay_paths::OverlayPaths::default());
+        context
+            .spawn("ways", overlay_paths::PathFinder::new(&config, &context, netlink.clone(), need_seen, ways).run());
 
         let (commands, commands_taken) = mpsc::channel(COMMANDS_MAX);
         let (snapshot, snapshot_seen) = watch::channel(None);

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use acp_core_netplan::{Desired, LinkKind, ObservedLink};
+use acp_core_netplan::{DesiredState, LinkKind, ObservedLink};
 use acp_wire_model::node::NodeLink;
 
 use crate::observe::Observation;
@@ -12,7 +12,7 @@ use crate::observe::Observation;
 const LINKS_MAX: usize = 32;
 
 /// Returns the links to the outside, with their current users.
-pub(crate) fn of_node(desired: &Desired, seen: &Observation) -> Vec<NodeLink> {
+pub(crate) fn of_node(desired: &DesiredState, seen: &Observation) -> Vec<NodeLink> {
     let links = seen.observed.links.iter().filter(|link| leads_outside(link));
     let described = links.take(LINKS_MAX).map(|link| NodeLink {
         link: link.name.clone(),
@@ -30,10 +30,10 @@ fn leads_outside(link: &ObservedLink) -> bool {
         LinkKind::Tap | LinkKind::Unknown => false,
         LinkKind::Other(kind) => ["physical", "bond", "team", "vlan", "veth"].contains(&kind.as_str()),
     };
-    is_wire && !link.is_ours() && link.bridge_of_somebody().is_none() && link.name != "lo" && link.mac.is_some()
+    is_wire && !link.is_ours() && link.bridge_network().is_none() && link.name != "lo" && link.mac.is_some()
 }
 
-fn user(link: &ObservedLink, desired: &Desired, seen: &Observation) -> String {
+fn user(link: &ObservedLink, desired: &DesiredState, seen: &Observation) -> String {
     let master = link.master.and_then(|master| seen.observed.links.iter().find(|link| link.index == master));
     match master {
         Some(master) => {

@@ -7,7 +7,8 @@ use std::{
 };
 
 use acp_core_netplan::{
-    Cidr, Desired, LinkKind, Mac, Observed, ObservedLink, ObservedOverlay, ObservedRoute, advertisements_sysctl,
+    Cidr, DesiredState, LinkKind, Mac, ObservedLink, ObservedOverlay, ObservedRoute, ObservedState,
+    advertisements_sysctl,
 };
 use acp_io_netlink::{Kind, Link, Netlink, NetlinkError, Route, Stats, Vxlan};
 use acp_wire_model::prefix::Prefix;
@@ -21,7 +22,7 @@ const CLIENTS_FROM: u16 = 32_768;
 #[derive(Debug)]
 pub(crate) struct Observation {
     /// Input for plans.
-    pub(crate) observed: Observed,
+    pub(crate) observed: ObservedState,
     /// Counters of the links, by name.
     pub(crate) stats: BTreeMap<String, Stats>,
     /// Number of rejected packets of guests, by link.
@@ -33,7 +34,7 @@ pub(crate) struct Observation {
 /// Reads all links and routes, the sysctls that `desired` may need and, unless they are configured, the name servers.
 pub(crate) async fn observe(
     netlink: &Netlink,
-    desired: &Desired,
+    desired: &DesiredState,
     name_servers: Option<&Vec<Ipv4Addr>>,
 ) -> Result<Observation, NetlinkError> {
     let links = netlink.links().await?;
@@ -45,7 +46,7 @@ pub(crate) async fn observe(
     let routers = links.iter().filter(|_link| desired.routes_ipv6()).map(|link| advertisements_sysctl(&link.name));
     let keys = desired.sysctls().into_iter().chain(routers);
     let sysctls = keys.filter_map(|key| sysctl(&key).map(|value| (key, value))).collect();
-    let observed = Observed {
+    let observed = ObservedState {
         links: links.into_iter().map(observed_link).collect(),
         routes: netlink.routes().await?.into_iter().map(observed_route).collect(),
         name_servers: name_servers.cloned().or_else(resolvers::of_node),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
-use acp_core_netplan::{Desired, DesiredTap, ObservedLink, bridge_link};
+use acp_core_netplan::{DesiredState, DesiredTap, ObservedLink, bridge_link};
 use acp_io_client::Reporter;
 use acp_io_netlink::Stats;
 use acp_wire_model::{
@@ -33,7 +33,12 @@ impl Reports {
     }
 
     /// Reports the state of all networks, and removes the slots of deleted ones.
-    pub(crate) fn networks(&mut self, statuses: &BTreeMap<Uid, NetworkView>, desired: &Desired, seen: &Observation) {
+    pub(crate) fn networks(
+        &mut self,
+        statuses: &BTreeMap<Uid, NetworkView>,
+        desired: &DesiredState,
+        seen: &Observation,
+    ) {
         let mut before = std::mem::take(&mut self.networks);
         for (uid, view) in statuses {
             let observed = view.done.or(before.remove(uid)).unwrap_or(0);
@@ -48,7 +53,7 @@ impl Reports {
     }
 
     /// Reports the state of all firewalls. `trouble` is the reason if the packet filter is not in its desired state.
-    pub(crate) fn firewalls(&mut self, desired: &Desired, trouble: Option<&str>) {
+    pub(crate) fn firewalls(&mut self, desired: &DesiredState, trouble: Option<&str>) {
         let mut before = std::mem::take(&mut self.firewalls);
         for (uid, firewall) in &desired.firewalls {
             let observed = before.remove(uid).unwrap_or(0);
@@ -74,13 +79,13 @@ impl Reports {
 
     /// Reports the links of the node and its public key for the tunnel between nodes. The hypervisor reports the other
     /// statistics of the node.
-    pub(crate) fn node(&self, node: Uid, desired: &Desired, seen: &Observation, tunnel_key: Option<&str>) {
+    pub(crate) fn node(&self, node: Uid, desired: &DesiredState, seen: &Observation, tunnel_key: Option<&str>) {
         let said = json!({ "links": links::of_node(desired, seen), "tunnel_key": tunnel_key });
         self.reporter.put(Kind::Node, node, None, Facet::Stats, &said);
     }
 
     /// Reports the counters of the links of all networks and systems.
-    pub(crate) fn stats(&mut self, desired: &Desired, seen: &Observation) {
+    pub(crate) fn stats(&mut self, desired: &DesiredState, seen: &Observation) {
         for network in desired.bridges.values() {
             let links = std::iter::once(network.link.as_str()).chain(present(desired.taps_of(network.uid), seen));
             self.reporter.put(Kind::Network, network.uid, None, Facet::Stats, &counters(links, desired, seen));
@@ -100,7 +105,7 @@ impl Reports {
     }
 }
 
-fn reported(uid: Uid, view: &NetworkView, desired: &Desired, seen: &Observation) -> NetworkStatus {
+fn reported(uid: Uid, view: &NetworkView, desired: &DesiredState, seen: &Observation) -> NetworkStatus {
     let taps = desired.taps_of(uid).filter(|tap| is_present(tap, seen));
     let tap = |tap: &DesiredTap| TapStatus {
         link: tap.link.clone(),
@@ -127,7 +132,7 @@ fn present<'a>(taps: impl Iterator<Item = &'a DesiredTap>, seen: &Observation) -
     taps.filter(|tap| is_present(tap, seen)).map(|tap| tap.link.as_str())
 }
 
-fn counters<'a>(links: impl Iterator<Item = &'a str>, desired: &Desired, seen: &Observation) -> NetworkStats {
+fn counters<'a>(links: impl Iterator<Item = &'a str>, desired: &DesiredState, seen: &Observation) -> NetworkStats {
     let stats = |link: &str| {
         let nic = desired.taps.get(link).map(|tap| tap.nic.clone());
         let refused_packets = seen.refused.get(link).copied().unwrap_or_default();

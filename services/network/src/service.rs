@@ -14,8 +14,8 @@ use std::{
 
 use acp_base::{Name, Uid, sentence};
 use acp_core_netplan::{
-    BRIDGE_FAMILY, Desired, DesiredBridge, ForeignFilters, NetworkInput, Plan, Problem, SystemInput, TABLE_FAMILY,
-    bridge_document, dhcp::WayOut, nft_document, plan,
+    BRIDGE_FAMILY, DesiredBridge, DesiredState, ForeignFilters, NetworkInput, Plan, Problem, SystemInput, TABLE_FAMILY,
+    bridge_document, dhcp::UplinkOptions, nft_document, plan,
 };
 use acp_io_client::{Mirror, Reporter};
 use acp_io_daemon::{Context, Fatal, Health, Pace, Reconciler};
@@ -42,10 +42,10 @@ use crate::{
     handlers::OpenTap,
     metrics,
     observe::{Observation, observe},
+    overlay_paths::{self, OverlayNeed},
     report::{Reports, is_present},
     snapshot::{NetworkView, Snapshot},
-    uplinks::{self, Wish},
-    ways::{self, Need},
+    uplinks::{self, DesiredUplink},
 };
 
 /// Time for which triggers are collected. A starting system changes its links several times within milliseconds.
@@ -64,16 +64,16 @@ pub(crate) struct Inputs {
     pub(crate) monitor: Monitor,
     pub(crate) commands: mpsc::Receiver<OpenTap>,
     pub(crate) dhcp: watch::Receiver<dhcp::Status>,
-    pub(crate) ways: watch::Receiver<ways::Found>,
+    pub(crate) ways: watch::Receiver<overlay_paths::OverlayPaths>,
 }
 
 /// Destinations of changes and reports.
 #[derive(Debug)]
 pub(crate) struct Outputs {
     pub(crate) netlink: Netlink,
-    pub(crate) wanted: watch::Sender<dhcp::Wanted>,
-    pub(crate) uplinks: watch::Sender<uplinks::Wanted>,
-    pub(crate) need: watch::Sender<Need>,
+    pub(crate) wanted: watch::Sender<dhcp::DesiredDhcp>,
+    pub(crate) uplinks: watch::Sender<uplinks::DesiredUplinks>,
+    pub(crate) need: watch::Sender<OverlayNeed>,
     pub(crate) reporter: Reporter,
     pub(crate) snapshot: watch::Sender<Snapshot>,
 }
@@ -101,12 +101,12 @@ pub(crate) struct Service {
     foreign: Option<ForeignFilters>,
     /// Name servers in the configuration.
     name_servers: Option<Vec<Ipv4Addr>>,
-    wanted: watch::Sender<dhcp::Wanted>,
+    wanted: watch::Sender<dhcp::DesiredDhcp>,
     dhcp: dhcp::Status,
-    uplinks_wanted: watch::Sender<uplinks::Wanted>,
+    uplinks_wanted: watch::Sender<uplinks::DesiredUplinks>,
     uplinks: watch::Receiver<uplinks::Status>,
-    need: watch::Sender<Need>,
-    ways: ways::Found,
+    need: watch::Sender<OverlayNeed>,
+    ways: overlay_paths::OverlayPaths,
     reports: Reports,
     snapshot: watch::Sender<Snapshot>,
     schedule: Reconciler,
@@ -151,7 +151,7 @@ impl Service {
             uplinks,
             cables: Cables::default(),
             need: outputs.need,
-            ways: ways::Found::default(),
+            ways: overlay_paths::OverlayPaths::default(),
             reports: Reports::new(outputs.reporter),
             snapshot: outputs.snapshot,
             schedule: context.reconciler("networks", pace.gather(GATHER).retry(RETRY_PAUSE, RETRY_PAUSE)),
@@ -220,15 +220,15 @@ impl Service {
     }
 
     /// Returns the desired state of this node, or `None` until all specs have been received.
-    fn desired(&self) -> Option<Desired> {
+    fn desired(&self) -> Option<DesiredState> {
         let objects = &self.objects;
         let is_coming = |system: &&SystemInput| objects.get(system.uid).is_none();
         let coming = self.coming.values().filter(is_coming).cloned();
         let systems: Vec<SystemInput> = objects.all().into_iter().chain(coming).collect();
         let domain = || objects.all::<ZoneSpec>().into_iter().find(|zone| zone.name.as_str() == zone::DEFAULT);
-        objects.is_whole().then(|| Desired {
+        objects.is_whole().then(|| DesiredState {
             domain: domain().map(|zone| zone.spec.domain),
-            ..Desired::from_specs(&objects.all(), &self.networks(), &systems)
+            ..DesiredState::from_specs(&objects.all(), &self.networks(), &systems)
         })
     }
 
@@ -247,7 +247,7 @@ impl Service {
     }
 
     /// Compares and fixes once. Returns whether nothing is left that a retry could fix.
-    async fn pass(&mut self, mut desired: Desired) -> Result<bool, NetlinkError> {
+    async fn pass(&mut self, mut desired: DesiredState) -> Result<bool, NetlinkError> {
         metrics::reconciled();
         if self.tracks_bridges.is_none() && !desired.firewalls.is_empty() {
             self.tracks_bridges = self.guard.tracks_bridges().await;
@@ -262,8 +262,8 @@ impl Service {
         // This is read now, because an address is recorded before it is moved to a bridge.
         let held = self.uplinks.borrow().held.clone();
         let left = desired.keep_own_addresses(&held, &seen.observed);
-        self.lead_overlays(&mut desired, &seen);
-        let not_forwarded = desired.give_way(&seen.observed);
+        self.set_overlay_peers(&mut desired, &seen);
+        let not_forwarded = desired.remove_unusable_forwards(&seen.observed);
         let desired = &desired;
         let mut plan = plan(desired, &seen.observed);
         plan.problems.extend(not_forwarded);
@@ -301,17 +301,17 @@ impl Service {
     }
 
     /// Reports the links of the node.
-    fn report_links(&mut self, desired: &Desired, seen: &Observation) {
+    fn report_links(&mut self, desired: &DesiredState, seen: &Observation) {
         // Other nodes end the tunnel when they read that this node has no key. So nothing is reported before the key
         // was searched.
-        let is_known = self.ways.ways.tunnel.is_some() || *self.need.borrow() < Need::Tunnel;
+        let is_known = self.ways.ways.tunnel.is_some() || *self.need.borrow() < OverlayNeed::Tunnel;
         if let Some(node) = self.context.node_uid().filter(|_| is_known) {
             self.reports.node(node, desired, seen, self.ways.key.as_deref());
         }
     }
 
     /// Sets the table that checks the frames of guests first.
-    async fn keep_guard(&mut self, desired: &Desired, is_round: bool, faults: &mut Faults) -> Result<(), String> {
+    async fn keep_guard(&mut self, desired: &DesiredState, is_round: bool, faults: &mut Faults) -> Result<(), String> {
         let set = self.guard.ensure(bridge_document(desired), is_round).await.map_err(|failure| failure.to_string());
         match &set {
             Ok(()) => self.guarded = desired.taps.keys().cloned().collect(),
@@ -325,7 +325,7 @@ impl Service {
 
     /// Returns the traffic of guests that packet filters of other programs block. With `is_round`, these are read
     /// again.
-    async fn filtered(&mut self, desired: &Desired, seen: &Observation, is_round: bool) -> Vec<Problem> {
+    async fn filtered(&mut self, desired: &DesiredState, seen: &Observation, is_round: bool) -> Vec<Problem> {
         if desired.networks.is_empty() {
             self.foreign = None;
         } else if is_round || self.foreign.is_none() {
@@ -363,7 +363,7 @@ impl Service {
     }
 
     /// Reports deleted taps. A deleted tap cannot be returned to its QEMU process.
-    fn miss_taps(&mut self, desired: &Desired, seen: &Observation, faults: &mut Faults) {
+    fn miss_taps(&mut self, desired: &DesiredState, seen: &Observation, faults: &mut Faults) {
         let before = std::mem::take(&mut self.missing);
         for tap in desired.taps.values().filter(|tap| runs(&self.objects, tap.system) && !is_present(tap, seen)) {
             let since = before.get(&tap.link).copied().unwrap_or_else(Instant::now);
@@ -375,13 +375,13 @@ impl Service {
     }
 
     /// If name servers for guests are configured, guests use those instead of this node.
-    fn way_out(&self, desired: &Desired, seen: &Observation) -> WayOut {
+    fn way_out(&self, desired: &DesiredState, seen: &Observation) -> UplinkOptions {
         let domain = desired.domain.clone().filter(|_domain| self.name_servers.is_none());
         let unheard = self.foreign.as_ref().map(|foreign| foreign.unheard(desired)).unwrap_or_default();
-        WayOut { domain, unheard, ..seen.observed.way_out() }
+        UplinkOptions { domain, unheard, ..seen.observed.way_out() }
     }
 
-    fn want_dhcp(&self, desired: &Desired, faults: &Faults, way_out: WayOut) {
+    fn want_dhcp(&self, desired: &DesiredState, faults: &Faults, way_out: UplinkOptions) {
         let served = desired.networks.iter().filter(|(uid, network)| network.dhcp && !faults.blocked.contains(uid));
         let wanted = Some((served.map(|(uid, network)| (*uid, network.clone())).collect(), way_out));
         self.wanted.send_if_modified(|current| {
@@ -392,24 +392,25 @@ impl Service {
     }
 
     /// Sets the addresses of the other nodes for overlays, as far as they are known.
-    fn lead_overlays(&self, desired: &mut Desired, seen: &Observation) {
+    fn set_overlay_peers(&self, desired: &mut DesiredState, seen: &Observation) {
         let needs = desired.bridges.values().filter_map(|bridge| bridge.overlay.as_ref());
-        let need = needs.map(|overlay| if overlay.encrypt { Need::Tunnel } else { Need::Addresses }).max();
-        let need = need.unwrap_or(Need::Nothing);
+        let need =
+            needs.map(|overlay| if overlay.encrypt { OverlayNeed::Tunnel } else { OverlayNeed::Addresses }).max();
+        let need = need.unwrap_or(OverlayNeed::Nothing);
         self.need.send_if_modified(|known| std::mem::replace(known, need) != need);
         let nodes = self.objects.objects().filter(|object| object.kind == Kind::Node);
         let nodes = nodes.filter_map(|node| Some((node.name.parse().ok()?, node.uid))).collect();
         desired.lead_overlays(self.context.node_uid(), &nodes, &self.ways.ways, &seen.observed);
     }
 
-    fn want_uplinks(&self, desired: &Desired, seen: &Observation) {
+    fn want_uplinks(&self, desired: &DesiredState, seen: &Observation) {
         let seen = |link: &str| seen.observed.link(link).cloned();
         let wish = |bridge: &DesiredBridge| {
             let link = bridge.uplink.clone()?;
             let bond = self.objects.get(bridge.uid).and_then(|network| network.spec_as::<NetworkSpec>().ok()?.bond);
             let seen = [seen(&link), seen(&bridge.link)];
-            let link = uplinks::called(&link, bond.unwrap_or_default());
-            Some((bridge.uid, Wish { name: bridge.name.clone(), version: bridge.version, seen, link }))
+            let link = uplinks::uplink_id(&link, bond.unwrap_or_default());
+            Some((bridge.uid, DesiredUplink { name: bridge.name.clone(), version: bridge.version, seen, link }))
         };
         let wanted = Some(desired.bridges.values().filter_map(wish).collect());
         self.uplinks_wanted.send_if_modified(|current| {
@@ -419,13 +420,13 @@ impl Service {
         });
     }
 
-    fn statuses(&self, desired: &Desired, faults: &Faults) -> BTreeMap<Uid, NetworkView> {
+    fn statuses(&self, desired: &DesiredState, faults: &Faults) -> BTreeMap<Uid, NetworkView> {
         let rejected = desired.rejected.iter().map(|rejected| rejected.uid);
         let networks = desired.bridges.keys().copied().chain(rejected);
         networks.map(|uid| (uid, self.status(uid, desired, faults))).collect()
     }
 
-    fn status(&self, uid: Uid, desired: &Desired, faults: &Faults) -> NetworkView {
+    fn status(&self, uid: Uid, desired: &DesiredState, faults: &Faults) -> NetworkView {
         let mut reasons = faults.reasons.get(&uid).cloned().unwrap_or_default();
         let network = desired.networks.get(&uid);
         let bridge = desired.bridges.get(&uid);

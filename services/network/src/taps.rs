@@ -9,7 +9,7 @@ use acp_core_netplan::{
 use acp_io_client::Mirror;
 use acp_io_failpoint::point;
 use acp_io_netlink::{Netlink, open_tap};
-use acp_wire_api::network::{Coming, OpenTapReply, OpenTapRequest};
+use acp_wire_api::network::{IncomingSystem, OpenTapReply, OpenTapRequest};
 use acp_wire_model::{
     container::Link,
     host_name::HostName,
@@ -29,7 +29,7 @@ use crate::{
 /// Returns a system that is being migrated to this node and is not declared here yet. The hypervisor stores specs with the
 /// IDs of other objects, and this service compares their names.
 pub(crate) fn coming_system(objects: &Mirror, request: &OpenTapRequest) -> Option<SystemInput> {
-    let Coming { name, mut spec } = request.coming.clone()?;
+    let IncomingSystem { name, mut spec } = request.coming.clone()?;
     spec.names(&mut |_kind, name| {
         let object = name.as_str().parse().ok().and_then(|uid| objects.get(uid));
         if let Some(current) = object.and_then(|object| object.name.parse().ok()) {

@@ -6,11 +6,11 @@
 //! another. The configuration of the host is not changed: after a reboot, the link belongs to the host again and is
 //! attached again.
 
+mod bridge_port;
 mod filters;
 mod link;
-mod note;
 mod peers;
-mod wire;
+mod records;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use std::{
 };
 
 use acp_base::{Name, Uid, sentence};
-use acp_core_netplan::{ObservedLink, Turn, bridge_link, turn};
+use acp_core_netplan::{ObservedLink, UplinkDecision, bridge_link, turn};
 use acp_io_client::Client;
 use acp_io_daemon::{Context, Pace, Reconciler};
 use acp_io_failpoint::point;
@@ -29,8 +29,8 @@ use acp_wire_model::network::{Bond, UplinkState};
 use tokio::sync::watch;
 
 use crate::{config::Config, error::StepError, observe::find};
-use note::{Note, Notes, Stage};
-use wire::{Wire, return_routes};
+use bridge_port::{BridgePort, return_routes};
+use records::{Stage, UplinkRecord, UplinkRecords};
 
 /// Pause before a failed step is retried, or before the order of the nodes is checked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -39,14 +39,14 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LACP: &str = "lacp:";
 
 /// Returns the identifier of an uplink in this module. For a bond, it includes the mode, which cannot be changed later.
-pub(crate) fn called(uplink: &str, bond: Bond) -> String {
+pub(crate) fn uplink_id(uplink: &str, bond: Bond) -> String {
     let is_lacp = bond == Bond::Lacp && uplink.contains('+');
     format!("{}{uplink}", if is_lacp { LACP } else { "" })
 }
 
 /// A network with an uplink, and the observed links. A change of any field triggers a reconcile.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wish {
+pub(crate) struct DesiredUplink {
     /// Name of the network.
     pub(crate) name: Name,
     /// Version of its spec.
@@ -58,7 +58,7 @@ pub(crate) struct Wish {
 }
 
 /// Networks with an uplink, or `None` until the specs are known.
-pub(crate) type Wanted = Option<BTreeMap<Uid, Wish>>;
+pub(crate) type DesiredUplinks = Option<BTreeMap<Uid, DesiredUplink>>;
 
 /// State of an uplink.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,8 +119,8 @@ pub(crate) struct Uplinks {
     nft: String,
     /// For each network, the node that was last waited for.
     awaited: BTreeMap<Uid, Name>,
-    notes: Notes,
-    wanted: watch::Receiver<Wanted>,
+    notes: UplinkRecords,
+    wanted: watch::Receiver<DesiredUplinks>,
     status: watch::Sender<Status>,
 }
 
@@ -129,10 +129,10 @@ impl Uplinks {
         config: &Config,
         context: &Context,
         netlink: Netlink,
-        wanted: watch::Receiver<Wanted>,
+        wanted: watch::Receiver<DesiredUplinks>,
         status: watch::Sender<Status>,
     ) -> io::Result<Self> {
-        let notes = Notes::open(context.paths.state.join("uplinks"))?;
+        let notes = UplinkRecords::open(context.paths.state.join("uplinks"))?;
         status.send_replace(Status { reports: BTreeMap::new(), held: notes.held() });
         let pace = Pace::every(config.reconcile_interval());
         Ok(Self {
@@ -161,9 +161,10 @@ impl Uplinks {
     }
 
     /// Releases links that were being moved, and those that no network uses any more. Returns whether none is left.
-    async fn go_back(&mut self, wanted: Option<&BTreeMap<Uid, Wish>>) -> bool {
-        let is_named =
-            |note: &Note| wanted.is_none_or(|all| all.get(&note.network).is_some_and(|wish| wish.link == note.link));
+    async fn go_back(&mut self, wanted: Option<&BTreeMap<Uid, DesiredUplink>>) -> bool {
+        let is_named = |note: &UplinkRecord| {
+            wanted.is_none_or(|all| all.get(&note.network).is_some_and(|wish| wish.link == note.link))
+        };
         let mut is_settled = true;
         for note in self.notes.all().into_iter().filter(|note| note.stage == Stage::Moving || !is_named(note)) {
             match self.give_back(&note).await {
@@ -177,7 +178,7 @@ impl Uplinks {
         is_settled
     }
 
-    async fn give_back(&mut self, note: &Note) -> Result<(), Obstacle> {
+    async fn give_back(&mut self, note: &UplinkRecord) -> Result<(), Obstacle> {
         let network = note.network;
         let link = self.wire(network, &note.link).await?;
         let bridge = find(&self.netlink, &bridge_link(network)).await?.filter(|link| link.is_bridge_of(network));
@@ -187,7 +188,7 @@ impl Uplinks {
                 let holdings = if note.stage == Stage::Moving { note.holdings().with(on_bridge) } else { on_bridge };
                 self.notes.put(network, &note.link, &holdings, Stage::Moving)?;
                 point("network.uplink.return-noted").map_err(StepError::from)?;
-                Wire { netlink: &self.netlink, link, bridge, network }.part(&holdings).await?;
+                BridgePort { netlink: &self.netlink, link, bridge, network }.part(&holdings).await?;
             }
             // The bridge was deleted together with its addresses.
             (Some(link), None) => {
@@ -200,7 +201,7 @@ impl Uplinks {
         Ok(self.notes.forget(network)?)
     }
 
-    async fn attach_all(&mut self, wanted: BTreeMap<Uid, Wish>) -> bool {
+    async fn attach_all(&mut self, wanted: BTreeMap<Uid, DesiredUplink>) -> bool {
         self.say(|status| status.reports.retain(|uid, _| wanted.contains_key(uid)));
         let mut is_settled = true;
         for (uid, wish) in wanted {
@@ -226,10 +227,10 @@ impl Uplinks {
         });
     }
 
-    async fn attach(&mut self, network: Uid, wish: &Wish) -> Result<(), Obstacle> {
+    async fn attach(&mut self, network: Uid, wish: &DesiredUplink) -> Result<(), Obstacle> {
         let name = &wish.link;
         // The previous link must be released first, because two links on one bridge would create a loop.
-        let is_left = |note: &Note| note.stage == Stage::Moving || note.link != *name;
+        let is_left = |note: &UplinkRecord| note.stage == Stage::Moving || note.link != *name;
         if let Some(note) = self.notes.get(network).filter(|note| is_left(note)) {
             return Err(Obstacle::Passing(format!("{} is being released", note.link)));
         }
@@ -245,7 +246,7 @@ impl Uplinks {
         }
         let found = self.netlink.holdings(link.index).await?;
         let note = self.notes.get(network).cloned();
-        let wire = Wire { netlink: &self.netlink, link, bridge, network };
+        let wire = BridgePort { netlink: &self.netlink, link, bridge, network };
         match note.as_ref().map(|note| &note.stage) {
             Some(Stage::PutBack { version, reason }) if *version == wish.version && !is_port => {
                 return Err(Obstacle::PutBack(reason.clone()));
@@ -254,7 +255,8 @@ impl Uplinks {
             // program.
             Some(Stage::Attached) => {
                 let on_bridge = self.netlink.holdings(wire.bridge.index).await?;
-                let noted = note.as_ref().map(Note::holdings).filter(|_| found.is_empty() && on_bridge.is_empty());
+                let noted =
+                    note.as_ref().map(UplinkRecord::holdings).filter(|_| found.is_empty() && on_bridge.is_empty());
                 let moving = noted.unwrap_or(found);
                 if !is_port || !moving.is_empty() {
                     wire.join(&moving).await?;
@@ -267,7 +269,7 @@ impl Uplinks {
             self.notes.put(network, name, &found, Stage::Attached)?;
             return Ok(wire.join(&found).await?);
         }
-        if let Some(keeper) = keeper(name, wire.link.index) {
+        if let Some(keeper) = address_manager(name, wire.link.index) {
             return Err(Obstacle::Lasting(format!("{name} carries {found}, {keeper}")));
         }
         if self.netlink.shares_route(wire.link.index).await? {
@@ -285,7 +287,7 @@ impl Uplinks {
                  {bridge}, which will carry the node's traffic"
             )));
         }
-        let Wire { link, bridge, .. } = wire;
+        let BridgePort { link, bridge, .. } = wire;
         self.is_our_turn(network, wish).await?;
         self.take_over(network, wish, link, bridge, &found).await
     }
@@ -309,7 +311,7 @@ impl Uplinks {
 
     /// Checks that this node may take over its link now. If a node becomes silent while this one waits for it, it may
     /// have lost its connection by the same change. So this node waits until it is back or removed.
-    async fn is_our_turn(&mut self, network: Uid, wish: &Wish) -> Result<(), Obstacle> {
+    async fn is_our_turn(&mut self, network: Uid, wish: &DesiredUplink) -> Result<(), Obstacle> {
         let name = &wish.link;
         let unknown =
             |failure| Obstacle::Passing(format!("cannot determine whether another node must go first: {failure}"));
@@ -318,14 +320,14 @@ impl Uplinks {
         let silent = peers.iter_mut().find(|peer| Some(&peer.name) == awaited.as_ref() && !peer.is_there);
         let is_silent = silent.map(|peer| peer.is_there = true).is_some();
         match turn(&self.context.node(), wish.version, &peers) {
-            Turn::Begin => Ok(()),
-            Turn::Wait(node) => {
+            UplinkDecision::Begin => Ok(()),
+            UplinkDecision::Wait(node) => {
                 let why = if is_silent && awaited.as_ref() == Some(&node) { ", which no longer responds" } else { "" };
                 let reason = format!("{name} is waiting until node {node} has connected its link{why}");
                 self.awaited.insert(network, node);
                 Err(Obstacle::Passing(reason))
             }
-            Turn::Leave(node) => {
+            UplinkDecision::Leave(node) => {
                 Err(Obstacle::Lasting(format!("{name} is not connected, because node {node} had to restore its link")))
             }
         }
@@ -336,13 +338,13 @@ impl Uplinks {
     async fn take_over(
         &mut self,
         network: Uid,
-        wish: &Wish,
+        wish: &DesiredUplink,
         link: ObservedLink,
         bridge: ObservedLink,
         holdings: &Holdings,
     ) -> Result<(), Obstacle> {
         let name = &wish.link;
-        let wire = Wire { netlink: &self.netlink, link, bridge, network };
+        let wire = BridgePort { netlink: &self.netlink, link, bridge, network };
         let heard = wire.answering(holdings).await?;
         self.notes.put(network, name, holdings, Stage::Moving)?;
         self.say(|_status| ());
@@ -381,7 +383,7 @@ fn is_dhcpcds(name: &str) -> bool {
 }
 
 /// Returns which program of the host manages the addresses of a link and would lose them, and how to solve this.
-fn keeper(name: &str, link: u32) -> Option<&'static str> {
+fn address_manager(name: &str, link: u32) -> Option<&'static str> {
     let kept = |directory: &str| std::fs::read_to_string(Path::new(directory).join(link.to_string())).ok();
     if kept("/run/systemd/netif/leases").is_some() {
         return Some(

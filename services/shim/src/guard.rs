@@ -19,9 +19,9 @@ use rustix::{
 
 use crate::{
     log::Log,
-    pulse::{Pulse, SILENCE_MAX},
     say,
     signals::{self, End},
+    watchdog::{SILENCE_MAX, Watchdog},
 };
 
 /// Pauses before a restart; see the crate's documentation.
@@ -51,13 +51,13 @@ pub(crate) fn run(log: Option<&Path>, notify: Option<&Path>, program: &[OsString
     let signals = prepare().map_err(|error| format!("cannot set up: {error}"))?;
     let log = log.map(|path| Log::new(path, LOG_BYTES_MAX, LOG_FILES));
     let pulse =
-        notify.map(Pulse::open).transpose().map_err(|error| format!("cannot listen to the program: {error}"))?;
+        notify.map(Watchdog::open).transpose().map_err(|error| format!("cannot listen to the program: {error}"))?;
     let guard = Guard { log, output: None, pulse, signals, is_ending: None, is_renewing: false };
     guard.run(program).map_err(|error| format!("cannot guard {}: {error}", program[0].to_string_lossy()))
 }
 
 /// Becomes the guarded program, which is killed if the guard ends. Returns only after a failure, with the reason.
-pub(crate) fn become_guarded(program: &[OsString]) -> String {
+pub(crate) fn exec_guarded(program: &[OsString]) -> String {
     let prepared = set_parent_process_death_signal(Some(rustix::process::Signal::KILL)).map_err(io::Error::from);
     let prepared = prepared.and_then(|()| signals::unblock());
     if let Err(error) = prepared {
@@ -72,7 +72,7 @@ pub(crate) fn become_guarded(program: &[OsString]) -> String {
 }
 
 /// Executes this process's own program again, in its current version on disk. Returns only after a failure.
-fn become_anew() -> io::Error {
+fn reexec() -> io::Error {
     let mut words = std::env::args_os();
     let Some(program) = words.next() else {
         return io::Error::other("this process was started without a program name");
@@ -82,7 +82,7 @@ fn become_anew() -> io::Error {
 
 /// Request received as a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
+enum SignalRequest {
     Nothing,
     /// SIGTERM, SIGINT: end the program, then this process.
     End,
@@ -96,7 +96,7 @@ struct Guard {
     log: Option<Log>,
     output: Option<PipeReader>,
     /// `None`: the program is not monitored by a watchdog.
-    pulse: Option<Pulse>,
+    pulse: Option<Watchdog>,
     signals: SignalFd,
     /// Time at which this process was asked to end.
     is_ending: Option<Instant>,
@@ -131,9 +131,9 @@ impl Guard {
                 pause.as_millis()
             ));
             match self.rest(pause)? {
-                Told::End => return Ok(ExitCode::SUCCESS),
-                Told::Renew => self.renew(),
-                Told::Nothing => {}
+                SignalRequest::End => return Ok(ExitCode::SUCCESS),
+                SignalRequest::Renew => self.renew(),
+                SignalRequest::Nothing => {}
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -144,7 +144,7 @@ impl Guard {
     fn renew(&mut self) {
         self.copy();
         say("restarting this guard and its program with the versions on disk");
-        let error = become_anew();
+        let error = reexec();
         say(&format!("cannot execute the guard on disk, continuing with the current one: {error}"));
     }
 
@@ -173,7 +173,7 @@ impl Guard {
                 kill_process(process, rustix::process::Signal::KILL)?;
             }
             let limit = self.is_ending.map(|since| STOP_LIMIT.saturating_sub(since.elapsed()).max(PAUSE_MIN));
-            let patience = self.pulse.as_ref().and_then(Pulse::patience).map(|patience| patience.max(PAUSE_MIN));
+            let patience = self.pulse.as_ref().and_then(Watchdog::patience).map(|patience| patience.max(PAUSE_MIN));
             let told = self.wait([limit, patience].into_iter().flatten().min())?;
             self.end_if_silent(pid, process)?;
             let end = signals::reap(pid);
@@ -186,16 +186,16 @@ impl Guard {
                 return Ok(end);
             }
             match told {
-                Told::End => {
+                SignalRequest::End => {
                     self.is_ending = Some(Instant::now());
                     kill_process(process, rustix::process::Signal::TERM)?;
                 }
                 // The next process adopts all units, as after any other end.
-                Told::Renew if self.is_ending.is_none() => {
+                SignalRequest::Renew if self.is_ending.is_none() => {
                     self.is_renewing = true;
                     kill_process(process, rustix::process::Signal::KILL)?;
                 }
-                Told::Renew | Told::Nothing => {}
+                SignalRequest::Renew | SignalRequest::Nothing => {}
             }
         }
     }
@@ -205,7 +205,7 @@ impl Guard {
         let Some(pulse) = &mut self.pulse else { return Ok(()) };
         pulse.listen(pid);
         if pulse.patience() == Some(Duration::ZERO) {
-            if pulse.mend()? {
+            if pulse.restore_socket()? {
                 say("the socket for heartbeats was deleted; creating it again");
                 return Ok(());
             }
@@ -217,11 +217,11 @@ impl Guard {
     }
 
     /// Waits for the pause, or until a signal arrives.
-    fn rest(&mut self, pause: Duration) -> io::Result<Told> {
+    fn rest(&mut self, pause: Duration) -> io::Result<SignalRequest> {
         let end = Instant::now() + pause;
         while Instant::now() < end {
             let told = self.wait(Some(end.saturating_duration_since(Instant::now())))?;
-            if told != Told::Nothing {
+            if told != SignalRequest::Nothing {
                 return Ok(told);
             }
             signals::reap(0);
@@ -231,11 +231,11 @@ impl Guard {
                 pulse.listen(0);
             }
         }
-        Ok(Told::Nothing)
+        Ok(SignalRequest::Nothing)
     }
 
     /// Waits for output or a signal. Returns the request of the signals.
-    fn wait(&self, limit: Option<Duration>) -> io::Result<Told> {
+    fn wait(&self, limit: Option<Duration>) -> io::Result<SignalRequest> {
         let mut fds = vec![PollFd::from_borrowed_fd(self.signals.as_fd(), PollFlags::IN)];
         fds.extend(self.output.as_ref().map(|output| PollFd::new(output, PollFlags::IN)));
         fds.extend(self.pulse.as_ref().map(|pulse| PollFd::new(pulse, PollFlags::IN)));
@@ -247,11 +247,11 @@ impl Guard {
         let came = signals::drain(&self.signals);
         let is_any = |wanted: &[Signal]| came.iter().any(|signal| wanted.contains(signal));
         Ok(if is_any(&[Signal::SIGTERM, Signal::SIGINT]) {
-            Told::End
+            SignalRequest::End
         } else if is_any(&[Signal::SIGHUP]) {
-            Told::Renew
+            SignalRequest::Renew
         } else {
-            Told::Nothing
+            SignalRequest::Nothing
         })
     }
 

@@ -1,14 +1,14 @@
 #![doc = include_str!("../README.md")]
 
-mod become_program;
+mod exec;
 mod guard;
-mod keep;
 mod log;
 mod mode;
 mod namespaces;
-mod pulse;
 mod receive;
 mod signals;
+mod supervisor;
+mod watchdog;
 
 use std::{
     ffi::OsString,
@@ -24,14 +24,14 @@ const USAGE: u8 = 64;
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let result = match Mode::parse(arguments) {
-        Ok(Mode::Run) => keep::run(),
-        Ok(Mode::Exec) => Err(become_program::run().to_string()),
+        Ok(Mode::Run) => supervisor::run(),
+        Ok(Mode::Exec) => Err(exec::run().to_string()),
         Ok(Mode::Map { pid, first }) => {
             let mapped = namespaces::map(pid, first).map(|()| ExitCode::SUCCESS);
             mapped.map_err(|error| format!("cannot map user ids into the namespace of process {pid}: {error}"))
         }
         Ok(Mode::Guard { log, notify, program }) => guard::run(log.as_deref(), notify.as_deref(), &program),
-        Ok(Mode::Guarded { program }) => Err(guard::become_guarded(&program)),
+        Ok(Mode::Guarded { program }) => Err(guard::exec_guarded(&program)),
         Err(usage) => {
             say(&usage);
             return ExitCode::from(USAGE);

@@ -20,7 +20,7 @@ use crate::{
     Config,
     persist::Records,
     pool_monitor::{PoolMonitorHandle, template},
-    sending::Served,
+    sending::TransferLimits,
     uploads::Uploads,
     view::{PoolView, Status, View},
 };
@@ -35,7 +35,7 @@ pub(crate) struct Api {
     pub(crate) context: Context,
     pub(crate) jobs: Jobs,
     pub(crate) records: Records,
-    pub(crate) served: Served,
+    pub(crate) served: TransferLimits,
     pub(crate) uploads: Uploads,
     client: Client,
     view: watch::Receiver<View>,
@@ -50,7 +50,16 @@ impl Api {
         view: watch::Receiver<View>,
     ) -> Self {
         let client = context.client.clone();
-        Self { config, context, jobs, records, served: Served::default(), uploads: Uploads::default(), client, view }
+        Self {
+            config,
+            context,
+            jobs,
+            records,
+            served: TransferLimits::default(),
+            uploads: Uploads::default(),
+            client,
+            view,
+        }
     }
 
     /// Returns a copy whose own calls carry the request id of the call that is being answered.
@@ -156,7 +165,7 @@ impl Api {
     }
 
     /// Passes on a worker's answer. If the worker did not answer, requests a scan of its pool.
-    pub(crate) fn heed<T>(&self, pool: &Name, answer: Result<T, Failure>) -> Result<T, Failure> {
+    pub(crate) fn check_reply<T>(&self, pool: &Name, answer: Result<T, Failure>) -> Result<T, Failure> {
         if let Err(failure) = &answer
             && matches!(failure.code, Code::DeadlineExceeded | Code::Unavailable)
             && let Some(view) = self.view.borrow().pools.get(pool)
@@ -166,17 +175,18 @@ impl Api {
         answer.map_err(|failure| failure.context(format!("pool {}", self.pool_name(pool))))
     }
 
-    /// Waits for a worker's answer and handles it like [`heed`](Self::heed). If the caller's deadline expires first, this future is
+    /// Waits for a worker's answer and handles it like [`check_reply`](Self::check_reply).
+    /// If the caller's deadline expires first, this future is
     /// dropped, which also requests a scan of the pool.
-    pub(crate) async fn hear<T>(
+    pub(crate) async fn await_reply<T>(
         &self,
         pool: &Name,
         answer: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let mut doubt = Doubt(self.view.borrow().pools.get(pool).map(|pool| pool.monitor.clone()));
+        let mut doubt = RescanGuard(self.view.borrow().pools.get(pool).map(|pool| pool.monitor.clone()));
         let answer = answer.await;
         doubt.0 = None;
-        self.heed(pool, answer)
+        self.check_reply(pool, answer)
     }
 
     /// Scans a pool after a change of its files.
@@ -298,9 +308,9 @@ pub(crate) fn image_file(uid: Uid) -> FileRef {
 
 /// Requests a scan of a pool when it is dropped, unless it was emptied before.
 #[derive(Debug)]
-struct Doubt(Option<PoolMonitorHandle>);
+struct RescanGuard(Option<PoolMonitorHandle>);
 
-impl Drop for Doubt {
+impl Drop for RescanGuard {
     fn drop(&mut self) {
         if let Some(monitor) = &self.0 {
             monitor.suspect();

@@ -4,13 +4,13 @@ use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name, Uid};
 use acp_core_storeplan::{Algorithm, Checksum, Source};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, new_uid};
 use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
     cluster::{Delete, DeleteRequest, ListRequest},
-    jobs::Started,
+    jobs::StartedJob,
     storage::{
         DeleteImage, FetchImage, FetchImageRequest, ImportImage, ImportImageRequest, OpenImage, OpenVolumeReply,
         UploadImage, UploadImageRequest,
@@ -24,7 +24,7 @@ use crate::{
     api::{Api, Image, image_file},
     catalogue,
     jobs::{self, ImportDetail},
-    sending::Sending,
+    sending::TransferFuture,
     snapshots,
     worker::ZEROS_HASHED_MAX,
 };
@@ -43,7 +43,7 @@ const REPORTS_PAUSE: Duration = Duration::from_millis(200);
 const SOURCE_CHARS_MAX: usize = 512;
 
 /// Starts the import of an image.
-pub(crate) async fn import(api: Api, call: Call<ImportImage>) -> Result<Started, Failure> {
+pub(crate) async fn import(api: Api, call: Call<ImportImage>) -> Result<StartedJob, Failure> {
     let detail = detail(&api, call.request, call.fds.len()).await?;
     jobs::start_import(&api, detail, call.fds)
 }
@@ -52,12 +52,12 @@ pub(crate) async fn import(api: Api, call: Call<ImportImage>) -> Result<Started,
 pub(crate) async fn upload(
     api: Api,
     call: Call<UploadImage>,
-) -> Result<(Empty, impl FnOnce(Upgraded) -> Sending + Send), Failure> {
+) -> Result<(Empty, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let UploadImageRequest { name, pool, source, checksum, file_bytes } = call.request;
     let (source, url, volume) = (Some(source), None, None);
     let request = ImportImageRequest { name, pool, url, volume, source, checksum, allow_local: false };
     let detail = ImportDetail { uploaded_bytes: Some(file_bytes), ..detail(&api, request, 1).await? };
-    Ok((Empty {}, move |stream| -> Sending { Box::pin(jobs::receive_image(api, detail, stream)) }))
+    Ok((Empty {}, move |stream| -> TransferFuture { Box::pin(jobs::receive_image(api, detail, stream)) }))
 }
 
 /// Prepares an import. `files` is the number of file descriptors that came with the call.
@@ -142,7 +142,7 @@ fn checksum(text: Option<&str>) -> Result<(Option<Checksum>, Option<String>), Fa
 }
 
 /// Starts to fetch a copy of an image from another node.
-pub(crate) async fn fetch(api: Api, call: Call<FetchImage>) -> Result<Started, Failure> {
+pub(crate) async fn fetch(api: Api, call: Call<FetchImage>) -> Result<StartedJob, Failure> {
     let FetchImageRequest { name, pool } = call.request;
     let image = api.image(&name).await?;
     jobs::fetch(&api, &image, pool.as_ref()).await
@@ -150,7 +150,7 @@ pub(crate) async fn fetch(api: Api, call: Call<FetchImage>) -> Result<Started, F
 
 /// Returns an image that has a copy on this node, in the given pool if there is one. If necessary, fetches the copy; if that takes too
 /// long, the failure names the job.
-pub(crate) async fn at_hand(api: &Api, name: &Name, pool: Option<&Name>) -> Result<Image, Failure> {
+pub(crate) async fn ensure_local(api: &Api, name: &Name, pool: Option<&Name>) -> Result<Image, Failure> {
     let image = api.image(name).await?;
     let Some(id) = jobs::fetch(api, &image, pool).await?.job else { return Ok(image) };
     let name = &image.name;
@@ -172,10 +172,10 @@ pub(crate) async fn at_hand(api: &Api, name: &Name, pool: Option<&Name>) -> Resu
 
 /// Opens an image for the drive of a system.
 pub(crate) async fn open(api: Api, call: Call<OpenImage>) -> Result<(OpenVolumeReply, Vec<OwnedFd>), Failure> {
-    let Image { uid, spec, .. } = at_hand(&api, &call.request.name, None).await?;
+    let Image { uid, spec, .. } = ensure_local(&api, &call.request.name, None).await?;
     let worker = api.worker(&spec.pool);
     let order = worker::OpenRequest { file: image_file(uid), is_coming: false, made_for: None, owner: None };
-    let (opened, fds) = api.hear(&spec.pool, worker.call_fds::<worker::Open>(order, Vec::new())).await?;
+    let (opened, fds) = api.await_reply(&spec.pool, worker.call_fds::<worker::Open>(order, Vec::new())).await?;
     Ok((OpenVolumeReply { layers: opened.layers }, fds))
 }
 
@@ -248,7 +248,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<Empty, F
         api.records.forget_removal(uid);
         return Ok(Empty {});
     }
-    match api.heed(&spec.pool, remove_file(&api, &spec.pool, uid).await) {
+    match api.check_reply(&spec.pool, remove_file(&api, &spec.pool, uid).await) {
         Ok(()) => api.records.forget_removal(uid),
         Err(failure) => {
             tracing::warn!(image = %name, reason = %failure, "cannot remove the file of a deleted image yet; it is removed later");

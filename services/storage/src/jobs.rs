@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{Change, Failure, Name, Uid};
 use acp_io_client::until;
 use acp_io_daemon::Pace;
-use acp_io_jobs::{Interrupted, JobHandle};
+use acp_io_jobs::{InterruptedJob, JobHandle};
 use acp_wire_api::worker::{FileRequest, Remove};
 use serde_json::Value;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ pub(crate) use copy::{CopyDetail, start_copy};
 use fetch::check_spare;
 pub(crate) use fetch::{fetch, has_file, stop_fetching};
 pub(crate) use import::{ImportDetail, start_import};
-pub(crate) use receive::{receive_image, receive_volume, say_end, start_receive};
+pub(crate) use receive::{receive_image, receive_volume, send_result, start_receive};
 
 /// Maximum time that a resumed job waits for its pool.
 const POOL_LIMIT: Duration = Duration::from_secs(300);
@@ -53,7 +53,7 @@ fn stored(detail: &impl serde::Serialize) -> Result<Value, Failure> {
 
 /// Resumes interrupted jobs, fetches images that this node should have, and removes files of deleted images that could not be removed
 /// immediately.
-pub(crate) fn start(api: &Api, interrupted: Vec<Interrupted>) {
+pub(crate) fn start(api: &Api, interrupted: Vec<InterruptedJob>) {
     for (job, detail) in interrupted {
         api.context.tasks.spawn("resumed job", resume_job(api.clone(), job, detail));
     }
@@ -150,7 +150,7 @@ async fn finish_removal(api: &Api, image: Uid, pool: &Name) -> Result<bool, Fail
     tracing::info!(%image, %pool, "removing the file of a deleted image");
     let request = FileRequest { file: image_file(image) };
     let removed = api.worker(pool).call::<Remove>(request).await;
-    api.heed(pool, removed)?;
+    api.check_reply(pool, removed)?;
     api.changed(pool).await;
     Ok(true)
 }

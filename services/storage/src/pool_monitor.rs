@@ -71,7 +71,7 @@ pub(crate) struct Finding {
 
 /// Reason why a scan failed.
 #[derive(Debug)]
-enum Trouble {
+enum ScanError {
     /// The worker cannot be started.
     Unstarted(Failure),
     /// The worker answered with a failure.
@@ -143,7 +143,7 @@ impl PoolMonitor {
                 Ok(_) => self.config.retry_pause(),
                 Err(_) => (pause * 2).min(self.config.scan_interval()),
             };
-            let is_hung = matches!(looked, Err(Trouble::Hung(_)));
+            let is_hung = matches!(looked, Err(ScanError::Hung(_)));
             self.say(looked.map_err(|trouble| self.sentence(&trouble)), &mut waiting).await;
             if is_hung {
                 is_spawned = false;
@@ -185,10 +185,10 @@ impl PoolMonitor {
     }
 
     /// Scans the pool once, and starts its worker if necessary.
-    async fn look(&self, is_spawned: &mut bool) -> Result<Arc<ScanReply>, Trouble> {
-        self.is_apart().map_err(Trouble::Refused)?;
+    async fn look(&self, is_spawned: &mut bool) -> Result<Arc<ScanReply>, ScanError> {
+        self.is_apart().map_err(ScanError::Refused)?;
         if !*is_spawned {
-            self.spawn_unit().await.map_err(Trouble::Unstarted)?;
+            self.spawn_unit().await.map_err(ScanError::Unstarted)?;
             *is_spawned = true;
         }
         let worker = self.context.client.instance(template(self.pool.driver), &self.pool.uid.simple());
@@ -201,8 +201,8 @@ impl PoolMonitor {
             Err(failure) => failure,
         };
         Err(match judge(Some(failure.code)) {
-            Verdict::Refused | Verdict::Ready => Trouble::Refused(failure),
-            Verdict::Hung => Trouble::Hung(failure),
+            Verdict::Refused | Verdict::Ready => ScanError::Refused(failure),
+            Verdict::Hung => ScanError::Hung(failure),
         })
     }
 
@@ -221,16 +221,16 @@ impl PoolMonitor {
     }
 
     /// Describes a problem for the status of the pool.
-    fn sentence(&self, trouble: &Trouble) -> String {
+    fn sentence(&self, trouble: &ScanError) -> String {
         let limit = self.config.scan_limit_s;
         match trouble {
-            Trouble::Unstarted(failure) => format!("its worker cannot be started: {failure}"),
-            Trouble::Refused(failure) => failure.message.clone(),
-            Trouble::Hung(failure) if failure.code != Code::DeadlineExceeded => {
+            ScanError::Unstarted(failure) => format!("its worker cannot be started: {failure}"),
+            ScanError::Refused(failure) => failure.message.clone(),
+            ScanError::Hung(failure) if failure.code != Code::DeadlineExceeded => {
                 tracing::warn!(pool = %self.name(), reason = %failure, "restarting a worker that has stopped unexpectedly");
                 "its worker has ended unexpectedly and is being restarted; guests continue to run".to_owned()
             }
-            Trouble::Hung(failure) => {
+            ScanError::Hung(failure) => {
                 tracing::warn!(pool = %self.name(), reason = %failure, "replacing a worker that does not answer");
                 match self.pool.driver {
                     PoolDriver::Nfs => format!(

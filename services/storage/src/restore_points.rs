@@ -4,7 +4,7 @@ use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_storeplan::LayerId;
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, new_uid};
 use acp_io_pieces::{deliver, pass_changes};
 use acp_wire_api::{
@@ -19,8 +19,8 @@ use acp_wire_model::snapshot::Label;
 
 use crate::{
     api::Api,
-    jobs::say_end,
-    sending::Sending,
+    jobs::send_result,
+    sending::TransferFuture,
     snapshots::{labelled, relabel},
     view::View,
 };
@@ -36,7 +36,7 @@ const COMMIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// A labelled layer of a system.
 #[derive(Clone, Debug)]
-struct Found {
+struct LabelledLayer {
     /// Name of the pool.
     pool: Name,
     volume: Name,
@@ -54,9 +54,9 @@ async fn fresh_view(api: &Api) -> Result<View, Failure> {
     Ok(api.view())
 }
 
-fn layers_of(view: &View, system: Uid) -> Vec<Found> {
+fn layers_of(view: &View, system: Uid) -> Vec<LabelledLayer> {
     let own = labelled(view).filter(|(_, _, label, _)| label.system == system);
-    let found = own.map(|(pool, _info, label, (volume, layer))| Found {
+    let found = own.map(|(pool, _info, label, (volume, layer))| LabelledLayer {
         pool: pool.clone(),
         volume,
         layer,
@@ -88,14 +88,14 @@ pub(crate) async fn open(api: Api, call: Call<OpenLayer>) -> Result<(OpenLayerRe
         since: request.since,
     };
     let worker = api.worker(&request.pool).deadline(OPEN_LAYER_MAX);
-    api.hear(&request.pool, worker.call_fds::<worker_api::OpenLayer>(order, Vec::new())).await
+    api.await_reply(&request.pool, worker.call_fds::<worker_api::OpenLayer>(order, Vec::new())).await
 }
 
 /// Creates a frozen layer from changes.
 pub(crate) async fn write(
     api: Api,
     call: Call<WriteLayer>,
-) -> Result<(Empty, impl FnOnce(Upgraded) -> Sending + Send), Failure> {
+) -> Result<(Empty, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let request = call.request;
     api.ready_pool(&request.pool).await?;
     let order = worker_api::WriteLayerRequest {
@@ -106,15 +106,15 @@ pub(crate) async fn write(
         size_bytes: request.size_bytes,
     };
     let worker = api.worker(&request.pool);
-    let (_empty, layer) = api.hear(&request.pool, worker.upgrade::<worker_api::WriteLayer>(order)).await?;
-    let rest = move |mut stream: Upgraded| -> Sending {
+    let (_empty, layer) = api.await_reply(&request.pool, worker.upgrade::<worker_api::WriteLayer>(order)).await?;
+    let rest = move |mut stream: UpgradedStream| -> TransferFuture {
         Box::pin(async move {
             let from = &mut stream;
             let said = deliver(layer, COMMIT_MAX, move |to| pass_changes(from, to, SILENCE_MAX)).await;
             let lost = |error| Failure::unavailable(format!("the layer has not been written completely: {error}"));
             let written = said.map_err(lost).and_then(|said| WriteVolumeEnd::read(&said));
             api.changed(&request.pool).await;
-            say_end(written, stream).await;
+            send_result(written, stream).await;
         })
     };
     Ok((Empty {}, rest))
@@ -124,7 +124,7 @@ pub(crate) async fn write(
 pub(crate) async fn set_base(api: Api, call: Call<SetBase>) -> Result<Empty, Failure> {
     let SetBaseRequest { system, base_for, restore_point } = call.request;
     let layers = layers_of(&fresh_view(&api).await?, system);
-    let (new, old): (Vec<&Found>, Vec<&Found>) =
+    let (new, old): (Vec<&LabelledLayer>, Vec<&LabelledLayer>) =
         layers.iter().partition(|found| Some(found.label.restore_point) == restore_point);
     if let Some(restore_point) = restore_point.filter(|_| new.is_empty()) {
         return Err(no_restore_point(restore_point));
@@ -148,7 +148,7 @@ pub(crate) async fn set_base(api: Api, call: Call<SetBase>) -> Result<Empty, Fai
 pub(crate) async fn name(api: Api, call: Call<NameSnapshot>) -> Result<NameSnapshotReply, Failure> {
     let NameSnapshotRequest { system, restore_point, snapshot, until_ms } = call.request;
     let layers = layers_of(&fresh_view(&api).await?, system);
-    let (own, others): (Vec<&Found>, Vec<&Found>) =
+    let (own, others): (Vec<&LabelledLayer>, Vec<&LabelledLayer>) =
         layers.iter().partition(|found| found.label.restore_point == restore_point);
     if own.is_empty() {
         return Err(no_restore_point(restore_point));
@@ -168,14 +168,14 @@ pub(crate) async fn name(api: Api, call: Call<NameSnapshot>) -> Result<NameSnaps
     Ok(NameSnapshotReply { snapshot })
 }
 
-impl Found {
+impl LabelledLayer {
     async fn relabel(&self, api: &Api, label: Option<Label>) -> Result<(), Failure> {
         relabel(api, &self.pool, (&self.volume, self.layer), &self.label, label).await
     }
 }
 
 /// Publishes the snapshots in the pools of these layers.
-async fn publish(api: &Api, layers: &[Found]) {
+async fn publish(api: &Api, layers: &[LabelledLayer]) {
     let pools: std::collections::BTreeSet<&Name> = layers.iter().map(|found| &found.pool).collect();
     for pool in pools {
         api.changed(pool).await;

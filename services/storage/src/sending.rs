@@ -3,7 +3,7 @@
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::Call;
 use acp_io_pieces::PIECE_BYTES;
 use acp_wire_api::{
@@ -34,22 +34,22 @@ const RESUMED_MAX: usize = 4;
 const TAKEN_WITHIN: Duration = Duration::from_secs(60);
 
 /// Work that remains after a connection was switched to raw bytes.
-pub(crate) type Sending = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type TransferFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Limits the number of nodes that receive images from this node. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Served {
+pub(crate) struct TransferLimits {
     new: Arc<Semaphore>,
     resumed: Arc<Semaphore>,
 }
 
-impl Default for Served {
+impl Default for TransferLimits {
     fn default() -> Self {
         Self { new: Arc::new(Semaphore::new(SERVED_MAX)), resumed: Arc::new(Semaphore::new(RESUMED_MAX)) }
     }
 }
 
-impl Served {
+impl TransferLimits {
     fn admit(&self, offset: u64) -> Result<OwnedSemaphorePermit, Failure> {
         let places = if offset == 0 { &self.new } else { &self.resumed };
         Arc::clone(places).try_acquire_owned().map_err(|_full| {
@@ -62,7 +62,7 @@ impl Served {
 pub(crate) async fn image(
     api: Api,
     call: Call<ReadImage>,
-) -> Result<(Empty, impl FnOnce(Upgraded) -> Sending + Send), Failure> {
+) -> Result<(Empty, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let ReadImageRequest { uid, offset } = call.request;
     let place = api.served.admit(offset)?;
     let image = api.find_uid(Kind::Image, uid).await?.ok_or_else(|| Failure::not_found("the image was deleted"))?;
@@ -70,8 +70,8 @@ pub(crate) async fn image(
     let spec: ImageSpec = image.spec_as().map_err(unreadable)?;
     let request = ReadRequest { file: image_file(uid), offset };
     let worker = api.worker(&spec.pool);
-    let (_reply, file) = api.hear(&spec.pool, worker.upgrade::<Read>(request)).await?;
-    let send = move |stream| -> Sending {
+    let (_reply, file) = api.await_reply(&spec.pool, worker.upgrade::<Read>(request)).await?;
+    let send = move |stream| -> TransferFuture {
         Box::pin(async move {
             if let Err(error) = pass(file, stream).await {
                 tracing::info!(image = %image.name, %error, "the transfer of an image broke off");
@@ -86,13 +86,13 @@ pub(crate) async fn image(
 pub(crate) async fn volume(
     api: Api,
     call: Call<ReadVolume>,
-) -> Result<(ReadReply, impl FnOnce(Upgraded) -> Sending + Send), Failure> {
+) -> Result<(ReadReply, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let VolumeRequest { pool, volume } = call.request;
     api.ready_pool(&pool).await?;
     let request = ReadRequest { file: volume_file(&volume), offset: 0 };
     let worker = api.worker(&pool).deadline(PACK_MAX);
-    let (reply, file) = api.hear(&pool, worker.upgrade::<Read>(request)).await?;
-    let send = move |stream| -> Sending {
+    let (reply, file) = api.await_reply(&pool, worker.upgrade::<Read>(request)).await?;
+    let send = move |stream| -> TransferFuture {
         Box::pin(async move {
             if let Err(error) = pass(file, stream).await {
                 tracing::info!(%pool, %volume, %error, "the transfer of a volume broke off");
@@ -106,14 +106,14 @@ pub(crate) async fn volume(
 pub(crate) async fn taken(
     api: Api,
     call: Call<WriteVolume>,
-) -> Result<(Empty, impl FnOnce(Upgraded) -> Sending + Send), Failure> {
+) -> Result<(Empty, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let request = call.request;
     api.ready_pool(&request.pool).await?;
-    Ok((Empty {}, move |stream| -> Sending { Box::pin(receive_volume(api, request, stream)) }))
+    Ok((Empty {}, move |stream| -> TransferFuture { Box::pin(receive_volume(api, request, stream)) }))
 }
 
 /// Copies all bytes from one connection to the other.
-async fn pass(mut from: Upgraded, mut to: Upgraded) -> io::Result<()> {
+async fn pass(mut from: UpgradedStream, mut to: UpgradedStream) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES];
     loop {
         let count = from.read(&mut piece).await?;
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_source_limits_new_transfers_but_not_resumed_ones() {
-        let served = Served::default();
+        let served = TransferLimits::default();
         let first = served.admit(0).expect("the first");
         let _second = served.admit(0).expect("the second");
         assert_eq!(served.admit(0).expect_err("the third").code, Code::ResourceExhausted);

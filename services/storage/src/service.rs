@@ -77,7 +77,7 @@ impl Service {
                     self.state.here = objects.here().cloned();
                     self.on_change(change, &findings);
                 }
-                change = elsewhere.next() => self.hear(&change, elsewhere.here()),
+                change = elsewhere.next() => self.adopt_shared_identity(&change, elsewhere.here()),
                 change = systems.next() => self.use_volumes(&change),
                 Some(finding) = incoming.recv() => self.on_finding(finding),
             }
@@ -138,7 +138,7 @@ impl Service {
     }
 
     /// Takes over the identity of a shared pool's directory as other nodes report it.
-    fn hear(&mut self, change: &Change, here: Option<&Name>) {
+    fn adopt_shared_identity(&mut self, change: &Change, here: Option<&Name>) {
         let Change::Put(object) = change else { return };
         let Some(pool) = self.state.pools.values_mut().find(|pool| pool.uid == object.uid && pool.kept.shared) else {
             return;
@@ -250,7 +250,7 @@ impl Service {
         }
         self.state.pools.remove(name);
         self.slots.withdraw(uid);
-        self.say_health();
+        self.report_health();
     }
 
     fn on_finding(&mut self, finding: Finding) {
@@ -266,7 +266,7 @@ impl Service {
             note(&name, &mut pool.status, result);
             metrics::pool(name.as_str(), slots::ready_scan(&pool.status));
             self.publish(&name);
-            self.say_health();
+            self.report_health();
             self.settle_snapshots();
         }
         // Callers that wait for the finding read the view next.
@@ -323,7 +323,7 @@ impl Service {
         }
     }
 
-    fn say_health(&self) {
+    fn report_health(&self) {
         let failed = |(name, pool): (&Name, &PoolView)| match &pool.status {
             Status::Failed { reason, .. } => Some(format!("pool {name}: {reason}")),
             Status::Ready(scan) if scan.is_full => Some(format!("pool {name}: {}", slots::full(pool))),

@@ -13,7 +13,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    object::{Declared, Facet},
+    object::{DeclaredObject, Facet},
     share::{ShareSpec, ShareStatus},
 };
 
@@ -42,7 +42,7 @@ pub(crate) async fn run(api: Api, reporter: Reporter) {
     }
 }
 
-async fn look(api: &Api, share: &Declared<ShareSpec>) -> ShareStatus {
+async fn look(api: &Api, share: &DeclaredObject<ShareSpec>) -> ShareStatus {
     let opened = open(api, share.uid, &share.spec).await;
     let reason = opened.err().map(|failure| failure.message).unwrap_or_default();
     let path = api.look(|view| view.pools.get(&share.spec.pool).map(PoolView::path)).unwrap_or_default();
@@ -54,7 +54,7 @@ async fn open(api: &Api, uid: Uid, spec: &ShareSpec) -> Result<(Empty, Vec<Owned
     api.ready_pool(&spec.pool).await?;
     let (order, worker) =
         (worker::OpenShareRequest { share: uid, size_bytes: spec.size_bytes }, api.worker(&spec.pool));
-    api.hear(&spec.pool, worker.call_fds::<worker::OpenShare>(order, Vec::new())).await
+    api.await_reply(&spec.pool, worker.call_fds::<worker::OpenShare>(order, Vec::new())).await
 }
 
 /// Opens a share for a system.

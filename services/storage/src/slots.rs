@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Name, Uid};
-use acp_core_storeplan::Place;
+use acp_core_storeplan::PoolFile;
 use acp_io_client::Reporter;
 use acp_wire_api::worker::{FileInfo, ScanReply};
 use acp_wire_model::{
@@ -12,7 +12,7 @@ use acp_wire_model::{
     object::Facet,
     pool::{FULL, PoolState, PoolStatus},
     snapshot::SnapshotStatus,
-    volume::{Backing, VolumeStatus},
+    volume::{BackingFile, VolumeStatus},
 };
 
 use crate::{
@@ -205,7 +205,7 @@ fn made_ms(identity: &str) -> Option<u64> {
 fn taken_below(files: &[FileInfo]) -> BTreeMap<Name, u64> {
     let mut taken = BTreeMap::new();
     for info in files.iter().filter(|info| info.file.kind == Kind::Volume && info.label.is_none()) {
-        if let Some(Place::Layer(volume, _)) = Place::of_volume(&info.file.name) {
+        if let Some(PoolFile::Layer(volume, _)) = PoolFile::of_volume(&info.file.name) {
             *taken.entry(volume).or_default() += info.allocated_bytes.bytes();
         }
     }
@@ -216,8 +216,8 @@ fn taken_below(files: &[FileInfo]) -> BTreeMap<Name, u64> {
 fn first_made(files: &[FileInfo]) -> BTreeMap<Name, u64> {
     let mut first = BTreeMap::new();
     for info in files.iter().filter(|info| info.file.kind == Kind::Volume) {
-        if let (Some(Place::Layer(volume, _)), Some(made)) =
-            (Place::of_volume(&info.file.name), made_ms(&info.identity))
+        if let (Some(PoolFile::Layer(volume, _)), Some(made)) =
+            (PoolFile::of_volume(&info.file.name), made_ms(&info.identity))
         {
             first.entry(volume).and_modify(|first: &mut u64| *first = made.min(*first)).or_insert(made);
         }
@@ -241,7 +241,7 @@ fn volume_status(
         backing: info
             .backing
             .as_ref()
-            .map(|below| Backing { kind: below.kind, name: image_name(below.kind, &below.name, images) }),
+            .map(|below| BackingFile { kind: below.kind, name: image_name(below.kind, &below.name, images) }),
         node: None,
         system: None,
         unused_ms: None,

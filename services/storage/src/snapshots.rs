@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid, WallTime};
-use acp_core_storeplan::{LayerId, Place};
+use acp_core_storeplan::{LayerId, PoolFile};
 use acp_io_daemon::Call;
 use acp_wire_api::{
     Empty,
@@ -59,7 +59,8 @@ pub(crate) async fn freeze(api: Api, call: Call<FreezeVolume>) -> Result<(OpenVo
         until_ms: request.until_ms,
     };
     let worker = api.worker(&request.pool);
-    let (opened, fds) = api.hear(&request.pool, worker.call_fds::<worker_api::Freeze>(order, Vec::new())).await?;
+    let (opened, fds) =
+        api.await_reply(&request.pool, worker.call_fds::<worker_api::Freeze>(order, Vec::new())).await?;
     api.changed(&request.pool).await;
     Ok((OpenVolumeReply { layers: opened.layers }, fds))
 }
@@ -112,7 +113,7 @@ pub(crate) async fn open_memory(api: Api, call: Call<OpenMemory>) -> Result<(Emp
     let layer =
         layer.ok_or_else(|| Failure::not_found(format!("snapshot {snapshot} has no memory for {pool}/{volume}")))?;
     let order = worker_api::FileRequest { file: layer.file.clone() };
-    api.hear(&pool, api.worker(&pool).call_fds::<worker_api::OpenMemory>(order, Vec::new())).await
+    api.await_reply(&pool, api.worker(&pool).call_fds::<worker_api::OpenMemory>(order, Vec::new())).await
 }
 
 /// Sets or removes the label of a layer, which says for which snapshot it is kept.
@@ -126,7 +127,7 @@ pub(crate) async fn keep(api: Api, call: Call<KeepLayer>) -> Result<Empty, Failu
         was: None,
     };
     let worker = api.worker(&request.pool);
-    api.hear(&request.pool, worker.call::<worker_api::Keep>(order)).await?;
+    api.await_reply(&request.pool, worker.call::<worker_api::Keep>(order)).await?;
     api.changed(&request.pool).await;
     Ok(Empty {})
 }
@@ -141,7 +142,7 @@ pub(crate) async fn relabel(
 ) -> Result<(), Failure> {
     let was = Some(was.clone());
     let order = worker_api::KeepRequest { volume: volume.to_string(), layer: layer.0, label, was };
-    api.hear(pool, api.worker(pool).call::<worker_api::Keep>(order)).await.map(drop)
+    api.await_reply(pool, api.worker(pool).call::<worker_api::Keep>(order)).await.map(drop)
 }
 
 /// Finds two layers below a volume that its running system can merge.
@@ -149,7 +150,7 @@ pub(crate) async fn find_merge(api: Api, call: Call<FindMerge>) -> Result<(FindM
     let VolumeRequest { pool, volume } = call.request;
     api.ready_pool(&pool).await?;
     let order = worker_api::FileRequest { file: volume_file(&volume) };
-    api.hear(&pool, api.worker(&pool).call_fds::<worker_api::FindMerge>(order, Vec::new())).await
+    api.await_reply(&pool, api.worker(&pool).call_fds::<worker_api::FindMerge>(order, Vec::new())).await
 }
 
 /// Completes a merge: the lower layer replaces the upper one.
@@ -157,16 +158,16 @@ pub(crate) async fn end_merge(api: Api, call: Call<EndMerge>) -> Result<Empty, F
     let EndMergeRequest { pool, upper, lower, until_ms } = call.request;
     api.ready_pool(&pool).await?;
     let order = worker_api::MergedRequest { upper, lower, until_ms };
-    api.hear(&pool, api.worker(&pool).call::<worker_api::EndMerge>(order)).await?;
+    api.await_reply(&pool, api.worker(&pool).call::<worker_api::EndMerge>(order)).await?;
     api.changed(&pool).await;
     Ok(Empty {})
 }
 
 /// Returns the volume and id of a frozen layer, or `None` for other files.
 fn layer(info: &FileInfo) -> Option<(Name, LayerId)> {
-    match Place::of_volume(&info.file.name).filter(|_| info.file.kind == Kind::Volume)? {
-        Place::Layer(volume, id) => Some((volume, id)),
-        Place::Image(_) | Place::Volume(_) => None,
+    match PoolFile::of_volume(&info.file.name).filter(|_| info.file.kind == Kind::Volume)? {
+        PoolFile::Layer(volume, id) => Some((volume, id)),
+        PoolFile::Image(_) | PoolFile::Volume(_) => None,
     }
 }
 
@@ -178,7 +179,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<Empty
         // The request may contain the uid.
         system = name;
     }
-    refuse_on_its_way(&api, &system, declared.as_ref()).await?;
+    refuse_during_migration(&api, &system, declared.as_ref()).await?;
     let spec = declared.and_then(|found| found.spec_as::<SystemSpec>().ok());
     let has_disk_in =
         |pool: &Name| spec.iter().flat_map(|spec| spec.disks.0.values()).any(|disk| disk.pool.as_ref() == Some(pool));
@@ -215,7 +216,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<Empty
 
 /// Rejects the deletion while the system moves to another node. The move transfers the snapshots that existed when it began, so the deleted
 /// one would reappear there.
-async fn refuse_on_its_way(api: &Api, system: &Name, declared: Option<&Object>) -> Result<(), Failure> {
+async fn refuse_during_migration(api: &Api, system: &Name, declared: Option<&Object>) -> Result<(), Failure> {
     let status = declared.and_then(Object::status_as::<SystemStatus>);
     let Some(id) = status.and_then(|status| status.job) else { return Ok(()) };
     let job = api.find_uid(Kind::Job, id).await?.and_then(|job| job.status_as::<Job>());

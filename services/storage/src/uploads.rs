@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Mutex, Uid};
-use acp_io_client::{Upgraded, socket_pair};
+use acp_io_client::{UpgradedStream, socket_pair};
 use acp_io_daemon::Call;
 use acp_io_pieces::{PIECE_BYTES, PieceHeader};
 use acp_wire_api::{
@@ -25,7 +25,7 @@ use crate::{
     api::Api,
     images,
     jobs::{self, ImportDetail},
-    sending::Sending,
+    sending::TransferFuture,
 };
 
 /// Maximum number of uploads at the same time. Each has a job and a running worker.
@@ -71,7 +71,7 @@ impl Uploads {
 pub(crate) fn part(
     api: Api,
     call: Call<UploadPart>,
-) -> Result<(Empty, impl FnOnce(Upgraded) -> Sending + Send), Failure> {
+) -> Result<(Empty, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let request = call.request;
     let (UploadPartRequest { offset, part_bytes, file_bytes, .. }, piece) = (&request, PIECE_BYTES as u64);
     let end = offset.saturating_add(part_bytes.bytes());
@@ -89,10 +89,10 @@ pub(crate) fn part(
         );
         return Err(Failure::invalid(text));
     }
-    Ok((Empty {}, move |stream| -> Sending { Box::pin(answer(api, request, stream)) }))
+    Ok((Empty {}, move |stream| -> TransferFuture { Box::pin(answer(api, request, stream)) }))
 }
 
-async fn answer(api: Api, request: UploadPartRequest, mut stream: Upgraded) {
+async fn answer(api: Api, request: UploadPartRequest, mut stream: UpgradedStream) {
     let answered = async {
         let mut part = vec![0; usize::try_from(request.part_bytes.bytes()).map_err(std::io::Error::other)?];
         timeout(PART_MAX, stream.read_exact(&mut part)).await??;

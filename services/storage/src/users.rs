@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::persist::Records;
 
 /// Names of a pool and a volume in it.
-type Place = (Name, Name);
+type VolumeKey = (Name, Name);
 
 /// System that uses a volume, or used it last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,8 +35,8 @@ pub(crate) struct Users {
     /// Users by the uid of the volume, including the stored ones.
     known: BTreeMap<Uid, User>,
     /// Systems whose specs contain a volume, with their nodes.
-    at: BTreeMap<Place, BTreeMap<Uid, (Name, Name)>>,
-    places: BTreeMap<Uid, Vec<Place>>,
+    at: BTreeMap<VolumeKey, BTreeMap<Uid, (Name, Name)>>,
+    places: BTreeMap<Uid, Vec<VolumeKey>>,
     /// Names of all systems.
     names: BTreeMap<Uid, Name>,
     is_whole: bool,
@@ -60,7 +60,7 @@ impl Users {
             return before;
         };
         let places = spec.disks.0.values().filter_map(DiskSpec::place);
-        let places: Vec<Place> = places.map(|(pool, volume)| (pool.clone(), volume.clone())).collect();
+        let places: Vec<VolumeKey> = places.map(|(pool, volume)| (pool.clone(), volume.clone())).collect();
         for place in &places {
             self.at.entry(place.clone()).or_default().insert(object.uid, (name.clone(), spec.node.clone()));
         }
@@ -88,7 +88,7 @@ impl Users {
 
     /// Returns the system that uses a volume, or used it last. With `node`, only systems of that node count, because other nodes have their
     /// own pool of that name.
-    pub(crate) fn of(&mut self, volume: Uid, place: &Place, node: Option<&Name>) -> Option<User> {
+    pub(crate) fn of(&mut self, volume: Uid, place: &VolumeKey, node: Option<&Name>) -> Option<User> {
         let mut systems = self.at.get(place).into_iter().flatten();
         let has = systems.find(|(_uid, (_name, at))| node.is_none_or(|node| node == at));
         let known = self.known.get(&volume);

@@ -7,7 +7,7 @@ use acp_io_daemon::{Call, Caller};
 use acp_wire_api::{
     Empty,
     cluster::ListRequest,
-    jobs::Started,
+    jobs::StartedJob,
     storage::{
         CloneVolume, CopyVolume, CopyVolumeRequest, CreateVolume, CreateVolumeRequest, DeleteVolume, ExpandVolume,
         OpenVariables, OpenVolume, OpenVolumeReply, OpenVolumeRequest, VolumeReply, VolumeRequest,
@@ -43,7 +43,7 @@ pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeR
         owner,
     };
     let worker = api.worker(&request.pool);
-    let info = api.hear(&request.pool, worker.call::<worker_api::Create>(order)).await?;
+    let info = api.await_reply(&request.pool, worker.call::<worker_api::Create>(order)).await?;
     api.changed(&request.pool).await;
     Ok(reply(&info))
 }
@@ -53,12 +53,12 @@ async fn backing(api: &Api, request: &CreateVolumeRequest) -> Result<Option<File
         return snapshots::file(api, &request.pool, frozen).await.map(Some);
     }
     let Some(name) = &request.image else { return Ok(None) };
-    let image = images::at_hand(api, name, Some(&request.pool)).await?;
+    let image = images::ensure_local(api, name, Some(&request.pool)).await?;
     Ok(Some(image_file(image.uid)))
 }
 
 /// Clones a volume: a linked clone immediately, a full clone with a job.
-pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<Started, Failure> {
+pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<StartedJob, Failure> {
     let mut request = call.request;
     let pool = api.fresh_pool(&request.pool).await?;
     request.pool = api.pool_name(&request.pool);
@@ -79,16 +79,16 @@ pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<Started, 
             has_files: false,
         };
         let worker = api.worker(&request.pool);
-        api.hear(&request.pool, worker.call::<worker_api::Create>(order)).await?;
+        api.await_reply(&request.pool, worker.call::<worker_api::Create>(order)).await?;
         api.changed(&request.pool).await;
-        return Ok(Started::default());
+        return Ok(StartedJob::default());
     }
     let detail = CloneDetail { pool: api.pool_id(&request.pool), source: request.volume, target: request.target };
     jobs::start_clone(&api, detail)
 }
 
 /// Starts a job that copies or moves a volume to another pool or node.
-pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<Started, Failure> {
+pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<StartedJob, Failure> {
     let CopyVolumeRequest { pool, volume, to, target_pool, target, is_moved } = call.request;
     let found = api.fresh_pool(&pool).await?;
     let (pool, target_pool) = (api.pool_name(&pool), api.pool_name(&target_pool));
@@ -121,7 +121,7 @@ pub(crate) async fn expand(api: Api, call: Call<ExpandVolume>) -> Result<VolumeR
     api.ready_pool(&request.pool).await?;
     let order = worker_api::ExpandRequest { name: request.volume.to_string(), size_bytes: request.size_bytes };
     let worker = api.worker(&request.pool);
-    let info = api.hear(&request.pool, worker.call::<worker_api::Expand>(order)).await?;
+    let info = api.await_reply(&request.pool, worker.call::<worker_api::Expand>(order)).await?;
     api.changed(&request.pool).await;
     Ok(reply(&info))
 }
@@ -145,9 +145,9 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Empty, 
     let order = FileRequest { file: volume_file(&request.volume) };
     let worker = api.worker(&request.pool);
     if request.only_check {
-        return api.hear(&request.pool, worker.call::<worker_api::CheckRemove>(order)).await;
+        return api.await_reply(&request.pool, worker.call::<worker_api::CheckRemove>(order)).await;
     }
-    api.hear(&request.pool, worker.call::<worker_api::Remove>(order)).await?;
+    api.await_reply(&request.pool, worker.call::<worker_api::Remove>(order)).await?;
     api.changed(&request.pool).await;
     Ok(Empty {})
 }
@@ -189,7 +189,7 @@ pub(crate) async fn open(api: Api, call: Call<OpenVolume>) -> Result<(OpenVolume
     let OpenVolumeRequest { is_coming, made_for, owner, .. } = request;
     let order = worker_api::OpenRequest { file: volume_file(&request.volume), is_coming, made_for, owner };
     let worker = api.worker(&request.pool);
-    let (opened, fds) = api.hear(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await?;
+    let (opened, fds) = api.await_reply(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await?;
     Ok((OpenVolumeReply { layers: opened.layers }, fds))
 }
 
@@ -199,7 +199,7 @@ pub(crate) async fn open_variables(api: Api, call: Call<OpenVariables>) -> Resul
     api.ready_pool(&pool).await?;
     let order = FileRequest { file: volume_file(&volume) };
     let worker = api.worker(&pool);
-    api.hear(&pool, worker.call_fds::<worker_api::OpenVariables>(order, call.fds)).await
+    api.await_reply(&pool, worker.call_fds::<worker_api::OpenVariables>(order, call.fds)).await
 }
 
 /// Returns whether the caller is the hypervisor, which may delete volumes that are still in the specs of its systems.

@@ -6,7 +6,6 @@
 //! **Invariants**: every path is opened below the pool's directory without following links (`directory`). A file appears in `images/` or
 //! `volumes/` complete and durable or not at all (`staged`). `qemu-img` receives file descriptors and never resolves names in the pool.
 
-mod beside;
 mod config;
 mod covered;
 mod digest;
@@ -28,6 +27,7 @@ mod retrieve;
 mod send;
 mod share;
 mod shared;
+mod sidecar;
 mod staged;
 mod tool;
 mod volume;
@@ -43,7 +43,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Mutex, Uid};
-use acp_core_storeplan::Place;
+use acp_core_storeplan::PoolFile;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_wire_api::{Empty, Interface, worker as api};
 use acp_wire_model::pool::PoolDriver;
@@ -132,12 +132,12 @@ struct Worker {
     pool: Arc<directory::Root>,
     /// Held from checking the pool until the resulting change is complete, so that two calls never use the same free name.
     changes: Arc<tokio::sync::Mutex<()>>,
-    merging: layers::Merging,
+    merging: layers::MergeLock,
     readers: reading::Readers,
     /// Whether the pool was full at the last scan.
     is_full: Arc<AtomicBool>,
     /// Files for which an unreadable header or label has already been logged.
-    told: Arc<Mutex<BTreeSet<Place>>>,
+    told: Arc<Mutex<BTreeSet<PoolFile>>>,
     layers: Arc<Mutex<covered::Layers>>,
 }
 
@@ -214,9 +214,9 @@ impl Worker {
             free_bytes: space.usable_bytes(),
             used_percent: space.used_percent(),
             promised_bytes: inventory.promised(),
-            volumes_bytes: inventory.taken(|place| !matches!(place, Place::Image(_)) && !inventory.is_kept(place)),
+            volumes_bytes: inventory.taken(|place| !matches!(place, PoolFile::Image(_)) && !inventory.is_kept(place)),
             snapshots_bytes: inventory.taken(|place| inventory.is_kept(place)),
-            images_bytes: inventory.taken(|place| matches!(place, Place::Image(_))),
+            images_bytes: inventory.taken(|place| matches!(place, PoolFile::Image(_))),
             volumes,
             images,
         };

@@ -14,7 +14,7 @@ use acp_wire_model::{Kind, message::Message, object::Facet, pipeline::SourceStat
 use serde_json::{Value, json};
 use tokio::time::interval;
 
-use crate::{intake::Intake, known::Pipeline};
+use crate::{intake::Intake, pipelines::Pipeline};
 
 /// Maximum number of sources of a dashboard. Further sources are ignored unless one of the others is silent.
 const SOURCES_MAX: usize = 5_000;
@@ -89,11 +89,11 @@ impl Dashboard {
     /// Publishes changes and detects silent sources, once per second. Runs until it is dropped, and then removes the
     /// published objects.
     pub(crate) async fn run(self) {
-        let _withdrawn = Withdrawn(self.clone());
+        let _withdrawn = WithdrawOnDrop(self.clone());
         let mut rounds = interval(PERIOD);
         loop {
             rounds.tick().await;
-            let missed = self.tell(wall_now().0);
+            let missed = self.publish_changes(wall_now().0);
             if !missed.is_empty()
                 && let Err(failure) = self.intake.take(missed).await
             {
@@ -104,7 +104,7 @@ impl Dashboard {
 
     /// Publishes changes. Returns a message for each source that has just become silent, for the consumers of its
     /// messages.
-    fn tell(&self, now_ms: u64) -> Vec<Message> {
+    fn publish_changes(&self, now_ms: u64) -> Vec<Message> {
         let mut missed = Vec::new();
         let silent_s = self.pipeline.spec.silent_s.map_or(SILENT_S, |seconds| seconds.get());
         let mut sources = self.sources.lock();
@@ -151,9 +151,9 @@ fn silence() -> Value {
 }
 
 /// Removes the published objects of a dashboard when dropped.
-struct Withdrawn(Dashboard);
+struct WithdrawOnDrop(Dashboard);
 
-impl Drop for Withdrawn {
+impl Drop for WithdrawOnDrop {
     fn drop(&mut self) {
         self.0.sources.lock().values().for_each(|source| self.0.reporter.remove(Kind::Source, source.uid));
     }

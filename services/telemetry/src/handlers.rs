@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::{
     intake::Intake,
-    known::{Known, Pipeline, check_type},
+    pipelines::{Pipeline, PipelineMap, check_type},
     refusal::Refusal,
     report::{Part, Report},
     service::{Replay, Targets},
@@ -40,7 +40,7 @@ const MARGIN: Duration = Duration::from_millis(500);
 /// State that all handlers share.
 #[derive(Clone, Debug)]
 pub(crate) struct Handlers {
-    pub(crate) known: watch::Receiver<Option<Known>>,
+    pub(crate) known: watch::Receiver<Option<PipelineMap>>,
     pub(crate) intake: Intake,
     pub(crate) targets: Targets,
     pub(crate) replays: mpsc::Sender<Replay>,
@@ -58,7 +58,7 @@ pub(crate) fn router(handlers: &Handlers) -> Router {
 
 impl Handlers {
     /// Returns the pipelines. Waits until the cluster service has sent them.
-    async fn known(&mut self, until: Instant) -> Result<Known, Failure> {
+    async fn known(&mut self, until: Instant) -> Result<PipelineMap, Failure> {
         let unknown = || Failure::unavailable("this node does not know the cluster's pipelines yet: try again");
         let known = timeout_at(until, self.known.wait_for(Option::is_some)).await.map_err(|_late| unknown())?;
         known.ok().and_then(|known| known.clone()).ok_or_else(unknown)
@@ -170,7 +170,7 @@ async fn hand_over(
         let told =
             format!("the last alarm was not taken: {reason}; when that is repaired: acpctl pipeline start {name}");
         let (state, told) = if is_taken { (PipelineState::Idle, String::new()) } else { (PipelineState::Failed, told) };
-        report.say(Part::Alarms, state, &told);
+        report.set_state(Part::Alarms, state, &told);
     }
     Delivery { pipeline: pipeline.name.clone(), is_taken: reason.is_empty(), reason }
 }

@@ -10,8 +10,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
     config::Config,
-    queue::{Place, Queue, Segments, bounds, read},
-    seen::Seen,
+    deduplicator::Deduplicator,
+    queue::{Cursor, Queue, Segments, bounds, read},
 };
 
 /// Maximum number of calls that wait for the disk. Further callers are blocked.
@@ -28,7 +28,7 @@ const PAGE_BYTES: u64 = 4 << 20;
 
 /// Request to write messages.
 #[derive(Debug)]
-struct Ask {
+struct WriteRequest {
     messages: Vec<Message>,
     answer: oneshot::Sender<Result<SendReply, Failure>>,
 }
@@ -36,7 +36,7 @@ struct Ask {
 /// Handle that writes messages. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Intake {
-    asks: mpsc::Sender<Ask>,
+    asks: mpsc::Sender<WriteRequest>,
     /// Files of the queue that can be read.
     pub(crate) segments: watch::Receiver<Segments>,
 }
@@ -56,15 +56,15 @@ impl Intake {
     pub(crate) async fn take(&self, messages: Vec<Message>) -> Result<SendReply, Failure> {
         let ending = || Failure::unavailable("the telemetry service is ending");
         let (answer, answered) = oneshot::channel();
-        self.asks.send(Ask { messages, answer }).await.map_err(|_unsent| ending())?;
+        self.asks.send(WriteRequest { messages, answer }).await.map_err(|_unsent| ending())?;
         answered.await.map_err(|_dropped| ending().changed(acp_base::Change::Unknown))?
     }
 }
 
-fn remember(segments: &Segments) -> io::Result<Seen> {
-    let mut seen = Seen::default();
+fn remember(segments: &Segments) -> io::Result<Deduplicator> {
+    let mut seen = Deduplicator::default();
     let end = bounds(segments).1;
-    let mut place = Place::at(end.saturating_sub(REMEMBERED));
+    let mut place = Cursor::at(end.saturating_sub(REMEMBERED));
     while place.next < end {
         let page = read(segments, &mut place, TOGETHER_MAX, PAGE_BYTES)?;
         page.messages.iter().for_each(|(_, stored)| seen.note(&stored.message));
@@ -72,7 +72,7 @@ fn remember(segments: &Segments) -> io::Result<Seen> {
     Ok(seen)
 }
 
-async fn write(mut queue: Queue, mut seen: Seen, mut asked: mpsc::Receiver<Ask>, context: Context) {
+async fn write(mut queue: Queue, mut seen: Deduplicator, mut asked: mpsc::Receiver<WriteRequest>, context: Context) {
     loop {
         let first = tokio::select! {
             () = context.drain.cancelled() => return,
@@ -88,7 +88,7 @@ async fn write(mut queue: Queue, mut seen: Seen, mut asked: mpsc::Receiver<Ask>,
             together.push(next);
         }
         // This also detects duplicates among the waiting messages.
-        let (mut fresh, mut waiting, mut replies) = (Vec::new(), Seen::default(), Vec::new());
+        let (mut fresh, mut waiting, mut replies) = (Vec::new(), Deduplicator::default(), Vec::new());
         for ask in together {
             let before = fresh.len();
             let total = ask.messages.len();

@@ -2,18 +2,18 @@
 
 mod config;
 mod dashboard;
-mod giver;
+mod deduplicator;
 mod handlers;
 mod intake;
-mod known;
-mod own;
+mod measurements;
+mod pipelines;
 mod process;
+mod producer;
 mod progress;
 mod queue;
 mod receiver;
 mod refusal;
 mod report;
-mod seen;
 mod service;
 mod target;
 pub mod worker;
@@ -62,7 +62,10 @@ pub fn start(config: Config, context: &Context) -> Result<(), Fatal> {
     let (known, known_seen) = watch::channel(None);
     let (replays, replays_taken) = mpsc::channel(REPLAYS_MAX);
     let service = service::Service::new(context.clone(), intake.clone(), progress, reporter, known);
-    context.spawn("own measurements", own::tell(context.client.clone(), intake.clone(), known_seen.clone()));
+    context.spawn(
+        "own measurements",
+        measurements::send_measurements(context.client.clone(), intake.clone(), known_seen.clone()),
+    );
     let handlers = handlers::Handlers { known: known_seen, intake, targets: service.targets.clone(), replays };
     context.tasks.spawn("service", service.run(replays_taken));
     context.serve(handlers::router(&handlers)).map(drop)

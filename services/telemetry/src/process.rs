@@ -18,7 +18,7 @@ use acp_wire_api::{
 use acp_wire_model::message::Message;
 use tokio::sync::{Mutex, RwLock};
 
-use crate::known::Pipeline;
+use crate::pipelines::Pipeline;
 
 /// Template of the units, and name of their sockets.
 const TEMPLATE: &str = "pipeline";

@@ -1,6 +1,6 @@
 //! Queue of messages on disk: a ring of text files with one JSON message per line.
 //!
-//! Each reader has its own [`Place`] in the queue, so a slow reader does not delay the others. Permissions and the
+//! Each reader has its own [`Cursor`] in the queue, so a slow reader does not delay the others. Permissions and the
 //! choice of messages are not handled here.
 //!
 //! **Invariant**: messages for which [`Queue::append`] has succeeded survive a crash. After an error, none of its
@@ -22,14 +22,14 @@ use tokio::sync::watch;
 
 use crate::config::Config;
 
-pub(crate) use reader::{Place, read};
+pub(crate) use reader::{Cursor, read};
 
 /// Number of files in the ring. The oldest one is deleted as a whole.
 const SEGMENTS: u64 = 32;
 
 /// Message as stored on disk. The type parameter allows writing a reference.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Stored<M = Message> {
+pub(crate) struct StoredMessage<M = Message> {
     /// Time when the message was received, in milliseconds since 1970.
     pub(crate) taken_ms: u64,
     pub(crate) message: M,
@@ -84,7 +84,7 @@ impl Queue {
         }
         let last = segments.last_mut().expect("there is one");
         let file = OpenOptions::new().create(true).append(true).read(true).open(&last.path)?;
-        (last.bytes, last.end) = mend(&file, last.first)?;
+        (last.bytes, last.end) = recover_segment(&file, last.first)?;
         sync_directory(directory)?;
         let (told, seen) = watch::channel(Arc::new(segments.clone()));
         Ok((Self { directory: directory.to_owned(), config, segments, file, told }, seen))
@@ -94,7 +94,7 @@ impl Queue {
     pub(crate) fn append(&mut self, taken_ms: u64, now: BootInstant, messages: &[Message]) -> io::Result<()> {
         let mut lines = Vec::new();
         for message in messages {
-            serde_json::to_writer(&mut lines, &Stored { taken_ms, message })?;
+            serde_json::to_writer(&mut lines, &StoredMessage { taken_ms, message })?;
             lines.push(b'\n');
         }
         self.make_room(now)?;
@@ -165,14 +165,14 @@ fn list(directory: &Path, now: BootInstant) -> io::Result<Vec<Segment>> {
 
 /// Counts the messages in the last file and truncates it after the last valid one. Returns its size and the next
 /// number. A damaged message before valid ones stays in the file, and readers count it as lost.
-fn mend(file: &File, first: u64) -> io::Result<(u64, u64)> {
+fn recover_segment(file: &File, first: u64) -> io::Result<(u64, u64)> {
     let (mut bytes, mut number, mut line) = (0, first, Vec::new());
     let mut whole = (bytes, number);
     let mut lines = BufReader::new(file);
     while lines.read_until(b'\n', &mut line)? > 0 {
         bytes += line.len() as u64;
         number += 1;
-        if line.last() == Some(&b'\n') && serde_json::from_slice::<Stored<Message>>(&line).is_ok() {
+        if line.last() == Some(&b'\n') && serde_json::from_slice::<StoredMessage<Message>>(&line).is_ok() {
             whole = (bytes, number);
         }
         line.clear();

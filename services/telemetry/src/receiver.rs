@@ -14,9 +14,9 @@ use tokio::{
 };
 
 use crate::{
-    known::Pipeline,
+    pipelines::Pipeline,
     progress::Progresses,
-    queue::{Place, Segments, Stored, bounds, read},
+    queue::{Cursor, Segments, StoredMessage, bounds, read},
     refusal::Refusal,
     report::{Part, Report},
     target::Target,
@@ -66,15 +66,15 @@ pub(crate) struct Receiver {
 #[derive(Debug)]
 struct Batch {
     messages: Vec<(u64, Message)>,
-    ahead: Place,
+    ahead: Cursor,
     missed: u64,
 }
 
 impl Receiver {
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self, from: u64) {
-        let mut batch = Batch { messages: Vec::new(), ahead: Place::at(from), missed: 0 };
-        self.say(PipelineState::Idle, "");
+        let mut batch = Batch { messages: Vec::new(), ahead: Cursor::at(from), missed: 0 };
+        self.set_state(PipelineState::Idle, "");
         loop {
             self.wait(batch.ahead.next).await;
             let is_full = self.fill(&mut batch).await;
@@ -123,7 +123,7 @@ impl Receiver {
                     }
                 }
                 Ok(Err(error)) => {
-                    self.say(PipelineState::Failed, &format!("the queue of messages cannot be read: {error}"));
+                    self.set_state(PipelineState::Failed, &format!("the queue of messages cannot be read: {error}"));
                     sleep(PAUSE_MIN).await;
                 }
                 Err(error) => tracing::error!(%error, "cannot read the queue"),
@@ -140,11 +140,11 @@ impl Receiver {
             match self.deliver(&batch.messages[..count]).await {
                 Ok(()) => {
                     self.taken(batch, count);
-                    self.say(PipelineState::Idle, "");
+                    self.set_state(PipelineState::Idle, "");
                     (size, pause, refusals) = ((size * 2).min(BATCH_MAX), PAUSE_MIN, 0);
                 }
                 Err(failure) => {
-                    self.say(PipelineState::Failed, &failure.message);
+                    self.set_state(PipelineState::Failed, &failure.message);
                     // Update the number of waiting messages, also for a receiver that has never accepted one.
                     self.note(batch.messages[0].0, 0, std::mem::take(&mut batch.missed));
                     let refusal = Refusal::of(&failure);
@@ -260,9 +260,9 @@ impl Receiver {
         }
     }
 
-    fn say(&self, state: PipelineState, reason: &str) {
+    fn set_state(&self, state: PipelineState, reason: &str) {
         if self.is_here() {
-            self.report.say(Part::Receiver, state, reason);
+            self.report.set_state(Part::Receiver, state, reason);
         } else if !reason.is_empty() {
             tracing::warn!(pipeline = %self.pipeline.name, reason, "another node has not accepted messages");
         }
@@ -280,7 +280,7 @@ fn size(message: &Message) -> u64 {
 }
 
 /// Sets the time of a message to the time when it was received, if it has none.
-fn dated(stored: Stored) -> Message {
+fn dated(stored: StoredMessage) -> Message {
     Message { time: stored.message.time.or(Some(stored.taken_ms)), ..stored.message }
 }
 

@@ -10,7 +10,7 @@ use acp_wire_model::{
     pipeline::{PipelineState, PipelineStats, PipelineStatus},
 };
 
-use crate::{known::Pipeline, progress::Progress};
+use crate::{pipelines::Pipeline, progress::Progress};
 
 /// Part of a pipeline that reports a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) enum Part {
 }
 
 #[derive(Debug, Default)]
-struct Said {
+struct PartStates {
     program: Option<(PipelineState, String)>,
     receiver: Option<(PipelineState, String)>,
     alarms: Option<(PipelineState, String)>,
@@ -34,7 +34,7 @@ struct Said {
 pub(crate) struct Report {
     reporter: Reporter,
     pipeline: Arc<Pipeline>,
-    said: Arc<Mutex<Said>>,
+    said: Arc<Mutex<PartStates>>,
 }
 
 impl Report {
@@ -43,7 +43,7 @@ impl Report {
     }
 
     /// Sets the state of a part. Any state also shows that this node has applied the current version of the spec.
-    pub(crate) fn say(&self, part: Part, state: PipelineState, reason: &str) {
+    pub(crate) fn set_state(&self, part: Part, state: PipelineState, reason: &str) {
         let mut said = self.said.lock();
         let place = match part {
             Part::Program => &mut said.program,

@@ -18,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     dashboard::Dashboard,
-    giver::Giver,
     intake::Intake,
-    known::{Known, Pipeline, known},
+    pipelines::{Pipeline, PipelineMap, known},
     process::{self, Process},
+    producer::Producer,
     progress::Progresses,
-    queue::{Place, bounds, read},
+    queue::{Cursor, bounds, read},
     receiver::Receiver,
     report::{Part, Report},
     target::Target,
@@ -52,7 +52,7 @@ pub(crate) struct Replay {
 
 /// Running pipeline.
 #[derive(Debug)]
-struct Working {
+struct RunningPipeline {
     pipeline: Arc<Pipeline>,
     ended: CancellationToken,
 }
@@ -65,10 +65,10 @@ pub(crate) struct Service {
     pub(crate) progress: Progresses,
     pub(crate) reporter: Reporter,
     pub(crate) targets: Targets,
-    pub(crate) known: watch::Sender<Option<Known>>,
+    pub(crate) known: watch::Sender<Option<PipelineMap>>,
     /// Name of this node in the latest specs.
     here: Name,
-    working: BTreeMap<Uid, Working>,
+    working: BTreeMap<Uid, RunningPipeline>,
     /// Units that the framework still has to stop, and whether their pipelines were deleted.
     leaving: BTreeMap<Uid, bool>,
     /// Whether `leaving` contains the units of pipelines that were deleted while this service did not run.
@@ -81,7 +81,7 @@ impl Service {
         intake: Intake,
         progress: Progresses,
         reporter: Reporter,
-        known: watch::Sender<Option<Known>>,
+        known: watch::Sender<Option<PipelineMap>>,
     ) -> Self {
         let (targets, working, leaving) = (Targets::default(), BTreeMap::new(), BTreeMap::new());
         let here = context.node();
@@ -122,7 +122,7 @@ impl Service {
     }
 
     /// Starts and stops pipelines until they match the declared ones.
-    async fn follow(&mut self, known: Known, deleted: &BTreeSet<Uid>) {
+    async fn follow(&mut self, known: PipelineMap, deleted: &BTreeSet<Uid>) {
         let gone: Vec<Uid> = self.working.keys().copied().filter(|uid| !known.contains_key(uid)).collect();
         for uid in gone {
             self.end(uid);
@@ -151,7 +151,7 @@ impl Service {
 
     async fn begin(&mut self, pipeline: Arc<Pipeline>) {
         let (uid, ended) = (pipeline.uid, CancellationToken::new());
-        self.working.insert(uid, Working { pipeline: Arc::clone(&pipeline), ended: ended.clone() });
+        self.working.insert(uid, RunningPipeline { pipeline: Arc::clone(&pipeline), ended: ended.clone() });
         let kept = bounds(&self.intake.segments.borrow());
         let from = self.progress.begin(uid, kept).await.next;
         let (is_here, is_on) = (pipeline.is_on(&self.here), is_on(&pipeline.spec));
@@ -164,7 +164,7 @@ impl Service {
         }
         if !is_on {
             if is_here {
-                report.say(Part::Program, PipelineState::Off, "");
+                report.set_state(Part::Program, PipelineState::Off, "");
             }
             return;
         }
@@ -188,7 +188,7 @@ impl Service {
         let process = Arc::new(Process::new(self.context.client.clone(), Arc::clone(pipeline)));
         let is_kept = spec.run.is_some() && (spec.takes.is_empty() || spec.to.is_some() || spec.gives.is_some());
         if is_kept {
-            let giver = Giver {
+            let giver = Producer {
                 pipeline: Arc::clone(pipeline),
                 context: self.context.clone(),
                 process: Arc::clone(&process),
@@ -268,7 +268,7 @@ impl Service {
         let found = tokio::task::spawn_blocking(move || {
             let (_, end) = bounds(&segments);
             let first = segments.iter().find(|segment| segment.newest_ms >= since_ms).map_or(end, |first| first.first);
-            let mut place = Place::at(first);
+            let mut place = Cursor::at(first);
             while place.next < end {
                 let page = read(&segments, &mut place, 1_000, 1 << 20)?;
                 if let Some((number, _)) = page.messages.iter().find(|(_, stored)| stored.taken_ms >= since_ms) {

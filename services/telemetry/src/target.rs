@@ -7,7 +7,7 @@ use acp_io_client::Client;
 use acp_wire_api::telemetry::{Deliver, DeliverRequest};
 use acp_wire_model::message::Message;
 
-use crate::{dashboard::Dashboard, known::Pipeline, process::Process};
+use crate::{dashboard::Dashboard, pipelines::Pipeline, process::Process};
 
 /// Destination of messages.
 #[derive(Clone, Debug)]

@@ -58,7 +58,7 @@ const SENTINEL: u8 = 0xff;
 
 /// Result of a program.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ended {
+pub(crate) struct ExecResult {
     /// Exit status in the convention of a shell.
     pub(crate) status: u32,
     pub(crate) output: Vec<u8>,
@@ -83,10 +83,10 @@ impl Agent {
     }
 
     /// Runs a program and waits for its end.
-    pub(crate) async fn execute(&self, program: &str, arguments: &[String]) -> Result<Ended, Failure> {
+    pub(crate) async fn execute(&self, program: &str, arguments: &[String]) -> Result<ExecResult, Failure> {
         let begun = json!({ "path": program, "arg": arguments, "capture-output": true });
         let begun = match self.ask("guest-exec", begun).await {
-            Err(failure) if failure.message.contains(NOT_STARTED) => return Ok(Ended::not_started(&failure)),
+            Err(failure) if failure.message.contains(NOT_STARTED) => return Ok(ExecResult::not_started(&failure)),
             begun => begun?,
         };
         let question = json!({ "pid": begun["pid"] });
@@ -95,7 +95,7 @@ impl Agent {
             loop {
                 let status = self.ask("guest-exec-status", question.clone()).await?;
                 if status["exited"] == true {
-                    return Ok(Ended::read(&status));
+                    return Ok(ExecResult::read(&status));
                 }
                 sleep(pause).await;
                 pause = longest.min(pause * 2);
@@ -176,7 +176,7 @@ impl Agent {
     }
 }
 
-impl Ended {
+impl ExecResult {
     /// Uses the exit status with which a shell reports that it cannot find a program.
     fn not_started(failure: &Failure) -> Self {
         Self { status: 127, errors: format!("{failure}\n").into_bytes(), ..Self::default() }
@@ -230,9 +230,9 @@ mod tests {
 
     #[test]
     fn an_end_is_read_as_a_shell_says_it() {
-        let read = |status: Value| Ended::read(&status);
+        let read = |status: Value| ExecResult::read(&status);
         let ended = read(json!({ "exited": true, "exitcode": 3, "out-data": "aGkK", "err-truncated": true }));
-        assert_eq!(ended, Ended { status: 3, output: b"hi\n".to_vec(), errors: Vec::new(), is_cut: true });
+        assert_eq!(ended, ExecResult { status: 3, output: b"hi\n".to_vec(), errors: Vec::new(), is_cut: true });
         assert_eq!(read(json!({ "exited": true, "signal": 9 })).status, 137);
     }
 

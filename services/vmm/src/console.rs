@@ -62,7 +62,7 @@ pub(crate) enum Piece {
 
 /// Position at which a reader starts, and the number of requested bytes that are no longer available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Beginning {
+pub(crate) struct StartPosition {
     pub(crate) position: u64,
     pub(crate) lost_bytes: u64,
 }
@@ -150,7 +150,7 @@ impl Console {
 
     /// Returns where a reader starts: at `position`, or else with the last `backlog` bytes, or else with all available
     /// output.
-    pub(crate) fn beginning(&self, position: Option<u64>, backlog: Option<u32>) -> Beginning {
+    pub(crate) fn beginning(&self, position: Option<u64>, backlog: Option<u32>) -> StartPosition {
         let state = self.shared.state.lock();
         let ring = state.output.ring();
         let wanted = match (position, backlog) {
@@ -159,7 +159,7 @@ impl Console {
             (None, None) => ring.start(),
         };
         let position = wanted.max(ring.start());
-        Beginning { position, lost_bytes: position - wanted }
+        StartPosition { position, lost_bytes: position - wanted }
     }
 
     /// Returns all output in memory, and the position after it.

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 
 use acp_base::Failure;
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Router, Sink};
 use acp_io_qmp::{ErrorClass, ExecuteError};
 use acp_wire_api::{
@@ -20,21 +20,21 @@ use tokio::io::AsyncWriteExt as _;
 use tracing::debug;
 
 use crate::{
-    agent::{Agent, Ended},
-    console::{self, Beginning, Console, Piece},
+    agent::{Agent, ExecResult},
+    console::{self, Console, Piece, StartPosition},
     display::Display,
     error::to_failure,
     hardware,
     lease::Lease,
+    live_snapshot::DiskSwitcher,
     service::{ExecuteOrGone, Machine},
-    switching::Switching,
 };
 
 /// Maximum size in bytes of the part of the console log that one call returns.
 const READ_BYTES_MAX: u32 = 1 << 20;
 
 /// Future that serves a connected client.
-type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+type ClientFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Parts of the monitor that the methods use. It is cheap to clone.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Handlers {
     pub(crate) console: Console,
     pub(crate) lease: Lease,
     pub(crate) agent: Agent,
-    pub(crate) switching: Switching,
+    pub(crate) switching: DiskSwitcher,
     pub(crate) display: Display,
 }
 
@@ -89,14 +89,14 @@ async fn extend(machine: Machine, lease: Lease, request: ExtendLeaseRequest) -> 
 }
 
 /// Pauses the machine. If its lease has already paused it, the request is refused: the next renewal would resume it.
-async fn pause(machine: Machine, lease: Lease, switching: Switching) -> Result<MachineStatus, Failure> {
+async fn pause(machine: Machine, lease: Lease, switching: DiskSwitcher) -> Result<MachineStatus, Failure> {
     let _idle = switching.idle().await;
     lease.may_run()?;
     machine.execute("stop").await?;
     machine.ask().await
 }
 
-async fn resume(machine: Machine, lease: Lease, switching: Switching) -> Result<MachineStatus, Failure> {
+async fn resume(machine: Machine, lease: Lease, switching: DiskSwitcher) -> Result<MachineStatus, Failure> {
     let _idle = switching.idle().await;
     lease.may_run()?;
     let before = machine.watch().borrow().state;
@@ -129,7 +129,7 @@ async fn attach(
     machine: Machine,
     console: Console,
     request: AttachConsoleRequest,
-) -> Result<(AttachConsoleReply, impl FnOnce(Upgraded) -> Serving + Send), Failure> {
+) -> Result<(AttachConsoleReply, impl FnOnce(UpgradedStream) -> ClientFuture + Send), Failure> {
     let place = machine.add_reader()?;
     look(&console);
     let reply = match request.screen.filter(|_screen| request.position.is_none()) {
@@ -141,12 +141,12 @@ async fn attach(
             AttachConsoleReply { position, lost_bytes: 0, screen }
         }
         None => {
-            let Beginning { position, lost_bytes } = console.beginning(request.position, request.backlog_bytes);
+            let StartPosition { position, lost_bytes } = console.beginning(request.position, request.backlog_bytes);
             AttachConsoleReply { position, lost_bytes, screen: String::new() }
         }
     };
     let position = reply.position;
-    let serve = move |io: Upgraded| -> Serving {
+    let serve = move |io: UpgradedStream| -> ClientFuture {
         Box::pin(async move {
             console::serve(console, position, io).await;
             drop(place);
@@ -156,10 +156,13 @@ async fn attach(
 }
 
 /// Connects a viewer to QEMU.
-async fn view(machine: Machine, display: Display) -> Result<(Empty, impl FnOnce(Upgraded) -> Serving + Send), Failure> {
+async fn view(
+    machine: Machine,
+    display: Display,
+) -> Result<(Empty, impl FnOnce(UpgradedStream) -> ClientFuture + Send), Failure> {
     let place = machine.add_reader()?;
     let mut shown = display.connect().await?;
-    let serve = move |mut io: Upgraded| -> Serving {
+    let serve = move |mut io: UpgradedStream| -> ClientFuture {
         Box::pin(async move {
             if let Err(error) = tokio::io::copy_bidirectional(&mut io, &mut shown).await {
                 debug!(%error, "a viewer has disconnected");
@@ -174,7 +177,7 @@ async fn view(machine: Machine, display: Display) -> Result<(Empty, impl FnOnce(
 async fn attach_program(
     machine: Machine,
     program: Program,
-) -> Result<(Empty, impl FnOnce(Upgraded) -> Serving + Send), Failure> {
+) -> Result<(Empty, impl FnOnce(UpgradedStream) -> ClientFuture + Send), Failure> {
     let broken = |error: std::io::Error| Failure::internal(format!("there is no way to the program: {error}"));
     let (ours, theirs) = std::os::unix::net::UnixStream::pair().map_err(broken)?;
     ours.set_nonblocking(true).map_err(broken)?;
@@ -186,7 +189,7 @@ async fn attach_program(
         }
         error => error.into(),
     })?;
-    let serve = move |mut io: Upgraded| -> Serving {
+    let serve = move |mut io: UpgradedStream| -> ClientFuture {
         Box::pin(async move {
             // Either side may close the connection at any time.
             drop(tokio::io::copy_bidirectional(&mut io, &mut ours).await);
@@ -195,7 +198,9 @@ async fn attach_program(
     Ok((Empty {}, serve))
 }
 
-async fn screenshot(display: Display) -> Result<(ScreenshotReply, impl FnOnce(Upgraded) -> Serving + Send), Failure> {
+async fn screenshot(
+    display: Display,
+) -> Result<(ScreenshotReply, impl FnOnce(UpgradedStream) -> ClientFuture + Send), Failure> {
     let picture = display.picture().await?;
     Ok((ScreenshotReply { size_bytes: length(&picture) }, send(picture)))
 }
@@ -203,8 +208,8 @@ async fn screenshot(display: Display) -> Result<(ScreenshotReply, impl FnOnce(Up
 async fn execute(
     agent: Agent,
     request: ExecuteRequest,
-) -> Result<(ExecuteReply, impl FnOnce(Upgraded) -> Serving + Send), Failure> {
-    let Ended { status, output, errors, is_cut } = agent.execute(&request.program, &request.arguments).await?;
+) -> Result<(ExecuteReply, impl FnOnce(UpgradedStream) -> ClientFuture + Send), Failure> {
+    let ExecResult { status, output, errors, is_cut } = agent.execute(&request.program, &request.arguments).await?;
     let reply = ExecuteReply { status, output_bytes: length(&output), errors_bytes: length(&errors), is_cut };
     Ok((reply, send([output, errors].concat())))
 }
@@ -214,7 +219,7 @@ fn length(bytes: &[u8]) -> u64 {
 }
 
 /// Sends data after a reply.
-fn send(bytes: Vec<u8>) -> impl FnOnce(Upgraded) -> Serving + Send {
+fn send(bytes: Vec<u8>) -> impl FnOnce(UpgradedStream) -> ClientFuture + Send {
     move |mut io| {
         Box::pin(async move {
             let sent = async {

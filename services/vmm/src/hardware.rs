@@ -131,7 +131,7 @@ pub(crate) async fn apply(machine: Machine, request: ApplyRequest, fds: Vec<Owne
 async fn carry_out(machine: &Machine, step: Step, fds: &mut vec::IntoIter<OwnedFd>) -> Result<(), Failure> {
     let Step { command, takes_fd, may_fail, until_gone, until_ended, until_migrated, undo: _ } = step;
     if let Some(device) = until_gone {
-        return let_go(machine, &command, &device).await;
+        return wait_for_unplug(machine, &command, &device).await;
     }
     let fd = if takes_fd { fds.next() } else { None };
     info!(command = command.execute, "sending a command to QEMU");
@@ -209,7 +209,7 @@ async fn ended(machine: &Machine, job: &str) -> Result<(), Failure> {
 }
 
 /// Asks the guest to release a device, and waits until it has done so.
-async fn let_go(machine: &Machine, command: &Command, device: &str) -> Result<(), Failure> {
+async fn wait_for_unplug(machine: &Machine, command: &Command, device: &str) -> Result<(), Failure> {
     let deadline = Instant::now() + LET_GO_MAX;
     let mut ask_at = Instant::now();
     while present(machine).await?.iter().any(|(id, _kind)| id == device) {

@@ -12,7 +12,7 @@ mod record;
 use std::{io, path::Path, time::Duration};
 
 use acp_base::{BootInstant, Change, Code, Failure};
-use acp_core_lease::{DeadMan, Deadlines, Due, Timing};
+use acp_core_lease::{DeadMan, DeadManAction, Deadlines, Timing};
 use acp_io_alarm::Alarm;
 use acp_io_daemon::boot_now;
 use acp_wire_api::vmm::{ExtendLeaseRequest, MachineState, MachineStatus};
@@ -23,7 +23,7 @@ use tokio::{
 use tracing::{error, info, warn};
 
 pub(crate) use self::qemu::Qemu;
-use self::record::Keep;
+use self::record::DeadlineFile;
 use crate::{
     degradations::{Degradations, Part},
     service::Machine,
@@ -57,7 +57,7 @@ struct Extension {
 #[derive(Clone, Debug)]
 pub(crate) struct Lease {
     extensions: mpsc::Sender<Extension>,
-    due: watch::Receiver<Due>,
+    due: watch::Receiver<DeadManAction>,
 }
 
 impl Lease {
@@ -73,15 +73,17 @@ impl Lease {
     /// Waits until the lease allows the processors to run.
     pub(crate) async fn until_run(&self) {
         // The channel closes only when the process ends.
-        drop(self.due.clone().wait_for(|due| *due == Due::Run).await);
+        drop(self.due.clone().wait_for(|due| *due == DeadManAction::Run).await);
     }
 
     /// Returns an error if the lease does not allow the processors to run.
     pub(crate) fn may_run(&self) -> Result<(), Failure> {
         let due = *self.due.borrow();
         match due {
-            Due::Run => Ok(()),
-            Due::Pause | Due::Kill => Err(Failure::precondition("its lease was not renewed in time: it may not run")),
+            DeadManAction::Run => Ok(()),
+            DeadManAction::Pause | DeadManAction::Kill => {
+                Err(Failure::precondition("its lease was not renewed in time: it may not run"))
+            }
         }
     }
 }
@@ -102,7 +104,7 @@ fn read(request: ExtendLeaseRequest) -> Result<Deadlines, Failure> {
 
 /// Task that owns the timer.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct LeaseEnforcer {
     timer: DeadMan,
     /// Whether the timer has paused the processors, as opposed to a user.
     has_paused: bool,
@@ -110,15 +112,15 @@ pub(crate) struct Keeper {
     acted: BootInstant,
     alarm: Alarm,
     qemu: Qemu,
-    keep: Keep,
+    keep: DeadlineFile,
     extensions: mpsc::Receiver<Extension>,
     machine: Machine,
     status: watch::Receiver<MachineStatus>,
-    due: watch::Sender<Due>,
+    due: watch::Sender<DeadManAction>,
     degradations: Degradations,
 }
 
-impl Keeper {
+impl LeaseEnforcer {
     /// Creates the timer of this instance, with the deadlines that an earlier vmm process has stored. It does nothing
     /// before [`Self::run`].
     pub(crate) fn open(
@@ -129,7 +131,7 @@ impl Keeper {
         degradations: Degradations,
     ) -> io::Result<(Self, Lease)> {
         let qemu = Qemu::new(run, instance);
-        let keep = Keep::new(state);
+        let keep = DeadlineFile::new(state);
         let kept = keep.load(&qemu);
         let (timer, has_paused) = kept.map_or_else(Default::default, |(deadlines, has_paused)| {
             info!(term = deadlines.term, "continuing with the stored lease");
@@ -154,9 +156,9 @@ impl Keeper {
             let due = self.timer.due(boot_now());
             self.due.send_replace(due);
             let is_done = match due {
-                Due::Run => self.let_run().await,
-                Due::Pause => self.pause().await,
-                Due::Kill => self.kill().await,
+                DeadManAction::Run => self.let_run().await,
+                DeadManAction::Pause => self.pause().await,
+                DeadManAction::Kill => self.kill().await,
             };
             self.set_alarm(is_done);
             tokio::select! {
@@ -244,7 +246,7 @@ impl Keeper {
 
     fn paused(&mut self, has_paused: bool) -> bool {
         self.has_paused = has_paused;
-        self.machine.say(if has_paused { PAUSED } else { "" });
+        self.machine.set_reason(if has_paused { PAUSED } else { "" });
         self.save();
         true
     }
@@ -270,7 +272,7 @@ impl Keeper {
         }
         if self.status.borrow().reason != KILLED {
             error!("the lease has ended: killing QEMU");
-            self.machine.say(KILLED);
+            self.machine.set_reason(KILLED);
         }
         match self.qemu.kill() {
             Ok(true) => {}

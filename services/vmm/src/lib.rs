@@ -17,17 +17,17 @@ mod error;
 mod handlers;
 mod hardware;
 mod lease;
-mod machine;
+mod live_snapshot;
 mod metrics;
+mod run_state;
 mod service;
-mod switching;
 
 use acp_io_daemon::{Context, Daemon, Fatal};
 use acp_wire_api::Interface;
 
 use crate::{
     agent::Agent, config::Config, console::Console, degradations::Degradations, display::Display, handlers::Handlers,
-    lease::Keeper, service::Monitor, switching::Switching,
+    lease::LeaseEnforcer, live_snapshot::DiskSwitcher, service::Monitor,
 };
 
 /// Daemon that monitors one system.
@@ -55,13 +55,13 @@ impl Daemon for Vmm {
         let (monitor, machine) = Monitor::new(sockets.join("qmp.sock"), config.qmp_timeout(), degradations.clone());
         let feed = console.feed(sockets.join("console.sock"), &machine, degradations.clone());
         let (run, state) = (&context.paths.run, &context.paths.state);
-        let (keeper, lease) = Keeper::open(run, state, &instance, &machine, degradations)
+        let (keeper, lease) = LeaseEnforcer::open(run, state, &instance, &machine, degradations)
             .map_err(|error| Fatal::temporary(format!("the kernel gives no timer: {error}")))?;
         context.spawn("lease", keeper.run());
         context.spawn("qmp", monitor.run());
         context.spawn("console", feed.run());
         let agent = Agent::new(machine.clone(), sockets.join("agent.sock"));
-        let switching = Switching::new(&context, &instance, &machine, &lease, &agent);
+        let switching = DiskSwitcher::new(&context, &instance, &machine, &lease, &agent);
         context.spawn("left standing", switching.clone().recover());
         let display = Display::new(machine.clone());
         context.serve(handlers::router(&Handlers { machine, console, lease, agent, switching, display }))?;

@@ -20,8 +20,8 @@ use tracing::{debug, info, warn};
 use crate::{
     degradations::{Degradations, Part},
     error::to_failure,
-    machine::{Notice, Restarts, RunState},
     metrics,
+    run_state::{Notice, Restarts, RunState},
 };
 
 /// Pause between attempts to connect. It is short because the start of a system waits for the connection.
@@ -46,14 +46,14 @@ const READERS_MAX: u32 = 32;
 /// Length of the queue of status queries. Each caller waits for its own.
 const QUESTIONS_MAX: usize = 8;
 
-type Question = oneshot::Sender<MachineStatus>;
+type StatusQuery = oneshot::Sender<MachineStatus>;
 
 /// Handle that reads the state and executes QMP commands.
 #[derive(Clone, Debug)]
 pub(crate) struct Machine {
     status: watch::Sender<MachineStatus>,
     client: watch::Sender<Option<Client>>,
-    questions: mpsc::Sender<Question>,
+    questions: mpsc::Sender<StatusQuery>,
     /// Number of events that reported progress of jobs or of the migration.
     steps: watch::Sender<u64>,
 }
@@ -103,7 +103,7 @@ impl Machine {
     }
 
     /// Sets the reason for the machine's state, in addition to the state that QEMU reports.
-    pub(crate) fn say(&self, reason: &str) {
+    pub(crate) fn set_reason(&self, reason: &str) {
         self.status.send_if_modified(|status| {
             let is_new = status.reason != reason;
             if is_new {
@@ -127,7 +127,7 @@ impl Machine {
     }
 
     /// Reserves one of the places for console clients, until the result is dropped.
-    pub(crate) fn add_reader(&self) -> Result<ReaderPlace, Failure> {
+    pub(crate) fn add_reader(&self) -> Result<ReaderSlot, Failure> {
         let mut is_free = false;
         self.status.send_if_modified(|status| {
             is_free = status.console_readers < READERS_MAX;
@@ -138,7 +138,7 @@ impl Machine {
             let message = format!("the console has {READERS_MAX} readers, the most there can be: let one detach");
             return Err(Failure::new(Code::ResourceExhausted, message));
         }
-        Ok(ReaderPlace { status: self.status.clone() })
+        Ok(ReaderSlot { status: self.status.clone() })
     }
 }
 
@@ -162,11 +162,11 @@ impl From<ExecuteOrGone> for Failure {
 
 /// Reserved place of a console client.
 #[derive(Debug)]
-pub(crate) struct ReaderPlace {
+pub(crate) struct ReaderSlot {
     status: watch::Sender<MachineStatus>,
 }
 
-impl Drop for ReaderPlace {
+impl Drop for ReaderSlot {
     fn drop(&mut self) {
         self.status.send_modify(|status| status.console_readers -= 1);
     }
@@ -180,7 +180,7 @@ pub(crate) struct Monitor {
     degradations: Degradations,
     status: watch::Sender<MachineStatus>,
     client: watch::Sender<Option<Client>>,
-    questions: mpsc::Receiver<Question>,
+    questions: mpsc::Receiver<StatusQuery>,
     /// When a machine whose connection failed will count as gone.
     gone_at: Option<Instant>,
     restarts: Restarts,
@@ -280,7 +280,7 @@ impl Monitor {
 
     async fn take(&mut self, occurrence: Occurrence, client: &Client) {
         match occurrence {
-            Occurrence::Event(event) => self.heed(Notice::read(&event), client).await,
+            Occurrence::Event(event) => self.handle_notice(Notice::read(&event), client).await,
             Occurrence::Missed(count) => {
                 warn!(count, "missed events of QEMU");
                 self.refresh(client).await;
@@ -288,7 +288,7 @@ impl Monitor {
         }
     }
 
-    async fn heed(&mut self, notice: Notice, client: &Client) {
+    async fn handle_notice(&mut self, notice: Notice, client: &Client) {
         metrics::event();
         match notice {
             Notice::Nothing => {}
@@ -349,7 +349,7 @@ impl Monitor {
         }
     }
 
-    fn reply(&self, question: Question) {
+    fn reply(&self, question: StatusQuery) {
         // The caller may have disconnected.
         drop(question.send(self.status.borrow().clone()));
     }

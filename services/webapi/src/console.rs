@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use acp_base::{Failure, Name};
 use acp_client::{Connection, home};
-use acp_io_client::{DEADLINE_DEFAULT, ServiceClient, Upgraded};
+use acp_io_client::{DEADLINE_DEFAULT, ServiceClient, UpgradedStream};
 use acp_wire_api::{
     Empty,
     vmm::{AttachConsole, AttachConsoleRequest, AttachDisplay, ScreenRequest},
@@ -29,9 +29,9 @@ use tokio::{
 use crate::{
     app::App,
     limits::{FRAME_BYTES_MAX, WRITE_TIMEOUT},
-    messages::{key, nobody},
+    messages::{key, unauthenticated},
     session::Key,
-    socket::{Teller, Told, text_of},
+    socket::{TaskMessage, TaskSender, text_of},
     upstream::problem,
 };
 
@@ -53,13 +53,13 @@ pub(crate) async fn monitor(app: &App, key: &Key, system: &Name) -> Result<Servi
 
 /// An open serial console, or a screen over VNC.
 #[derive(Debug)]
-pub(crate) struct Attached {
+pub(crate) struct ConsoleConnection {
     name: String,
     first: Vec<u8>,
-    io: Upgraded,
+    io: UpgradedStream,
 }
 
-impl Attached {
+impl ConsoleConnection {
     /// Opens the console or the screen of a system.
     pub(crate) async fn new(app: &App, key: &Key, system: &Name, is_screen: bool) -> Result<Self, Failure> {
         let monitor = monitor(app, key, system).await?;
@@ -96,13 +96,13 @@ impl Attached {
     }
 
     /// Forwards data over the browser's common connection, until the guest or the browser ends it.
-    pub(crate) async fn carry(
+    pub(crate) async fn forward(
         mut self,
         id: u32,
         mut pressed: mpsc::Receiver<Bytes>,
-        tell: &Teller,
+        tell: &TaskSender,
     ) -> Result<(), Failure> {
-        let say = async |message| tell.send(Told::Frame(message)).await.is_ok();
+        let say = async |message| tell.send(TaskMessage::Frame(message)).await.is_ok();
         let mut is_watched = say(text_of(&json!({ "id": id, "open": true }))).await;
         while is_watched {
             tokio::select! {
@@ -120,7 +120,7 @@ impl Attached {
     }
 
     /// Forwards data over a separate WebSocket.
-    async fn converse(mut self, mut socket: WebSocket) {
+    async fn serve_socket(mut self, mut socket: WebSocket) {
         loop {
             let message = tokio::select! {
                 shown = self.read() => match shown {
@@ -156,18 +156,18 @@ pub(crate) fn of(uri: &Uri) -> Option<(Name, bool)> {
 
 /// Opens a console for a program with an API key. Errors are returned before the upgrade to a WebSocket.
 pub(crate) async fn open(app: &Arc<App>, parts: &mut Parts, system: &Name, is_screen: bool) -> Response<Body> {
-    let Some(key) = key(&parts.headers) else { return nobody("operate") };
+    let Some(key) = key(&parts.headers) else { return unauthenticated("operate") };
     let upgrade = match WebSocketUpgrade::from_request_parts(parts, &()).await {
         Ok(upgrade) => upgrade.max_message_size(FRAME_BYTES_MAX).max_frame_size(FRAME_BYTES_MAX),
         Err(rejection) => return rejection.into_response(),
     };
-    match Attached::new(app, &key, system, is_screen).await {
+    match ConsoleConnection::new(app, &key, system, is_screen).await {
         Ok(attached) => {
             let drain = app.drain.clone();
             upgrade.protocols([PROTOCOL]).on_upgrade(async move |socket| {
                 tokio::select! {
                     () = drain.cancelled() => {}
-                    () = attached.converse(socket) => {}
+                    () = attached.serve_socket(socket) => {}
                 }
             })
         }

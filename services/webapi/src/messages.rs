@@ -27,7 +27,7 @@ pub(crate) const PATH: &str = "/v1/messages";
 
 /// Accepts messages in a request.
 pub(crate) async fn take(app: &App, headers: &HeaderMap, body: Body) -> Response<Body> {
-    let Some(key) = key(headers) else { return nobody("send") };
+    let Some(key) = key(headers) else { return unauthenticated("send") };
     pass_on(app, &key, PATH, body, MESSAGES_BYTES_MAX).await
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn read(body: Body, bytes_max: usize) -> Option<Bytes> {
 /// Accepts messages over a WebSocket. Each text or binary frame contains one message or a list. It is answered with a
 /// text frame when the messages are on disk.
 pub(crate) async fn open(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
-    let Some(key) = key(&parts.headers) else { return nobody("send") };
+    let Some(key) = key(&parts.headers) else { return unauthenticated("send") };
     let known = app.upstream.identify(&key).await;
     // A key with the scope `send` may not read its own identity, but this answer shows that the key is valid.
     if !matches!(known.status(), StatusCode::OK | StatusCode::FORBIDDEN) {
@@ -61,13 +61,13 @@ pub(crate) async fn open(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
         Ok(upgrade) => {
             let app = Arc::clone(app);
             let upgrade = upgrade.max_message_size(MESSAGES_BYTES_MAX).max_frame_size(MESSAGES_BYTES_MAX);
-            upgrade.on_upgrade(move |socket| converse(app, key, socket))
+            upgrade.on_upgrade(move |socket| serve_socket(app, key, socket))
         }
         Err(rejection) => rejection.into_response(),
     }
 }
 
-async fn converse(app: Arc<App>, key: Key, mut socket: WebSocket) {
+async fn serve_socket(app: Arc<App>, key: Key, mut socket: WebSocket) {
     loop {
         let received = tokio::select! {
             () = app.drain.cancelled() => return,
@@ -112,7 +112,7 @@ pub(crate) fn key(headers: &HeaderMap) -> Option<Key> {
 }
 
 /// Returns the answer for a request without an API key. The key needs this scope.
-pub(crate) fn nobody(scope: &str) -> Response<Body> {
+pub(crate) fn unauthenticated(scope: &str) -> Response<Body> {
     let make = format!("to create a key: acpctl key create NAME --scope {scope}");
     let text = format!("send the header Authorization: Bearer acpk....; {make}");
     let mut response = problem(&Failure::new(Code::PermissionDenied, text));

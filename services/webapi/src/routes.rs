@@ -14,13 +14,13 @@ use serde::Deserialize;
 
 use crate::{
     app::App,
-    console,
+    console, draining_body,
     limits::{FRAME_BYTES_MAX, PART_BYTES_MAX, SESSION_LIFETIME},
-    messages, rest,
+    messages,
     session::Key,
     socket,
     upstream::problem,
-    volumes::Place,
+    volumes::VolumeAddress,
 };
 
 /// Name of the cookie. Because of the prefix, browsers accept it only from this server and over TLS.
@@ -53,10 +53,10 @@ pub(crate) async fn serve(app: Arc<App>, request: Request<Incoming>) -> Result<R
 
 async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
-    let body = rest::body(app, &parts.headers, body);
+    let body = draining_body::body(app, &parts.headers, body);
     let is_own = is_own_page(&parts.headers);
     let is_harmless = parts.method == Method::GET && parts.uri.path() == "/session";
-    if let Some(volume) = Place::of(parts.uri.path()) {
+    if let Some(volume) = VolumeAddress::of(parts.uri.path()) {
         let volume = match volume {
             Ok(volume) => volume,
             Err(failure) => return problem(&failure),
@@ -67,7 +67,7 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
             Some(key) if parts.method == Method::GET => volume.download(app, &key).await,
             Some(key) if parts.method == Method::POST => volume.upload(app, &key, &parts.headers, body).await,
             Some(_key) => refuse(StatusCode::METHOD_NOT_ALLOWED, "a volume's file is had with GET, and sent with POST"),
-            None => messages::nobody("write"),
+            None => messages::unauthenticated("write"),
         };
     }
     match (&parts.method, parts.uri.path()) {
@@ -191,7 +191,7 @@ async fn open_socket(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
             upgrade.on_upgrade(async move |socket| {
                 tokio::select! {
                     () = ended => {}
-                    () = socket::converse(app, key, socket) => {}
+                    () = socket::serve_socket(app, key, socket) => {}
                 }
             })
         }

@@ -50,7 +50,7 @@ async fn accept_all(listener: TcpListener, acceptor: TlsAcceptor, app: Arc<App>)
     let places = Quota::default();
     let welcome = |(stream, peer): (TcpStream, SocketAddr)| {
         if let Ok(place) = places.take(peer.ip(), CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_MAX) {
-            let talk = converse(impatient(stream), acceptor.clone(), Arc::clone(&app), place);
+            let talk = serve_connection(with_send_timeout(stream), acceptor.clone(), Arc::clone(&app), place);
             app.tasks.spawn("HTTPS connection", talk);
         }
     };
@@ -59,14 +59,14 @@ async fn accept_all(listener: TcpListener, acceptor: TlsAcceptor, app: Arc<App>)
 
 /// Lets the kernel close a connection if the other side acknowledges no data. Otherwise clients could block connections
 /// by requesting pages without reading them.
-fn impatient(stream: TcpStream) -> TcpStream {
+fn with_send_timeout(stream: TcpStream) -> TcpStream {
     if let Err(error) = set_tcp_user_timeout(&stream, UNREAD_MS_MAX) {
         tracing::debug!(%error, "cannot set the timeout of a connection");
     }
     stream
 }
 
-async fn converse(stream: TcpStream, acceptor: TlsAcceptor, app: Arc<App>, _place: Permit<IpAddr>) {
+async fn serve_connection(stream: TcpStream, acceptor: TlsAcceptor, app: Arc<App>, _place: Permit<IpAddr>) {
     let drain = app.drain.clone();
     let stream = match timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
@@ -98,7 +98,7 @@ mod tests {
     async fn who_reads_nothing_is_given_up() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port");
         let _silent = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
-        let stream = impatient(listener.accept().await.expect("connected").0);
+        let stream = with_send_timeout(listener.accept().await.expect("connected").0);
         let set = rustix::net::sockopt::tcp_user_timeout(&stream).expect("a socket");
         assert_eq!(set, UNREAD_MS_MAX, "the kernel gives up by itself then");
     }

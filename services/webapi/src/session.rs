@@ -60,9 +60,9 @@ impl Entry {
 
 /// Entries by the hash of their secret.
 #[derive(Debug, Default)]
-struct Held(BTreeMap<String, Entry>);
+struct SecretTable(BTreeMap<String, Entry>);
 
-impl Held {
+impl SecretTable {
     /// Adds an entry and returns its secret. If there are too many, the one that expires first is removed.
     fn keep(&mut self, key: Key, page: Option<&str>, lifetime: Duration, max: usize) -> Result<String, Failure> {
         let now = Instant::now();
@@ -85,8 +85,8 @@ fn hash(secret: &str) -> String {
 /// Sessions and sign-in links.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    sessions: Mutex<Held>,
-    links: Mutex<Held>,
+    sessions: Mutex<SecretTable>,
+    links: Mutex<SecretTable>,
 }
 
 impl Sessions {
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn the_one_that_ends_soonest_gives_way() {
-        let mut held = Held::default();
+        let mut held = SecretTable::default();
         let first = held.keep(Key::new("a"), None, Duration::from_secs(10), 2).expect("kept");
         let second = held.keep(Key::new("b"), None, Duration::from_secs(5), 2).expect("kept");
         held.keep(Key::new("c"), None, Duration::from_secs(20), 2).expect("kept");

@@ -1,7 +1,7 @@
 //! Shells in containers, for browsers. A shell has a terminal of its own, and ends when the browser closes it.
 
 use acp_base::{Failure, Name};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_wire_api::vmm::AttachProgram;
 use acp_wire_model::program::{Frame, Program, TerminalSize};
 use axum::{body::Bytes, extract::ws::Message};
@@ -15,7 +15,7 @@ use crate::{
     app::App,
     console::{CHUNK_BYTES, monitor},
     session::Key,
-    socket::{Teller, Told, text_of},
+    socket::{TaskMessage, TaskSender, text_of},
 };
 
 /// Starts Bash if the container has it, otherwise its default shell.
@@ -25,7 +25,7 @@ const COMMAND: [&str; 3] = ["sh", "-c", "export TERM=xterm-256color; command -v 
 #[derive(Debug)]
 pub(crate) struct Shell {
     system: Name,
-    io: Upgraded,
+    io: UpgradedStream,
 }
 
 impl Shell {
@@ -37,14 +37,19 @@ impl Shell {
     }
 
     /// Forwards output to the browser, and encoded frames from it, until either side ends the shell.
-    pub(crate) async fn carry(self, id: u32, mut typed: mpsc::Receiver<Bytes>, tell: &Teller) -> Result<(), Failure> {
+    pub(crate) async fn forward(
+        self,
+        id: u32,
+        mut typed: mpsc::Receiver<Bytes>,
+        tell: &TaskSender,
+    ) -> Result<(), Failure> {
         let lost = || Failure::unavailable("the connection to the shell was lost, which ends it");
         let (mut output, mut input) = tokio::io::split(self.io);
         let (mut buffer, mut chunk, mut unsent) = (Vec::new(), vec![0; CHUNK_BYTES], Bytes::new());
         let mut reason = String::new();
         let mut frame = text_of(&json!({ "id": id, "open": true }));
         loop {
-            if tell.send(Told::Frame(frame)).await.is_err() {
+            if tell.send(TaskMessage::Frame(frame)).await.is_err() {
                 return Ok(());
             }
             frame = loop {

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     app::App,
-    console::Attached,
+    console::ConsoleConnection,
     events::{Event, Events},
     limits::{CHUNKS_AT_ONCE, OUTGOING_MAX, TASKS_MAX, TOLD_BYTES_MAX, TYPED_MAX, WRITE_TIMEOUT},
     session::Key,
@@ -41,7 +41,7 @@ const ASKED_TOO: [&str; 2] = ["idempotency-key", "x-request-timeout"];
 /// Request of a browser: a call, a watch, a console, or the end of one of them.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Asked {
+struct BrowserRequest {
     id: u32,
     #[serde(default)]
     method: Option<String>,
@@ -69,7 +69,7 @@ struct Asked {
 
 /// Answer with the body as the API has returned it.
 #[derive(Serialize)]
-struct Answer<'a> {
+struct CallResponse<'a> {
     id: u32,
     status: u16,
     headers: BTreeMap<&'a str, &'a str>,
@@ -85,13 +85,13 @@ struct Answer<'a> {
 
 /// Message of a task to the browser.
 #[derive(Debug)]
-pub(crate) enum Told {
+pub(crate) enum TaskMessage {
     Frame(Message),
     /// Last message of this id.
     Over(u32, Message),
 }
 
-pub(crate) type Teller = mpsc::Sender<Told>;
+pub(crate) type TaskSender = mpsc::Sender<TaskMessage>;
 
 /// A task with its id.
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl Drop for Task {
 }
 
 /// Serves a browser until it disconnects or the daemon ends.
-pub(crate) async fn converse(app: Arc<App>, key: Key, mut socket: WebSocket) {
+pub(crate) async fn serve_socket(app: Arc<App>, key: Key, mut socket: WebSocket) {
     let (tell, mut told) = mpsc::channel(OUTGOING_MAX);
     let mut tasks = BTreeMap::new();
     loop {
@@ -129,8 +129,8 @@ pub(crate) async fn converse(app: Arc<App>, key: Key, mut socket: WebSocket) {
                 Some(Ok(Message::Close(_)) | Err(_)) | None => break,
             },
             Some(told) = told.recv() => match told {
-                Told::Frame(message) => message,
-                Told::Over(id, message) => {
+                TaskMessage::Frame(message) => message,
+                TaskMessage::Over(id, message) => {
                     tasks.remove(&id);
                     message
                 }
@@ -160,14 +160,21 @@ fn enter(task: &mut Task, input: Bytes) {
 }
 
 /// Starts the requested task. Errors are returned immediately.
-fn begin(app: &Arc<App>, key: &Key, tasks: &mut BTreeMap<u32, Task>, tell: &Teller, text: &str) -> Result<(), Message> {
-    let asked: Asked = serde_json::from_str(text).map_err(|error| end(0, &Failure::invalid(error.to_string())))?;
+fn begin(
+    app: &Arc<App>,
+    key: &Key,
+    tasks: &mut BTreeMap<u32, Task>,
+    tell: &TaskSender,
+    text: &str,
+) -> Result<(), Message> {
+    let asked: BrowserRequest =
+        serde_json::from_str(text).map_err(|error| end(0, &Failure::invalid(error.to_string())))?;
     let id = asked.id;
     if asked.cancel {
         tasks.remove(&id);
         return Err(text_of(&json!({ "id": id, "end": null })));
     }
-    if let Asked { shell: Some(size), console: None, .. } = asked {
+    if let BrowserRequest { shell: Some(size), console: None, .. } = asked {
         if let Some(task) = tasks.get_mut(&id).filter(|task| task.is_shell) {
             enter(task, Frame::Size(size).encode().into());
         }
@@ -185,7 +192,9 @@ fn begin(app: &Arc<App>, key: &Key, tasks: &mut BTreeMap<u32, Task>, tell: &Tell
     let (app_here, key, teller) = (Arc::clone(app), key.clone(), tell.clone());
     let (mut typed, is_screen, is_shell) = (None, asked.screen, asked.shell.is_some());
     match asked {
-        Asked { method: Some(method), path: Some(path), headers, body, watch: None, console: None, .. } => {
+        BrowserRequest {
+            method: Some(method), path: Some(path), headers, body, watch: None, console: None, ..
+        } => {
             let telling = tell.clone();
             let work = async move {
                 let answered = ask(&app_here, &key, &method, &path, &headers, body.as_deref()).await;
@@ -193,12 +202,12 @@ fn begin(app: &Arc<App>, key: &Key, tasks: &mut BTreeMap<u32, Task>, tell: &Tell
             };
             spawn(app, "call", &task, id, teller, work);
         }
-        Asked { watch: Some(path), cursor, method: None, console: None, .. } => {
+        BrowserRequest { watch: Some(path), cursor, method: None, console: None, .. } => {
             let telling = tell.clone();
             let work = async move { watch(&app_here, &key, id, &path, cursor.as_deref(), &telling).await };
             spawn(app, "watch", &task, id, teller, work);
         }
-        Asked { console: Some(system), screen, shell, method: None, watch: None, .. } => {
+        BrowserRequest { console: Some(system), screen, shell, method: None, watch: None, .. } => {
             let (keys, pressed) = mpsc::channel(TYPED_MAX);
             typed = Some(keys);
             let telling = tell.clone();
@@ -206,10 +215,13 @@ fn begin(app: &Arc<App>, key: &Key, tasks: &mut BTreeMap<u32, Task>, tell: &Tell
                 let carried = async {
                     match shell {
                         Some(size) => {
-                            Shell::new(&app_here, &key, &system, size).await?.carry(id, pressed, &telling).await
+                            Shell::new(&app_here, &key, &system, size).await?.forward(id, pressed, &telling).await
                         }
                         None => {
-                            Attached::new(&app_here, &key, &system, screen).await?.carry(id, pressed, &telling).await
+                            ConsoleConnection::new(&app_here, &key, &system, screen)
+                                .await?
+                                .forward(id, pressed, &telling)
+                                .await
                         }
                     }
                 };
@@ -234,14 +246,14 @@ fn spawn(
     name: &'static str,
     task: &CancellationToken,
     id: u32,
-    tell: Teller,
+    tell: TaskSender,
     work: impl Future<Output = Message> + Send + 'static,
 ) {
     let cancelled = task.clone().cancelled_owned();
     app.tasks.spawn(name, async move {
         tokio::select! {
             () = cancelled => {}
-            last = work => drop(tell.send(Told::Over(id, last)).await),
+            last = work => drop(tell.send(TaskMessage::Over(id, last)).await),
         }
     });
 }
@@ -255,7 +267,7 @@ async fn ask(
     body: Option<&RawValue>,
 ) -> Result<(Parts, Bytes), Failure> {
     let method: Method = method.parse().map_err(|_odd| Failure::invalid(format!("method: {method:?} is none")))?;
-    let headers = passed_on(headers)?;
+    let headers = forwarded_headers(headers)?;
     let body = body.map_or_else(Bytes::new, |body| Bytes::copy_from_slice(body.get().as_bytes()));
     let (parts, body) = app.upstream.ask(key, method, within(path)?, headers, body).await?.into_parts();
     Ok((parts, whole(body).await?))
@@ -263,7 +275,7 @@ async fn ask(
 
 /// Returns the last frame of a call. A long body is sent before it in pieces, so that other frames can be sent in
 /// between.
-async fn answer(id: u32, answered: Result<(Parts, Bytes), Failure>, tell: &Teller) -> Message {
+async fn answer(id: u32, answered: Result<(Parts, Bytes), Failure>, tell: &TaskSender) -> Message {
     let (parts, bytes) = match answered {
         Ok(answered) => answered,
         Err(failure) => {
@@ -283,9 +295,9 @@ async fn answer(id: u32, answered: Result<(Parts, Bytes), Failure>, tell: &Telle
     for piece in bytes.chunks(TOLD_BYTES_MAX).filter(|_piece| in_pieces) {
         let frame = [&id.to_be_bytes(), piece].concat();
         // This fails if the browser has disconnected.
-        let _gone = tell.send(Told::Frame(Message::Binary(frame.into()))).await;
+        let _gone = tell.send(TaskMessage::Frame(Message::Binary(frame.into()))).await;
     }
-    text_of(&Answer {
+    text_of(&CallResponse {
         id,
         status: parts.status.as_u16(),
         headers,
@@ -297,7 +309,7 @@ async fn answer(id: u32, answered: Result<(Parts, Bytes), Failure>, tell: &Telle
 
 /// Forwards events until the watch ends. Returns the reason, which is the answer of the API if that has rejected the
 /// request.
-async fn watch(app: &App, key: &Key, id: u32, path: &str, cursor: Option<&str>, tell: &Teller) -> Message {
+async fn watch(app: &App, key: &Key, id: u32, path: &str, cursor: Option<&str>, tell: &TaskSender) -> Message {
     let watching = async {
         let mut headers = HeaderMap::new();
         if let Some(cursor) = cursor {
@@ -318,8 +330,8 @@ async fn watch(app: &App, key: &Key, id: u32, path: &str, cursor: Option<&str>, 
             for bytes in chunks.into_iter().filter_map(Result::ok) {
                 told.extend(events.read(&bytes)?.iter().map(|event| frame_of(id, event)));
             }
-            for text in joined(&told) {
-                is_over |= tell.send(Told::Frame(Message::Text(text.into()))).await.is_err();
+            for text in batch_events(&told) {
+                is_over |= tell.send(TaskMessage::Frame(Message::Text(text.into()))).await.is_err();
             }
             if is_over {
                 break;
@@ -332,7 +344,7 @@ async fn watch(app: &App, key: &Key, id: u32, path: &str, cursor: Option<&str>, 
 }
 
 /// Combines events into lists, each within the maximum size of a frame.
-fn joined(events: &[String]) -> Vec<String> {
+fn batch_events(events: &[String]) -> Vec<String> {
     let mut frames: Vec<String> = Vec::new();
     for event in events {
         match frames.last_mut().filter(|frame| frame.len() + event.len() < TOLD_BYTES_MAX) {
@@ -361,7 +373,7 @@ fn within(path: &str) -> Result<&str, Failure> {
     }
 }
 
-fn passed_on(headers: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {
+fn forwarded_headers(headers: &BTreeMap<String, String>) -> Result<HeaderMap, Failure> {
     let read = |(name, value): (&String, &String)| {
         let unknown = || Failure::invalid(format!("headers: {name:?} is not passed on"));
         let name: HeaderName = name.parse().map_err(|_odd| unknown())?;
@@ -388,11 +400,12 @@ mod tests {
     #[test]
     fn events_are_joined_to_frames_that_a_slow_line_passes_in_time() {
         let event = |bytes: usize| format!("\"{}\"", "x".repeat(bytes));
-        let frames = joined(&[event(9), event(TOLD_BYTES_MAX - 40), event(TOLD_BYTES_MAX * 2), event(1), event(2)]);
+        let frames =
+            batch_events(&[event(9), event(TOLD_BYTES_MAX - 40), event(TOLD_BYTES_MAX * 2), event(1), event(2)]);
         let counts: Vec<usize> =
             frames.iter().map(|frame| serde_json::from_str::<Vec<String>>(frame).expect("a list").len()).collect();
         assert_eq!(counts, [2, 1, 2], "one that is too long goes alone");
-        assert!(joined(&[]).is_empty());
+        assert!(batch_events(&[]).is_empty());
     }
 
     #[tokio::test]
@@ -403,7 +416,7 @@ mod tests {
         let Message::Text(last) = answer(7, Ok((parts(), long.clone().into())), &tell).await else { panic!("text") };
         assert_eq!(last.as_str(), r#"{"id":7,"status":200,"headers":{},"in_pieces":true}"#);
         let mut body = Vec::new();
-        while let Ok(Told::Frame(Message::Binary(piece))) = told.try_recv() {
+        while let Ok(TaskMessage::Frame(Message::Binary(piece))) = told.try_recv() {
             assert!(piece.len() <= TOLD_BYTES_MAX + 4);
             assert_eq!(piece[..4], 7_u32.to_be_bytes());
             body.extend_from_slice(&piece[4..]);
@@ -415,6 +428,6 @@ mod tests {
         picture.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("image/png"));
         let Message::Text(last) = answer(9, Ok((picture, "PNG".into())), &tell).await else { panic!("text") };
         assert_eq!(last.as_str(), r#"{"id":9,"status":200,"headers":{},"in_pieces":true,"media_type":"image/png"}"#);
-        assert!(matches!(told.try_recv(), Ok(Told::Frame(Message::Binary(piece))) if piece[4..] == *b"PNG"));
+        assert!(matches!(told.try_recv(), Ok(TaskMessage::Frame(Message::Binary(piece))) if piece[4..] == *b"PNG"));
     }
 }

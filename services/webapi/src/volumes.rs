@@ -5,7 +5,7 @@ use std::{io, pin::pin};
 
 use acp_base::{ByteSize, Failure, Name};
 use acp_io_client::ServiceClient;
-use acp_io_pieces::{Joined, cut, deliver};
+use acp_io_pieces::{PlainReader, cut, deliver};
 use acp_wire_api::storage::{ReadVolume, VolumeRequest, WriteVolume, WriteVolumeEnd, WriteVolumeRequest};
 use acp_wire_model::image::DiskFormat;
 use axum::{
@@ -25,13 +25,13 @@ use crate::{
 
 /// Address of a volume, which may not exist yet.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct VolumeAddress {
     node: Name,
     pool: Name,
     volume: Name,
 }
 
-impl Place {
+impl VolumeAddress {
     /// Parses an address such as `/v1/nodes/n1/volumes/default/data/file`. Returns a failure if a name in it is
     /// invalid.
     pub(crate) fn of(path: &str) -> Option<Result<Self, Failure>> {
@@ -58,7 +58,7 @@ impl Place {
             Ok(begun) => begun,
             Err(failure) => return problem(&failure),
         };
-        let coming = (Joined::new(from, VOLUME_SILENCE), app.drain.clone());
+        let coming = (PlainReader::new(from, VOLUME_SILENCE), app.drain.clone());
         let body = stream::try_unfold(coming, |(mut file, drain)| async move {
             let next = tokio::select! {
                 () = drain.cancelled() => Err(io::Error::other("this server was ended")),
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_volume_has_an_address() {
-        let of = |path: &str| Place::of(&format!("/v1/nodes/{path}"));
+        let of = |path: &str| VolumeAddress::of(&format!("/v1/nodes/{path}"));
         let place = of("n1/volumes/default/data/file").expect("a place").expect("names");
         assert_eq!([place.node, place.pool, place.volume].map(|name| name.to_string()), ["n1", "default", "data"]);
         for other in ["n1/volumes/default/data", "n1/volumes/data/file"] {

@@ -28,7 +28,7 @@ pub(super) fn length() -> Result<Option<Duration>> {
 
 /// Conclusions of the rings and hubs of all nodes so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Concluded {
+pub(super) struct DetectionCounts {
     /// Nodes that a ring has declared dead or suspect.
     ring_down: f64,
     suspected: f64,
@@ -37,7 +37,7 @@ pub(super) struct Concluded {
     not_online: f64,
 }
 
-impl Concluded {
+impl DetectionCounts {
     pub(super) fn so_far(five: &Five) -> Result<Self> {
         let mut sum = Self::default();
         for number in NODES {
@@ -62,16 +62,16 @@ impl Concluded {
 }
 
 /// Every node loses this share of its packets in both directions. Meanwhile, the conclusions must fulfil the condition.
-fn lossy(five: &Five, percent: u8, is_fine: impl Fn(&Concluded) -> bool) -> Result<()> {
+fn lossy(five: &Five, percent: u8, is_fine: impl Fn(&DetectionCounts) -> bool) -> Result<()> {
     super::wait_multicast(five)?;
-    let before = Concluded::so_far(five)?;
+    let before = DetectionCounts::so_far(five)?;
     for number in NODES {
         five.lab().lose(name(number)?, format!("{percent}%").parse()?)?;
     }
     let (since, length) = (Instant::now(), length()?.unwrap_or(IN_THE_GATE));
     while since.elapsed() < length {
         thread::park_timeout(LOOK_EVERY.min(length));
-        let concluded = Concluded::so_far(five)?.since(before);
+        let concluded = DetectionCounts::so_far(five)?.since(before);
         ensure!(is_fine(&concluded), "{concluded:?} after {:?}", since.elapsed());
     }
     five.heal()

@@ -31,7 +31,7 @@ const READY_MAX: Duration = Duration::from_secs(20);
 const ACTS_FOR: Duration = Duration::from_secs(12);
 
 /// The cases.
-pub(crate) const CASES: &[Case<Routed>] = &[
+pub(crate) const CASES: &[Case<RoutedLab>] = &[
     Case { name: "domain::f5_two_domains_are_ready", run: ready },
     Case { name: "domain::one_monitor_acts_for_all_domains", run: one_acts },
     Case { name: "domain::s4_relays_tell_the_state_of_another_domain", run: told },
@@ -43,12 +43,12 @@ pub(crate) const CASES: &[Case<Routed>] = &[
 ];
 
 /// Lab with two domains.
-pub(crate) struct Routed {
+pub(crate) struct RoutedLab {
     five: Five,
     ready: Duration,
 }
 
-impl Stage for Routed {
+impl Stage for RoutedLab {
     const NAME: &'static str = "the lab of five in two domains";
     const LEAVES_NOTHING: &'static str = "the lab of five in two domains leaves nothing behind";
     const IS_REPLACED: bool = true;
@@ -85,7 +85,7 @@ impl Stage for Routed {
     }
 }
 
-impl Routed {
+impl RoutedLab {
     /// Waits until each node receives the states of the other domain through a relay.
     fn wait_joined(&self) -> Result<()> {
         for (from, to) in NEAR.iter().flat_map(|near| FAR.map(|far| [(*near, far), (far, *near)])).flatten() {
@@ -142,13 +142,13 @@ fn within(what: &str, took: Duration) -> Result<()> {
     Ok(())
 }
 
-fn ready(routed: &Routed) -> Result<()> {
+fn ready(routed: &RoutedLab) -> Result<()> {
     println!("    ready after {} ms; the figure is {READY_MAX:?}", routed.ready.as_millis());
     ensure!(routed.ready <= READY_MAX * 3, "even a busy machine takes less than {:?}", routed.ready);
     Ok(())
 }
 
-fn told(routed: &Routed) -> Result<()> {
+fn told(routed: &RoutedLab) -> Result<()> {
     routed.create(HOST, "near", &NODES)?;
     routed.create(FAR_HOST, "far", &NODES)?;
     for (host, system) in [(HOST, "near"), (FAR_HOST, "far")] {
@@ -172,7 +172,7 @@ fn told(routed: &Routed) -> Result<()> {
     routed.delete(FAR_HOST, "far")
 }
 
-fn one_acts(routed: &Routed) -> Result<()> {
+fn one_acts(routed: &RoutedLab) -> Result<()> {
     let (mut version, mut since) = (Value::Null, Instant::now());
     wait_for("one monitor to act for both domains", LIMIT, || {
         let primary = routed.five.json(1, &["primary", "show", "monitor"]).map_err(|error| format!("{error:#}"))?;
@@ -183,7 +183,7 @@ fn one_acts(routed: &Routed) -> Result<()> {
     })
 }
 
-fn one_lost(routed: &Routed) -> Result<()> {
+fn one_lost(routed: &RoutedLab) -> Result<()> {
     routed.create(FAR_HOST, "one", &NODES)?;
     let relays = routed.relays(1)?;
     ensure!(relays.len() == 2, "{relays:?}");
@@ -203,7 +203,7 @@ fn one_lost(routed: &Routed) -> Result<()> {
     routed.delete(FAR_HOST, "one")
 }
 
-fn both_lost(routed: &Routed) -> Result<()> {
+fn both_lost(routed: &RoutedLab) -> Result<()> {
     routed.create(FAR_HOST, "both", &NODES)?;
     let relays = routed.relays(1)?;
     let rest: Vec<usize> = NODES.into_iter().filter(|node| !relays.contains(node)).collect();
@@ -224,7 +224,7 @@ fn both_lost(routed: &Routed) -> Result<()> {
     routed.delete(FAR_HOST, "both")
 }
 
-fn cut(routed: &Routed) -> Result<()> {
+fn cut(routed: &RoutedLab) -> Result<()> {
     routed.create(HOST, "kept", &NODES)?;
     routed.five.cut("n1,n3,n5|n2,n4")?;
     routed.switch(HOST, "kept", "start")?;
@@ -245,7 +245,7 @@ fn cut(routed: &Routed) -> Result<()> {
     routed.delete(HOST, "kept")
 }
 
-fn moved(routed: &Routed) -> Result<()> {
+fn moved(routed: &RoutedLab) -> Result<()> {
     routed.create(HOST, "still", &NODES)?;
     routed.five.run(1, &["domain", "assign", "n3", "domain2"])?;
     // Multicast does not cross the router. Within a domain, relays forward copies.

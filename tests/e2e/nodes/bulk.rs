@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     world::LIMIT,
 };
 
@@ -31,7 +31,7 @@ pub(super) struct Bulk {
 
 impl Bulk {
     /// Starts to receive, and waits for the first data.
-    pub(super) fn receive(cluster: &Cluster, at: At, from: At) -> Result<Self> {
+    pub(super) fn receive(cluster: &Cluster, at: NodeId, from: NodeId) -> Result<Self> {
         let key = cluster.root_key(at)?;
         let asked = json!({ "service": "agent", "node": from.name(), "key": key, "bulk": true });
         let opened = cluster.ask_to_open(at, &asked)?;

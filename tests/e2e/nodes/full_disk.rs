@@ -5,7 +5,7 @@ use acp_dev_testkit::wait_for;
 use anyhow::{Result, ensure};
 
 use crate::{
-    cluster::{At, Cluster, GUEST},
+    cluster::{Cluster, GUEST, NodeId},
     harness::Case,
     nodes::settled,
     world::LIMIT,
@@ -21,50 +21,51 @@ const STAYS: &str = "stays";
 fn without_room(cluster: &Cluster) -> Result<()> {
     // Its disk is created while there is space.
     cluster.guest()?;
-    cluster.give_disk(At::N1)?;
+    cluster.give_disk(NodeId::N1)?;
     cluster.wait_united()?;
     cluster.guest()?;
-    let hub = cluster.unit(At::N1, "hub")?;
-    cluster.fill_disk(At::N1)?;
+    let hub = cluster.unit(NodeId::N1, "hub")?;
+    cluster.fill_disk(NodeId::N1)?;
     let drilled = drill(cluster);
     cluster.heal()?;
     drilled?;
     cluster.wait_united()?;
     wait_for("the changes to arrive on n1", LIMIT, || {
-        let events = cluster.run(At::N1, &["event", "list"]).map_err(|error| format!("{error:#}"))?;
+        let events = cluster.run(NodeId::N1, &["event", "list"]).map_err(|error| format!("{error:#}"))?;
         if events.contains("created network meanwhile") { Ok(()) } else { Err(events) }
     })?;
-    ensure!(cluster.unit(At::N1, "hub")? == hub, "the hub was restarted");
-    cluster.run(At::N2, &["--yes", "network", "delete", "meanwhile"])?;
-    cluster.run(At::N1, &["system", "start", GUEST]).map(drop)
+    ensure!(cluster.unit(NodeId::N1, "hub")? == hub, "the hub was restarted");
+    cluster.run(NodeId::N2, &["--yes", "network", "delete", "meanwhile"])?;
+    cluster.run(NodeId::N1, &["system", "start", GUEST]).map(drop)
 }
 
 fn drill(cluster: &Cluster) -> Result<()> {
     // If n1 is the leader, it loses this role with the first write, and the result of that write is unknown.
     wait_for("a write beside the full disk", LIMIT, || {
-        let tried = cluster.run(At::N2, &["network", "create", "meanwhile", "--address", "10.99.0.1/24", "--no-wait"]);
-        let listed = cluster.run(At::N2, &["network", "list"]).map_err(|error| format!("{error:#}"))?;
+        let tried =
+            cluster.run(NodeId::N2, &["network", "create", "meanwhile", "--address", "10.99.0.1/24", "--no-wait"]);
+        let listed = cluster.run(NodeId::N2, &["network", "list"]).map_err(|error| format!("{error:#}"))?;
         if listed.contains("meanwhile") { Ok(()) } else { Err(format!("{tried:?}")) }
     })?;
     let mut nat = false;
     wait_for("n1 to report that its disk is full", LIMIT, || {
         // Daemons that reopen their files free some space. Fill the disk again, and write more.
-        cluster.fill_disk(At::N1).map_err(|error| format!("{error:#}"))?;
+        cluster.fill_disk(NodeId::N1).map_err(|error| format!("{error:#}"))?;
         nat = !nat;
         let change = ["network", "set", "meanwhile", &format!("--nat={nat}"), "--no-wait"];
-        cluster.run(At::N2, &change).map_err(|error| format!("{error:#}"))?;
-        let said = cluster.acpctl(At::N1, &["status"]).map_err(|error| format!("{error:#}"))?;
+        cluster.run(NodeId::N2, &change).map_err(|error| format!("{error:#}"))?;
+        let said = cluster.acpctl(NodeId::N1, &["status"]).map_err(|error| format!("{error:#}"))?;
         if said.stdout.contains("no room left") { Ok(()) } else { Err(said.stdout) }
     })?;
     // A system that would move there stays where it is, with its disk.
-    cluster.run(At::N2, &["system", "create", STAYS, "--on", "n2", "--disk", "data,size=8MiB"])?;
-    let said = cluster.acpctl(At::N2, &["--timeout", "20s", "system", "move", STAYS, "n1"])?;
+    cluster.run(NodeId::N2, &["system", "create", STAYS, "--on", "n2", "--disk", "data,size=8MiB"])?;
+    let said = cluster.acpctl(NodeId::N2, &["--timeout", "20s", "system", "move", STAYS, "n1"])?;
     ensure!(said.status != 0 && !said.stderr.is_empty(), "the system was migrated to a full node: {said:?}");
     wait_for("it to be on n2 as before", LIMIT, || {
         let home = settled(cluster, STAYS, "stays-data", "stopped").map_err(|error| format!("{error:#}"))?;
-        if home == At::N2 { Ok(()) } else { Err(home.name().to_owned()) }
+        if home == NodeId::N2 { Ok(()) } else { Err(home.name().to_owned()) }
     })?;
-    cluster.run(At::N2, &["--yes", "system", "delete", STAYS])?;
+    cluster.run(NodeId::N2, &["--yes", "system", "delete", STAYS])?;
     // An operator must be able to stop systems to free space.
-    cluster.run(At::N2, &["--yes", "system", "stop", GUEST]).map(drop)
+    cluster.run(NodeId::N2, &["--yes", "system", "stop", GUEST]).map(drop)
 }

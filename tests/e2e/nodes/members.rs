@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::traffic::Traffic;
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     harness::Case,
     world::LIMIT,
 };
@@ -34,14 +34,14 @@ const BACK_LIMIT: Duration = Duration::from_secs(30);
 const VOTE_LIMIT: Duration = Duration::from_secs(6);
 
 fn hub_killed(cluster: &Cluster) -> Result<()> {
-    let traffic = Traffic::new(cluster, At::N2, At::N3);
+    let traffic = Traffic::new(cluster, NodeId::N2, NodeId::N3);
     let ((), tally) = traffic.beside(|| {
-        let hub = cluster.unit(At::N1, "hub")?;
+        let hub = cluster.unit(NodeId::N1, "hub")?;
         let at = Instant::now();
         hub.signal(Signal::KILL)?;
         // The command waits for the hub, within its time limit.
-        cluster.run(At::N2, &["node", "list"])?;
-        wait_for("another process to be the hub", LIMIT, || match cluster.unit(At::N1, "hub") {
+        cluster.run(NodeId::N2, &["node", "list"])?;
+        wait_for("another process to be the hub", LIMIT, || match cluster.unit(NodeId::N1, "hub") {
             Ok(new) if new != hub => Ok(()),
             other => Err(format!("{other:?}")),
         })?;
@@ -56,7 +56,7 @@ fn hub_killed(cluster: &Cluster) -> Result<()> {
 pub(super) fn wait_online(cluster: &Cluster, names: &[&str]) -> Result<()> {
     wait_for(&format!("{names:?} to be online"), LIMIT, || {
         let listed =
-            cluster.call(At::N1, "hub", "acp.hub.ListNodes", json!({})).map_err(|error| format!("{error:#}"))?;
+            cluster.call(NodeId::N1, "hub", "acp.hub.ListNodes", json!({})).map_err(|error| format!("{error:#}"))?;
         let nodes = listed["nodes"].as_array().cloned().unwrap_or_default();
         let online =
             nodes.iter().filter(|node| node["online"] == true).filter_map(|node| node["node"]["name"].as_str());
@@ -65,53 +65,54 @@ pub(super) fn wait_online(cluster: &Cluster, names: &[&str]) -> Result<()> {
 }
 
 fn leave_and_join(cluster: &Cluster) -> Result<()> {
-    let node = cluster.status(At::N3)?["node"].clone();
-    let key = cluster.root_key(At::N3)?;
-    let before = cluster.names(At::N3, "network")?;
-    leave(cluster, At::N3)?;
+    let node = cluster.status(NodeId::N3)?["node"].clone();
+    let key = cluster.root_key(NodeId::N3)?;
+    let before = cluster.names(NodeId::N3, "network")?;
+    leave(cluster, NodeId::N3)?;
     wait_online(cluster, &["n1", "n2"])?;
-    for (at, words) in [(At::N3, ["--node", "n1", "pool", "list"]), (At::N1, ["--node", "n3", "pool", "list"])] {
+    for (at, words) in [(NodeId::N3, ["--node", "n1", "pool", "list"]), (NodeId::N1, ["--node", "n3", "pool", "list"])]
+    {
         let said = cluster.acpctl(at, &words)?;
         ensure!([2, 4].contains(&said.status), "{words:?} on {at:?} ended with {}: {}", said.status, said.stderr);
     }
     let asked = json!({ "service": "cluster", "node": "n1", "key": key });
-    wait_for("the key of the root that left to be refused", LIMIT, || match cluster.ask_to_open(At::N2, &asked) {
+    wait_for("the key of the root that left to be refused", LIMIT, || match cluster.ask_to_open(NodeId::N2, &asked) {
         Ok(Err(refused)) if refused.code == "PermissionDenied" => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
-    cluster.run(At::N3, &["status"])?;
-    ensure!(cluster.names(At::N3, "network")? == before, "the objects on the node have changed");
+    cluster.run(NodeId::N3, &["status"])?;
+    ensure!(cluster.names(NodeId::N3, "network")? == before, "the objects on the node have changed");
     let started = Instant::now();
-    join(cluster, At::N3)?;
+    join(cluster, NodeId::N3)?;
     wait_online(cluster, &["n1", "n2", "n3"])?;
     ensure!(started.elapsed() <= BACK_LIMIT, "from token to member took {:?}", started.elapsed());
-    ensure!(cluster.status(At::N3)?["node"] == node, "the node has a new id, although it kept its key");
-    ensure!(cluster.root_key(At::N3)? != key, "its root has the same key as before");
-    cluster.run(At::N3, &["--node", "n2", "pool", "list"])?;
-    cluster.run(At::N2, &["--node", "n3", "pool", "list"])?;
+    ensure!(cluster.status(NodeId::N3)?["node"] == node, "the node has a new id, although it kept its key");
+    ensure!(cluster.root_key(NodeId::N3)? != key, "its root has the same key as before");
+    cluster.run(NodeId::N3, &["--node", "n2", "pool", "list"])?;
+    cluster.run(NodeId::N2, &["--node", "n3", "pool", "list"])?;
     // It also leaves on request of another node, although its connections end before its answer was sent.
-    cluster.run(At::N1, &["--node", "n3", "--yes", "node", "leave"])?;
+    cluster.run(NodeId::N1, &["--node", "n3", "--yes", "node", "leave"])?;
     wait_online(cluster, &["n1", "n2"])?;
     // The result cannot be reported, because there is no connection to it any more.
     wait_for("n3 to be on its own", LIMIT, || {
         let look = || -> Result<_> {
-            let listed = cluster.call(At::N3, "cluster", "acp.cluster.List", json!({ "kind": "node" }))?;
-            Ok((cluster.status(At::N3)?["cluster"].clone(), listed["objects"].as_array().map_or(0, Vec::len)))
+            let listed = cluster.call(NodeId::N3, "cluster", "acp.cluster.List", json!({ "kind": "node" }))?;
+            Ok((cluster.status(NodeId::N3)?["cluster"].clone(), listed["objects"].as_array().map_or(0, Vec::len)))
         };
         match look() {
             Ok((of, 1)) if of.is_null() => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })?;
-    join(cluster, At::N3)?;
+    join(cluster, NodeId::N3)?;
     wait_online(cluster, &["n1", "n2", "n3"])
 }
 
 fn leave_and_vote(cluster: &Cluster) -> Result<()> {
     wait_votes(cluster, LIMIT)?;
     for _ in 0..3 {
-        leave(cluster, At::N3)?;
-        join(cluster, At::N3)?;
+        leave(cluster, NodeId::N3)?;
+        join(cluster, NodeId::N3)?;
         wait_votes(cluster, VOTE_LIMIT)?;
     }
     Ok(())
@@ -121,32 +122,34 @@ fn leave_and_vote(cluster: &Cluster) -> Result<()> {
 fn bring_guest(cluster: &Cluster) -> Result<()> {
     const POOL: &str = "spare";
     const GUEST: &str = "brought";
-    leave(cluster, At::N3)?;
-    for at in [At::N1, At::N3] {
+    leave(cluster, NodeId::N3)?;
+    for at in [NodeId::N1, NodeId::N3] {
         cluster.run(at, &["pool", "create", POOL])?;
     }
-    cluster.run(At::N3, &["system", "create", GUEST, "--memory", "64MiB", "--disk", "data,size=8MiB,pool=spare"])?;
-    cluster.run(At::N3, &["system", "start", GUEST])?;
-    join(cluster, At::N3)?;
-    let shown = cluster.json(At::N3, &["system", "show", GUEST])?;
+    cluster
+        .run(NodeId::N3, &["system", "create", GUEST, "--memory", "64MiB", "--disk", "data,size=8MiB,pool=spare"])?;
+    cluster.run(NodeId::N3, &["system", "start", GUEST])?;
+    join(cluster, NodeId::N3)?;
+    let shown = cluster.json(NodeId::N3, &["system", "show", GUEST])?;
     ensure!(shown["spec"]["disks"]["data"]["pool"] == "spare-n3", "its disk is elsewhere: {shown}");
-    let guest = cluster.unit(At::N3, &format!("qemu@{}", shown["uid"].as_str().context("a uid")?.replace('-', "")))?;
+    let guest =
+        cluster.unit(NodeId::N3, &format!("qemu@{}", shown["uid"].as_str().context("a uid")?.replace('-', "")))?;
     // The restarted hypervisor finds the guest's disk again.
-    let hypervisor = cluster.unit(At::N3, "hypervisor")?;
+    let hypervisor = cluster.unit(NodeId::N3, "hypervisor")?;
     hypervisor.signal(Signal::KILL)?;
-    wait_for("another process to be the hypervisor", LIMIT, || match cluster.unit(At::N3, "hypervisor") {
+    wait_for("another process to be the hypervisor", LIMIT, || match cluster.unit(NodeId::N3, "hypervisor") {
         Ok(new) if new != hypervisor => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
-    cluster.run(At::N3, &["system", "set", GUEST, "--disk", "more,size=8MiB,pool=spare-n3"])?;
+    cluster.run(NodeId::N3, &["system", "set", GUEST, "--disk", "more,size=8MiB,pool=spare-n3"])?;
     ensure!(guest.is_alive(), "its guest was ended");
     for words in [["--yes", "system", "stop", GUEST], ["--yes", "system", "start", GUEST]] {
-        cluster.run(At::N3, &words)?;
+        cluster.run(NodeId::N3, &words)?;
     }
-    cluster.run(At::N3, &["--yes", "system", "stop", GUEST])?;
-    cluster.run(At::N3, &["--yes", "system", "delete", GUEST])?;
+    cluster.run(NodeId::N3, &["--yes", "system", "stop", GUEST])?;
+    cluster.run(NodeId::N3, &["--yes", "system", "delete", GUEST])?;
     for pool in [POOL, "spare-n3"] {
-        cluster.run(At::N1, &["--yes", "pool", "delete", pool])?;
+        cluster.run(NodeId::N1, &["--yes", "pool", "delete", pool])?;
     }
     Ok(())
 }
@@ -154,7 +157,7 @@ fn bring_guest(cluster: &Cluster) -> Result<()> {
 /// Waits until the leader lists n3 as a voter with a complete log.
 fn wait_votes(cluster: &Cluster, limit: Duration) -> Result<()> {
     wait_for("n3 to vote", limit, || {
-        let asked = At::ALL.iter().filter_map(|at| cluster.call(*at, "hub", "acp.hub.GetQuorum", json!({})).ok());
+        let asked = NodeId::ALL.iter().filter_map(|at| cluster.call(*at, "hub", "acp.hub.GetQuorum", json!({})).ok());
         let voters: Vec<_> =
             asked.flat_map(|quorum| quorum["voters"].as_array().cloned().unwrap_or_default()).collect();
         let votes = voters.iter().any(|voter| {
@@ -167,7 +170,7 @@ fn wait_votes(cluster: &Cluster, limit: Duration) -> Result<()> {
 }
 
 /// Removes a node from the cluster.
-pub(super) fn leave(cluster: &Cluster, at: At) -> Result<()> {
+pub(super) fn leave(cluster: &Cluster, at: NodeId) -> Result<()> {
     cluster.run(at, &["--yes", "node", "leave"])?;
     let status = cluster.status(at)?;
     ensure!(status["cluster"].is_null(), "it left and is still a member: {status}");
@@ -175,10 +178,10 @@ pub(super) fn leave(cluster: &Cluster, at: At) -> Result<()> {
 }
 
 /// Adds a node to the cluster with a new token.
-pub(super) fn join(cluster: &Cluster, at: At) -> Result<()> {
-    let token = cluster.json(At::N1, &["node", "token", "create"])?;
+pub(super) fn join(cluster: &Cluster, at: NodeId) -> Result<()> {
+    let token = cluster.json(NodeId::N1, &["node", "token", "create"])?;
     let text = token["secret"].as_str().context("a token has a secret")?;
-    let address = cluster.member(At::N1).address().to_string();
+    let address = cluster.member(NodeId::N1).address().to_string();
     let join = |more: &[&str]| -> Result<String> {
         let mut command = node::acpctl_command(cluster.layout(at), &[&["node", "join", &address], more].concat());
         let out = command.env("ACP_TOKEN", text).output()?;
@@ -188,16 +191,16 @@ pub(super) fn join(cluster: &Cluster, at: At) -> Result<()> {
     join(&["--plan"])?;
     ensure!(cluster.status(at)?["cluster"].is_null(), "a plan was carried out");
     join(&[])?;
-    let again = cluster.json(At::N1, &["node", "token", "list"])?;
+    let again = cluster.json(NodeId::N1, &["node", "token", "list"])?;
     ensure!(again.as_array().is_some_and(Vec::is_empty), "a token that was used up is still listed: {again}");
     cluster.wait_united()
 }
 
 /// Adds a removed node again, with its objects.
-pub(super) fn rejoin(cluster: &Cluster, at: At) -> Result<()> {
-    let token = cluster.json(At::N1, &["node", "token", "create"])?;
+pub(super) fn rejoin(cluster: &Cluster, at: NodeId) -> Result<()> {
+    let token = cluster.json(NodeId::N1, &["node", "token", "create"])?;
     let text = token["secret"].as_str().context("a token has a secret")?;
-    let address = cluster.member(At::N1).address().to_string();
+    let address = cluster.member(NodeId::N1).address().to_string();
     let mut command = node::acpctl_command(cluster.layout(at), &["node", "rejoin", &address]);
     let out = command.env("ACP_TOKEN", text).output()?;
     ensure!(out.status.success(), "node rejoin: {out:?}");
@@ -206,22 +209,25 @@ pub(super) fn rejoin(cluster: &Cluster, at: At) -> Result<()> {
 
 /// After a power failure, everything that was confirmed still exists: members, keys, and calls between any two nodes.
 fn power(cluster: &Cluster) -> Result<()> {
-    let made = cluster.json(At::N2, &["key", "create", "lasting", "--scope", "read"])?;
+    let made = cluster.json(NodeId::N2, &["key", "create", "lasting", "--scope", "read"])?;
     let key = made["secret"].as_str().context("a key has a secret")?.to_owned();
-    let nodes = cluster.json(At::N1, &["node", "list"])?.as_array().map(Vec::len);
-    let revision = cluster.status(At::N1)?["revision"].as_u64();
+    let nodes = cluster.json(NodeId::N1, &["node", "list"])?.as_array().map(Vec::len);
+    let revision = cluster.status(NodeId::N1)?["revision"].as_u64();
     cluster.lose_power()?;
     cluster.wait_united()?;
     wait_online(cluster, &["n1", "n2", "n3"])?;
-    ensure!(cluster.json(At::N1, &["node", "list"])?.as_array().map(Vec::len) == nodes, "other members than before");
-    ensure!(cluster.status(At::N3)?["revision"].as_u64() >= revision, "n3 has an older directory than before");
-    for from in At::ALL {
-        for to in At::ALL.into_iter().filter(|to| *to != from) {
+    ensure!(
+        cluster.json(NodeId::N1, &["node", "list"])?.as_array().map(Vec::len) == nodes,
+        "other members than before"
+    );
+    ensure!(cluster.status(NodeId::N3)?["revision"].as_u64() >= revision, "n3 has an older directory than before");
+    for from in NodeId::ALL {
+        for to in NodeId::ALL.into_iter().filter(|to| *to != from) {
             let asked = json!({ "service": "cluster", "node": to.name(), "key": key });
             let opened = cluster.ask_to_open(from, &asked)?;
             ensure!(opened.is_ok(), "from {from:?} to {to:?}: {:?}", opened.err());
             cluster.run(from, &["--node", to.name(), "status"])?;
         }
     }
-    cluster.run(At::N1, &["--yes", "key", "revoke", "lasting"]).map(drop)
+    cluster.run(NodeId::N1, &["--yes", "key", "revoke", "lasting"]).map(drop)
 }

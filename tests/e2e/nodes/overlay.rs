@@ -13,7 +13,7 @@ use acp_dev_testkit::{namespace::Namespace, wait_for};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     harness::Case,
     world::LIMIT,
 };
@@ -31,13 +31,13 @@ const SILENCE: Duration = Duration::from_secs(2);
 
 /// Simulated guest: a network namespace behind a port of the bridge.
 struct Guest {
-    at: At,
+    at: NodeId,
     namespace: Namespace,
     address: Ipv4Addr,
 }
 
 impl Guest {
-    fn attach(cluster: &Cluster, at: At) -> Result<Self> {
+    fn attach(cluster: &Cluster, at: NodeId) -> Result<Self> {
         let address = Ipv4Addr::new(10, 64, 1, 1 + at as u8);
         let namespace = Namespace::named(&format!("acp-guest-{}-{}", std::process::id(), at.name()));
         let guest = Self { at, namespace, address };
@@ -111,8 +111,8 @@ fn answer(address: Ipv4Addr, name: String) -> Result<()> {
 
 fn neighbours(cluster: &Cluster) -> Result<()> {
     let create = ["network", "create", NETWORK, "--vni", "7", "--address", "10.64.0.1/18"];
-    let said = cluster.acpctl(At::N1, &create)?;
-    let guests = At::ALL.map(|at| Guest::attach(cluster, at));
+    let said = cluster.acpctl(NodeId::N1, &create)?;
+    let guests = NodeId::ALL.map(|at| Guest::attach(cluster, at));
     let [one, two, three] = guests;
     let guests = [one?, two?, three?];
     if said.status != 0 {
@@ -120,7 +120,7 @@ fn neighbours(cluster: &Cluster) -> Result<()> {
         ensure!(said.stderr.contains("--encrypt=no"), "{said:?}");
         let heard = guests[0].ask(guests[2].address);
         ensure!(heard.is_err(), "unencrypted traffic left the node: {heard:?}");
-        cluster.run(At::N2, &["network", "set", NETWORK, "--encrypt=no"])?;
+        cluster.run(NodeId::N2, &["network", "set", NETWORK, "--encrypt=no"])?;
     }
     for from in &guests {
         for to in &guests {
@@ -129,9 +129,9 @@ fn neighbours(cluster: &Cluster) -> Result<()> {
         from.wait_answer(GATEWAY, &format!("node {}", from.at.name()))?;
         from.ensure_one_gateway()?;
     }
-    cluster.run(At::N3, &["--yes", "network", "delete", NETWORK])?;
+    cluster.run(NodeId::N3, &["--yes", "network", "delete", NETWORK])?;
     wait_for("the overlay's links to go", LIMIT, || {
-        let links = At::ALL.map(|at| cluster.layout(at).namespace().links().unwrap_or_default()).concat();
+        let links = NodeId::ALL.map(|at| cluster.layout(at).namespace().links().unwrap_or_default()).concat();
         if links.iter().any(|link| link.starts_with("acpx")) { Err(format!("{links:?}")) } else { Ok(()) }
     })
 }

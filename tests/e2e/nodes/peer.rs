@@ -7,8 +7,8 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 use acp_base::Uid;
 use acp_dev_lab::Member;
 use acp_io_daemon::Tasks;
-use acp_io_link::{Class, Conversation, Dialer, Link, LinkError, Opening};
-use acp_io_pki::{Certificate, Held, NodeKey, Trust};
+use acp_io_link::{Class, Conversation, ConversationHeader, Dialer, Link, LinkError};
+use acp_io_pki::{Certificate, NodeCredentials, NodeKey, Trust};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use tokio::{
@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_rustls::{client::TlsStream, rustls::pki_types::CertificateDer};
 
-use crate::cluster::{AGENT_PORT, Answer, At, Cluster, answer};
+use crate::cluster::{AGENT_PORT, Answer, Cluster, NodeId, answer};
 
 /// Time limit for an answer of the agent. It is longer than all of the agent's own limits.
 pub(super) const DOOR_LIMIT: Duration = Duration::from_secs(15);
@@ -29,7 +29,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 pub(super) struct Peer {
     pub(super) uid: Uid,
     pub(super) key: NodeKey,
-    held: Held,
+    held: NodeCredentials,
     trust: Trust,
 }
 
@@ -87,37 +87,41 @@ impl Peer {
         authority: &CertificateDer<'static>,
     ) -> Result<Self> {
         let uid = certificate.identity.node;
-        let held = Held::new(&key, certificate, authority)?;
+        let held = NodeCredentials::new(&key, certificate, authority)?;
         Ok(Self { uid, key, held, trust: Trust::new(cluster, authority.clone())? })
     }
 
     /// Opens a connection of this class to a node, from the current network namespace.
-    pub(super) async fn dial(&self, to: &Door, class: Class) -> Result<TlsStream<TcpStream>, LinkError> {
+    pub(super) async fn dial(&self, to: &AgentAddress, class: Class) -> Result<TlsStream<TcpStream>, LinkError> {
         Dialer::new(self.trust.clone(), self.held.clone()).dial(to.address, to.node, class).await
     }
 
     /// Opens a link of this class to a node.
-    pub(super) async fn link(&self, to: &Door, class: Class) -> Result<Link, LinkError> {
+    pub(super) async fn link(&self, to: &AgentAddress, class: Class) -> Result<Link, LinkError> {
         Link::over(self.dial(to, class).await?, &Tasks::default()).await
     }
 }
 
 /// Address of a node's agent.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Door {
+pub(super) struct AgentAddress {
     pub(super) address: SocketAddr,
     pub(super) node: Uid,
 }
 
-impl Door {
-    pub(super) fn of(cluster: &Cluster, at: At) -> Result<Self> {
+impl AgentAddress {
+    pub(super) fn of(cluster: &Cluster, at: NodeId) -> Result<Self> {
         let member = cluster.member(at);
         Ok(Self { address: (member.address(), AGENT_PORT).into(), node: Files::of(member)?.node })
     }
 }
 
 /// Runs this in a node's network namespace. The time limit is never reached in a successful case.
-pub(super) fn inside<T: Send>(cluster: &Cluster, at: At, work: impl AsyncFnOnce() -> Result<T> + Send) -> Result<T> {
+pub(super) fn inside<T: Send>(
+    cluster: &Cluster,
+    at: NodeId,
+    work: impl AsyncFnOnce() -> Result<T> + Send,
+) -> Result<T> {
     cluster.layout(at).namespace().run(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(work())
@@ -125,12 +129,12 @@ pub(super) fn inside<T: Send>(cluster: &Cluster, at: At, work: impl AsyncFnOnce(
 }
 
 /// Returns the opening of a conversation with a service, without a principal.
-pub(super) fn opening(service: &str, context: Value) -> Opening {
-    Opening { service: service.to_owned(), instance: None, context }
+pub(super) fn opening(service: &str, context: Value) -> ConversationHeader {
+    ConversationHeader { service: service.to_owned(), instance: None, context }
 }
 
 /// Opens a conversation. A refusal by the agent is a valid result.
-pub(super) async fn converse(link: &Link, opening: &Opening) -> Result<Result<Conversation, LinkError>> {
+pub(super) async fn converse(link: &Link, opening: &ConversationHeader) -> Result<Result<Conversation, LinkError>> {
     timeout(DOOR_LIMIT, link.open(opening, DOOR_LIMIT)).await.context("the door does not answer")
 }
 

@@ -8,14 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_dev_testkit::{node::Said, process::Identity, varlink::Conversation, wait_for};
+use acp_dev_testkit::{node::CommandOutput, process::Identity, varlink::Conversation, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::{bulk::Bulk, traffic::Traffic};
 use crate::{
-    cluster::{At, Cluster, console_answers},
+    cluster::{Cluster, NodeId, console_answers},
     harness::Case,
     world::LIMIT,
 };
@@ -45,12 +45,12 @@ const MARK: &[u8] = b"acp-new-build";
 /// First the caller's own agent, then the remote one, then both at once.
 fn killed(cluster: &Cluster) -> Result<()> {
     let guest = cluster.guest()?;
-    let mut console = cluster.console(At::N2)?;
+    let mut console = cluster.console(NodeId::N2)?;
     console_answers(&mut console, "before", 30)?;
-    let traffic = Traffic::new(cluster, At::N2, At::N1);
+    let traffic = Traffic::new(cluster, NodeId::N2, NodeId::N1);
     let ((), tally) = traffic.beside(|| {
-        for victims in [&[At::N2][..], &[At::N1], &[At::N1, At::N2]] {
-            let bulk = Bulk::receive(cluster, At::N2, At::N1)?;
+        for victims in [&[NodeId::N2][..], &[NodeId::N1], &[NodeId::N1, NodeId::N2]] {
+            let bulk = Bulk::receive(cluster, NodeId::N2, NodeId::N1)?;
             let old = victims.iter().map(|at| cluster.unit(*at, "agent")).collect::<Result<Vec<Identity>>>()?;
             let at = Instant::now();
             old.iter().try_for_each(|agent| agent.signal(Signal::KILL))?;
@@ -58,7 +58,7 @@ fn killed(cluster: &Cluster) -> Result<()> {
             traffic.wait_answers(10)?;
             ensure!(at.elapsed() <= BACK_LIMIT, "calls were answered again {:?} after {victims:?}", at.elapsed());
             wait_for("other processes to be the agents", LIMIT, || {
-                let is_new = |(at, old): (&At, &Identity)| cluster.unit(*at, "agent").is_ok_and(|new| new != *old);
+                let is_new = |(at, old): (&NodeId, &Identity)| cluster.unit(*at, "agent").is_ok_and(|new| new != *old);
                 if victims.iter().zip(&old).all(is_new) { Ok(()) } else { Err("they are the same") }
             })?;
         }
@@ -71,17 +71,17 @@ fn killed(cluster: &Cluster) -> Result<()> {
 /// Restart with another program: agents are drained, and clients that retry see no errors.
 fn upgraded(cluster: &Cluster) -> Result<()> {
     let guest = cluster.guest()?;
-    let mut console = cluster.console(At::N2)?;
+    let mut console = cluster.console(NodeId::N2)?;
     let (program, kept) = (cluster.bin().join("acp-agent"), cluster.scratch("upgrade")?.join("acp-agent"));
     fs::copy(&program, &kept)?;
-    let traffic = Traffic::new(cluster, At::N2, At::N1);
+    let traffic = Traffic::new(cluster, NodeId::N2, NodeId::N1);
     let ((), tally) = traffic.beside(|| {
         for (build, is_marked) in [("new", true), ("old", false)] {
             install(&kept, &program, is_marked)?;
-            for at in [At::N1, At::N2] {
+            for at in [NodeId::N1, NodeId::N2] {
                 let old = cluster.unit(at, "agent")?;
                 let asking = thread::scope(|scope| {
-                    let asking = scope.spawn(|| cluster.acpctl(At::N2, &["--node", "n1", "system", "list"]));
+                    let asking = scope.spawn(|| cluster.acpctl(NodeId::N2, &["--node", "n1", "system", "list"]));
                     cluster.run(at, &["service", "restart", "agent"])?;
                     asking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
                 })?;
@@ -115,30 +115,32 @@ fn has_mark(agent: Identity) -> Result<bool> {
 /// The remote agent is frozen until its watchdog kills it. Other calls continue.
 fn frozen(cluster: &Cluster) -> Result<()> {
     let guest = cluster.guest()?;
-    let bulk = Bulk::receive(cluster, At::N2, At::N1)?;
-    let agent = cluster.unit(At::N1, "agent")?;
-    let others = Traffic::new(cluster, At::N2, At::N3);
+    let bulk = Bulk::receive(cluster, NodeId::N2, NodeId::N1)?;
+    let agent = cluster.unit(NodeId::N1, "agent")?;
+    let others = Traffic::new(cluster, NodeId::N2, NodeId::N3);
     let ((), tally) = others.beside(|| {
         let at = Instant::now();
         agent.signal(Signal::STOP)?;
         for words in [&["system", "list"][..], &["network", "delete", "none", "--yes"], &["service", "list"]] {
             let started = Instant::now();
-            let Said { status, stderr, .. } =
-                cluster.acpctl(At::N2, &[&["--node", "n1", "--timeout", "1s"], words].concat())?;
+            let CommandOutput { status, stderr, .. } =
+                cluster.acpctl(NodeId::N2, &[&["--node", "n1", "--timeout", "1s"], words].concat())?;
             ensure!(NO_ANSWER.contains(&status), "acpctl {words:?} ended with {status}: {stderr}");
             ensure!(started.elapsed() <= PATIENCE + GRACE, "acpctl {words:?} took {:?}", started.elapsed());
         }
         // Root on n1 needs no agent for n1 itself.
-        cluster.run(At::N1, &["system", "list"])?;
+        cluster.run(NodeId::N1, &["system", "list"])?;
         bulk.wait_cut(WATCHDOG + BACK_LIMIT)?;
         wait_for("the frozen agent to be replaced", WATCHDOG * 2, || {
-            let replaced = cluster.unit(At::N1, "agent").is_ok_and(|new| new != agent);
+            let replaced = cluster.unit(NodeId::N1, "agent").is_ok_and(|new| new != agent);
             if replaced { Ok(()) } else { Err("it is there") }
         })?;
-        let asked = json!({ "service": "cluster", "node": "n1", "key": cluster.root_key(At::N2)? });
-        wait_for("calls to n1 to be answered again", BACK_LIMIT * 2, || match cluster.ask_to_open(At::N2, &asked) {
-            Ok(Ok(conversation)) => answers(conversation),
-            other => Err(format!("{other:?}")),
+        let asked = json!({ "service": "cluster", "node": "n1", "key": cluster.root_key(NodeId::N2)? });
+        wait_for("calls to n1 to be answered again", BACK_LIMIT * 2, || {
+            match cluster.ask_to_open(NodeId::N2, &asked) {
+                Ok(Ok(conversation)) => answers(conversation),
+                other => Err(format!("{other:?}")),
+            }
         })?;
         ensure!(at.elapsed() <= WATCHDOG * 2, "that took {:?}", at.elapsed());
         Ok(())

@@ -11,9 +11,9 @@ use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::peer::{self, Door, Files, Peer, call, converse, inside, opening};
+use super::peer::{self, AgentAddress, Files, Peer, call, converse, inside, opening};
 use crate::{
-    cluster::{At, Cluster, denied, granted},
+    cluster::{Cluster, NodeId, denied, granted},
     harness::Case,
     world::LIMIT,
 };
@@ -33,11 +33,11 @@ const TRIES: usize = 5;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn certificates(cluster: &Cluster) -> Result<()> {
-    let door = Door::of(cluster, At::N1)?;
+    let door = AgentAddress::of(cluster, NodeId::N1)?;
     for (reason, peers) in forge(cluster)? {
-        let counted = || cluster.metric(At::N1, "agent", REFUSED, &[&format!("\"{reason}\"")]);
+        let counted = || cluster.metric(NodeId::N1, "agent", REFUSED, &[&format!("\"{reason}\"")]);
         let before = counted()?;
-        inside(cluster, At::N2, async || {
+        inside(cluster, NodeId::N2, async || {
             for (peer, _try) in peers.iter().flat_map(|peer| (0..TRIES).map(move |number| (peer, number))) {
                 is_turned_away(peer, &door).await.with_context(|| format!("a certificate of the kind {reason}"))?;
             }
@@ -48,7 +48,7 @@ fn certificates(cluster: &Cluster) -> Result<()> {
             let now = counted().map_err(|error| format!("{error:#}"))?;
             if now - before >= tried { Ok(()) } else { Err(format!("{reason}: {before} and then {now}")) }
         })?;
-        is_told_once(cluster, reason, &cluster.member(At::N2).address().to_string())?;
+        is_told_once(cluster, reason, &cluster.member(NodeId::N2).address().to_string())?;
     }
     Ok(())
 }
@@ -59,7 +59,7 @@ fn is_told_once(cluster: &Cluster, reason: &str, from: &str) -> Result<()> {
     let is_told = |line: &&str| line.contains("\"refused\"") && line.contains(&reason) && line.contains(&from);
     // Log messages appear in the file after a short delay.
     let log = wait_for("the refusal in the log", LIMIT, || {
-        let log = cluster.log(At::N1, "agent").map_err(|error| format!("{error:#}"))?;
+        let log = cluster.log(NodeId::N1, "agent").map_err(|error| format!("{error:#}"))?;
         if log.lines().any(|line| is_told(&line)) { Ok(log) } else { Err(format!("nothing with {reason} {from}")) }
     })?;
     let lines: Vec<&str> = log.lines().filter(is_told).collect();
@@ -68,7 +68,7 @@ fn is_told_once(cluster: &Cluster, reason: &str, from: &str) -> Result<()> {
 }
 
 /// Checks that neither a conversation nor a link is possible. A TLS 1.3 client notices the refusal when it reads.
-async fn is_turned_away(peer: &Peer, door: &Door) -> Result<()> {
+async fn is_turned_away(peer: &Peer, door: &AgentAddress) -> Result<()> {
     for class in [Class::Calls, Class::Control] {
         let Ok(link) = peer.link(door, class).await else { continue };
         let opened = converse(&link, &opening("agent", json!({}))).await?;
@@ -82,8 +82,8 @@ async fn is_turned_away(peer: &Peer, door: &Door) -> Result<()> {
 
 /// Creates peers with invalid certificates, by the label of the metric.
 fn forge(cluster: &Cluster) -> Result<BTreeMap<&'static str, Vec<Peer>>> {
-    let files = Files::of(cluster.member(At::N1))?;
-    let (ours, node) = (files.certificate.identity.cluster, Files::of(cluster.member(At::N3))?.node);
+    let files = Files::of(cluster.member(NodeId::N1))?;
+    let (ours, node) = (files.certificate.identity.cluster, Files::of(cluster.member(NodeId::N3))?.node);
     let copy = copied_authority(cluster)?;
     let real = Authority::ensure(&copy, ours, UnixTime::now())?;
     let foreign_dir = cluster.scratch("foreign-authority")?;
@@ -116,7 +116,7 @@ fn forge(cluster: &Cluster) -> Result<BTreeMap<&'static str, Vec<Peer>>> {
 
 /// Copies the key of the cluster's authority to a directory of this case. With it, valid signatures can be made.
 fn copied_authority(cluster: &Cluster) -> Result<std::path::PathBuf> {
-    let (from, to) = (cluster.layout(At::N1).state().join("hub"), cluster.scratch("authority")?);
+    let (from, to) = (cluster.layout(NodeId::N1).state().join("hub"), cluster.scratch("authority")?);
     for name in ["authority.key", "authority.crt"] {
         fs::copy(from.join(name), to.join(name)).with_context(|| format!("cannot copy {name}"))?;
     }
@@ -148,22 +148,22 @@ fn by_hand(
 
 /// A member that joined with a token is accepted. After its removal, neither its link nor its certificate is valid.
 fn revoked(cluster: &Cluster) -> Result<()> {
-    let door = Door::of(cluster, At::N1)?;
+    let door = AgentAddress::of(cluster, NodeId::N1)?;
     let (uid, key) = (Uid::from_u128(0x0107_0000_0000_7000_8000_0000_0000_0009), NodeKey::generate()?);
-    let token = cluster.json(At::N1, &["node", "token", "create"])?;
+    let token = cluster.json(NodeId::N1, &["node", "token", "create"])?;
     let text = token["secret"].as_str().context("a token has a secret")?.to_owned();
-    let admitted = inside(cluster, At::N2, async || join(&door, &text, uid, &key).await)?;
+    let admitted = inside(cluster, NodeId::N2, async || join(&door, &text, uid, &key).await)?;
     let certificate = peer::bytes(&admitted["certificate"])?;
     let authority = peer::bytes(&admitted["directory"]["authority"])?;
     let stranger = Peer::new(key, Certificate::read(certificate.into())?, &authority.into())?;
-    let counted = || cluster.metric(At::N1, "agent", REFUSED, &["\"revoked\""]);
+    let counted = || cluster.metric(NodeId::N1, "agent", REFUSED, &["\"revoked\""]);
     let before = counted()?;
-    inside(cluster, At::N2, async || {
+    inside(cluster, NodeId::N2, async || {
         let link = stranger.link(&door, Class::Calls).await?;
         let mut agent = converse(&link, &opening("agent", json!({}))).await??;
         granted(call(&mut agent, "acp.daemon.GetHealth", json!({})).await?)?;
         has_a_members_rights_alone(&link, &door).await?;
-        cluster.run(At::N1, &["--yes", "node", "remove", "n9"])?;
+        cluster.run(NodeId::N1, &["--yes", "node", "remove", "n9"])?;
         acp_dev_wait::wait_for_async("the removed node's link to be cut", LIMIT, async || {
             if link.is_open() { Err("it is open".to_owned()) } else { Ok(()) }
         })
@@ -171,12 +171,12 @@ fn revoked(cluster: &Cluster) -> Result<()> {
         is_turned_away(&stranger, &door).await.context("a removed node")
     })?;
     ensure!(counted()? > before, "the refusal was not counted");
-    ensure!(!cluster.run(At::N2, &["node", "list"])?.contains("n9"), "n2 lists a node that was removed");
+    ensure!(!cluster.run(NodeId::N2, &["node", "list"])?.contains("n9"), "n2 lists a node that was removed");
     Ok(())
 }
 
 /// A member that is no controller can only change its own objects, and cannot add voters.
-async fn has_a_members_rights_alone(link: &Link, door: &Door) -> Result<()> {
+async fn has_a_members_rights_alone(link: &Link, door: &AgentAddress) -> Result<()> {
     let mut hub = converse(link, &opening("hub", json!({}))).await??;
     let epoch = granted(call(&mut hub, "acp.hub.GetQuorum", json!({})).await?)?["epoch"].clone();
     let ours = granted(call(&mut hub, "acp.hub.GetStatus", json!({})).await?)?["cluster"]["uid"].clone();
@@ -199,7 +199,7 @@ async fn has_a_members_rights_alone(link: &Link, door: &Door) -> Result<()> {
 }
 
 /// Joins as node n9, as an agent does.
-async fn join(door: &Door, text: &str, uid: Uid, key: &NodeKey) -> Result<Value> {
+async fn join(door: &AgentAddress, text: &str, uid: Uid, key: &NodeKey) -> Result<Value> {
     let mut parts = text.split('.').skip(1);
     let fingerprint = parts.next().and_then(acp_io_pki::Fingerprint::parse).context("a token has a fingerprint")?;
     let secret = parts.next().context("a token has a secret")?;
@@ -219,11 +219,11 @@ fn old_tls(cluster: &Cluster) -> Result<()> {
     let shake = |version: &str| -> Result<String> {
         let words = format!(
             "openssl s_client -connect {}:{} {version} -alpn acp-join/1 </dev/null 2>&1; true",
-            cluster.member(At::N1).address(),
+            cluster.member(NodeId::N1).address(),
             crate::cluster::AGENT_PORT
         );
         let run = || Ok(std::process::Command::new("sh").args(["-c", &words]).stdin(Stdio::null()).output()?);
-        let out = cluster.layout(At::N2).namespace().run(run)?;
+        let out = cluster.layout(NodeId::N2).namespace().run(run)?;
         Ok(String::from_utf8_lossy(&out.stdout).into_owned())
     };
     let new = shake("-tls1_3")?;
@@ -242,13 +242,13 @@ fn old_tls(cluster: &Cluster) -> Result<()> {
 /// Tries invalid API keys, and checks the results.
 fn keys(cluster: &Cluster) -> Result<()> {
     let made = |name: &str, scope: &str, more: &[&str]| -> Result<String> {
-        let made = cluster.json(At::N1, &[&["key", "create", name, "--scope", scope], more].concat())?;
+        let made = cluster.json(NodeId::N1, &[&["key", "create", name, "--scope", scope], more].concat())?;
         Ok(made["secret"].as_str().context("a key has a secret")?.to_owned())
     };
     let reader = made("reader", "read", &[])?;
     let brief = made("brief", "admin", &["--lifetime", "1s"])?;
     let ended = made("ended", "admin", &[])?;
-    cluster.run(At::N1, &["--yes", "key", "revoke", "ended"])?;
+    cluster.run(NodeId::N1, &["--yes", "key", "revoke", "ended"])?;
     let wrong = format!("acpk.{}", "0".repeat(64));
     for (key, reason) in [
         (wrong.as_str(), "key_unknown"),
@@ -256,12 +256,12 @@ fn keys(cluster: &Cluster) -> Result<()> {
         ("acpk.", "key_malformed"),
         ("root", "key_malformed"),
     ] {
-        let counted = || cluster.metric(At::N1, "agent", REFUSED, &[&format!("\"{reason}\"")]);
+        let counted = || cluster.metric(NodeId::N1, "agent", REFUSED, &[&format!("\"{reason}\"")]);
         let before = counted()?;
         let asked = json!({ "service": "cluster", "node": "n1", "key": key });
         // A revoked or expired key becomes invalid on all nodes after a short delay.
         wait_for(&format!("{reason}: the key to be refused"), LIMIT, || {
-            let opened = cluster.ask_to_open(At::N2, &asked).map_err(|error| format!("{error:#}"))?;
+            let opened = cluster.ask_to_open(NodeId::N2, &asked).map_err(|error| format!("{error:#}"))?;
             match opened {
                 Err(refused) if refused.code == "PermissionDenied" => Ok(()),
                 Err(other) => Err(format!("{other:?}")),
@@ -273,23 +273,23 @@ fn keys(cluster: &Cluster) -> Result<()> {
     }
     // An expired key is reported as expired, or as unknown after the control plane has removed it.
     let asked = json!({ "service": "cluster", "node": "n1", "key": brief });
-    wait_for("a key that expires to be refused", LIMIT, || match cluster.ask_to_open(At::N2, &asked) {
+    wait_for("a key that expires to be refused", LIMIT, || match cluster.ask_to_open(NodeId::N2, &asked) {
         Ok(Err(refused)) if refused.code == "PermissionDenied" => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
     under_scoped(cluster, &reader)?;
     without_key(cluster)?;
-    let logs = [cluster.log(At::N1, "agent")?, cluster.log(At::N2, "agent")?].concat();
+    let logs = [cluster.log(NodeId::N1, "agent")?, cluster.log(NodeId::N2, "agent")?].concat();
     for secret in [&reader, &brief, &ended, &wrong] {
         ensure!(!logs.contains(secret.as_str()), "a key's secret is in a log");
     }
-    cluster.run(At::N1, &["--yes", "key", "revoke", "reader"]).map(drop)
+    cluster.run(NodeId::N1, &["--yes", "key", "revoke", "reader"]).map(drop)
 }
 
 /// The permissions of a key are checked on the node that executes the call.
 fn under_scoped(cluster: &Cluster, reader: &str) -> Result<()> {
     let asked = json!({ "service": "cluster", "node": "n1", "key": reader });
-    let opened = cluster.ask_to_open(At::N2, &asked)?;
+    let opened = cluster.ask_to_open(NodeId::N2, &asked)?;
     let mut conversation = opened.map_err(|refused| anyhow::anyhow!("a key that reads was refused: {refused:?}"))?;
     granted(crate::cluster::answer(conversation.call("acp.cluster.GetStatus", json!({}))?))?;
     let create = json!({ "kind": "pool", "name": "unwanted", "spec": {} });
@@ -297,19 +297,19 @@ fn under_scoped(cluster: &Cluster, reader: &str) -> Result<()> {
     ensure!(refused.message.contains("key reader"), "the rejected caller is missing: {}", refused.message);
     // Log messages of a service appear in the file after a short delay.
     wait_for("the log of the service to name the key", LIMIT, || {
-        let log = cluster.log(At::N1, "cluster").map_err(|error| format!("{error:#}"))?;
+        let log = cluster.log(NodeId::N1, "cluster").map_err(|error| format!("{error:#}"))?;
         if log.contains("key reader") { Ok(()) } else { Err(log) }
     })
 }
 
 /// Without a key, root has the permissions of its node, and other users have none.
 fn without_key(cluster: &Cluster) -> Result<()> {
-    let opened = cluster.ask_to_open(At::N2, &json!({ "service": "cluster", "node": "n1" }))?;
+    let opened = cluster.ask_to_open(NodeId::N2, &json!({ "service": "cluster", "node": "n1" }))?;
     if let Ok(mut conversation) = opened {
         let reply = conversation.call("acp.cluster.Create", json!({ "kind": "pool", "name": "x", "spec": {} }))?;
         denied(crate::cluster::answer(reply), "PermissionDenied").context("root without a key")?;
     }
-    let (bin, run) = (cluster.bin().join("acpctl"), cluster.layout(At::N2).run());
+    let (bin, run) = (cluster.bin().join("acpctl"), cluster.layout(NodeId::N2).run());
     let words = ["--reuid", "65534", "--regid", "65534", "--groups", "61000", "--"];
     let mut command = std::process::Command::new("setpriv");
     command.args(words).arg(bin).args(["--node", "n1", "pool", "list"]).env("ACP_RUN_DIR", run);

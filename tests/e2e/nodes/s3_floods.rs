@@ -16,11 +16,11 @@ use serde_json::json;
 
 use super::{
     frames::Frames,
-    peer::{Door, Peer, converse, inside, opening},
+    peer::{AgentAddress, Peer, converse, inside, opening},
     traffic::Traffic,
 };
 use crate::{
-    cluster::{AGENT_PORT, At, Cluster, answer, granted},
+    cluster::{AGENT_PORT, Cluster, NodeId, answer, granted},
     harness::Case,
     world::LIMIT,
 };
@@ -51,26 +51,26 @@ const HEADER_FRAMES: usize = 4_000;
 
 /// Runs a flood together with calls, and checks its effect on n1's agent.
 fn survive(cluster: &Cluster, flood: impl FnOnce() -> Result<()>) -> Result<()> {
-    let agent = cluster.unit(At::N1, "agent")?;
+    let agent = cluster.unit(NodeId::N1, "agent")?;
     let before = process::pss_bytes(agent.pid)?;
-    let traffic = Traffic::new(cluster, At::N2, At::N1);
+    let traffic = Traffic::new(cluster, NodeId::N2, NodeId::N1);
     let ((), tally) = traffic.beside(|| {
         flood()?;
         traffic.wait_answers(50)
     })?;
     tally.is_unharmed().context("calls beside the flood")?;
     ensure!(tally.p99() <= P99_MAX, "99 in 100 calls beside the flood took up to {:?}", tally.p99());
-    ensure!(cluster.unit(At::N1, "agent")? == agent, "the agent was replaced meanwhile");
+    ensure!(cluster.unit(NodeId::N1, "agent")? == agent, "the agent was replaced meanwhile");
     let after = process::pss_bytes(agent.pid)?;
     ensure!(after.saturating_sub(before) <= GROWTH_BYTES_MAX, "the agent has grown from {before} to {after} bytes");
     Ok(())
 }
 
 fn half_open(cluster: &Cluster) -> Result<()> {
-    let (peer, door) = (Peer::with_files_of(cluster.member(At::N3))?, Door::of(cluster, At::N1)?);
+    let (peer, door) = (Peer::with_files_of(cluster.member(NodeId::N3))?, AgentAddress::of(cluster, NodeId::N1)?);
     survive(cluster, || {
         thread::scope(|scope| {
-            let flood = scope.spawn(|| cluster.layout(At::N1).namespace().run(flood));
+            let flood = scope.spawn(|| cluster.layout(NodeId::N1).namespace().run(flood));
             let mut dialled = 0;
             while !flood.is_finished() {
                 dial_through(cluster, &peer, &door)?;
@@ -105,8 +105,8 @@ fn connect_from(number: usize) -> Result<TcpStream> {
 }
 
 /// A member's handshake eventually succeeds during the flood, because new connections displace the oldest ones.
-fn dial_through(cluster: &Cluster, peer: &Peer, door: &Door) -> Result<()> {
-    inside(cluster, At::N3, async || {
+fn dial_through(cluster: &Cluster, peer: &Peer, door: &AgentAddress) -> Result<()> {
+    inside(cluster, NodeId::N3, async || {
         for _try in 0..DIALS_MAX {
             let Ok(link) = peer.link(door, Class::Calls).await else { continue };
             if let Ok(Ok(_conversation)) = converse(&link, &opening("agent", json!({}))).await {
@@ -125,7 +125,7 @@ fn slow_senders(cluster: &Cluster) -> Result<()> {
     survive(cluster, || {
         let started = Instant::now();
         let connect_all = || (0..SENDERS).map(connect_from).collect::<Result<Vec<TcpStream>>>();
-        let mut senders = cluster.layout(At::N1).namespace().run(connect_all)?;
+        let mut senders = cluster.layout(NodeId::N1).namespace().run(connect_all)?;
         senders.iter().try_for_each(|sender| sender.set_nonblocking(true))?;
         let mut sent = HELLO.into_iter().chain(std::iter::repeat(0));
         let limit = limits::HANDSHAKE_LIMIT + Duration::from_secs(2);
@@ -147,10 +147,10 @@ fn is_closed(sender: &mut TcpStream) -> bool {
 }
 
 fn streams(cluster: &Cluster) -> Result<()> {
-    let (peer, door) = (Peer::with_files_of(cluster.member(At::N3))?, Door::of(cluster, At::N1)?);
+    let (peer, door) = (Peer::with_files_of(cluster.member(NodeId::N3))?, AgentAddress::of(cluster, NodeId::N1)?);
     let opening = r#"{"service":"agent","context":{}}"#;
     survive(cluster, || {
-        inside(cluster, At::N3, async || {
+        inside(cluster, NodeId::N3, async || {
             let mut frames = Frames::begin(peer.dial(&door, Class::Calls).await?).await?;
             for number in 0..RESETS {
                 let stream = 2 * number + 1;
@@ -175,11 +175,11 @@ fn streams(cluster: &Cluster) -> Result<()> {
 /// More conversations than a link allows, through n2's own agent. The surplus ones are refused with an error message.
 fn conversations(cluster: &Cluster) -> Result<()> {
     let many = usize::try_from(limits::CONVERSATIONS_MAX)?;
-    let asked = json!({ "service": "cluster", "node": "n1", "key": cluster.root_key(At::N2)? });
+    let asked = json!({ "service": "cluster", "node": "n1", "key": cluster.root_key(NodeId::N2)? });
     let mut open: Vec<Conversation> = Vec::new();
     let mut refused = None;
     for number in 0..4 * many {
-        match cluster.ask_to_open(At::N2, &asked)? {
+        match cluster.ask_to_open(NodeId::N2, &asked)? {
             Ok(conversation) => open.push(conversation),
             Err(full) => {
                 ensure!(full.code == "ResourceExhausted", "number {number} was refused with {full:?}");
@@ -195,7 +195,7 @@ fn conversations(cluster: &Cluster) -> Result<()> {
         granted(answer(conversation.call("acp.cluster.GetStatus", json!({}))?))?;
     }
     drop(open);
-    wait_for("conversations to be had again", LIMIT, || match cluster.open(At::N2, At::N1, "cluster") {
+    wait_for("conversations to be had again", LIMIT, || match cluster.open(NodeId::N2, NodeId::N1, "cluster") {
         Ok(mut conversation) => {
             conversation.call("acp.cluster.GetStatus", json!({})).map_err(|error| format!("{error:#}"))
         }
@@ -210,17 +210,17 @@ fn deaf_peer(cluster: &Cluster) -> Result<()> {
     let measure = json!({ "send_bytes": 0, "receive_bytes": 1_u64 << 30 });
     let message = json!({ "method": "acp.agent.Measure", "parameters": measure, "upgrade": true });
     let deaf = |bulk: bool| -> Result<Conversation> {
-        let asked = json!({ "service": "agent", "node": "n1", "key": cluster.root_key(At::N2)?, "bulk": bulk });
-        let opened = cluster.ask_to_open(At::N2, &asked)?;
+        let asked = json!({ "service": "agent", "node": "n1", "key": cluster.root_key(NodeId::N2)?, "bulk": bulk });
+        let opened = cluster.ask_to_open(NodeId::N2, &asked)?;
         let mut conversation = opened.map_err(|refused| anyhow::anyhow!("{refused:?}"))?;
         conversation.send(&message)?;
         Ok(conversation)
     };
-    let near = cluster.unit(At::N2, "agent")?;
+    let near = cluster.unit(NodeId::N2, "agent")?;
     let before = process::pss_bytes(near.pid)?;
     survive(cluster, || {
         let held = (0..DEAF).map(|number| deaf(number % 8 == 0)).collect::<Result<Vec<_>>>()?;
-        let mut last = cluster.open(At::N2, At::N1, "cluster")?;
+        let mut last = cluster.open(NodeId::N2, NodeId::N1, "cluster")?;
         for _call in 0..20 {
             granted(answer(last.call("acp.cluster.GetStatus", json!({}))?))
                 .context("beside streams that stand still")?;

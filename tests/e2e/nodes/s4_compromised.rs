@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use acp_io_link::{Class, Link, LinkError, Opening};
+use acp_io_link::{Class, ConversationHeader, Link, LinkError};
 use acp_wire_api::MethodDescription;
 use anyhow::{Context as _, Result, ensure};
 use rustix::{
@@ -11,9 +11,9 @@ use rustix::{
 };
 use serde_json::{Value, json};
 
-use super::peer::{Door, Files, Peer, call, converse, inside, opening};
+use super::peer::{AgentAddress, Files, Peer, call, converse, inside, opening};
 use crate::{
-    cluster::{At, Cluster, denied},
+    cluster::{Cluster, NodeId, denied},
     harness::Case,
 };
 
@@ -43,10 +43,10 @@ enum Verdict {
 /// Calls every method of every service with invalid parameters. Permitted methods report these parameters, and nothing
 /// is changed.
 fn every_method(cluster: &Cluster) -> Result<()> {
-    let peer = Peer::with_files_of(cluster.member(At::N3))?;
-    let door = Door::of(cluster, At::N1)?;
+    let peer = Peer::with_files_of(cluster.member(NodeId::N3))?;
+    let door = AgentAddress::of(cluster, NodeId::N1)?;
     let monitor = cluster.started_guest()?.instance;
-    let seen = inside(cluster, At::N3, async || try_all(&peer, &door, &monitor).await)?;
+    let seen = inside(cluster, NodeId::N3, async || try_all(&peer, &door, &monitor).await)?;
     let interfaces = acp_wire_api::all();
     let methods: Vec<&MethodDescription> = interfaces.iter().flat_map(|interface| &interface.methods).collect();
     for method in &methods {
@@ -69,17 +69,17 @@ fn every_method(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-type Seen = BTreeMap<&'static str, BTreeMap<&'static str, Verdict>>;
+type VerdictTable = BTreeMap<&'static str, BTreeMap<&'static str, Verdict>>;
 
-async fn try_all(peer: &Peer, door: &Door, monitor: &str) -> Result<Seen> {
+async fn try_all(peer: &Peer, door: &AgentAddress, monitor: &str) -> Result<VerdictTable> {
     let (calls, control) = (peer.link(door, Class::Calls).await?, peer.link(door, Class::Control).await?);
     for closed in CLOSED {
         ensure!(converse(&calls, &opening(closed, json!({}))).await?.is_err(), "{closed:?} was opened");
     }
-    let mut seen = Seen::new();
+    let mut seen = VerdictTable::new();
     for service in acp_wire_api::routing::services() {
         let instance = acp_wire_api::routing::has_instances(service).then(|| monitor.to_owned());
-        let opening = Opening { instance, ..opening(service, json!({})) };
+        let opening = ConversationHeader { instance, ..opening(service, json!({})) };
         let of_calls = try_methods(&calls, &opening).await.with_context(|| service)?;
         if service == "hub" {
             let of_control = try_methods(&control, &opening).await?;
@@ -96,7 +96,7 @@ async fn try_all(peer: &Peer, door: &Door, monitor: &str) -> Result<Seen> {
 
 /// Calls every method, each in its own conversation. If the service does not know an interface, only its first method
 /// is called.
-async fn try_methods(link: &Link, opening: &Opening) -> Result<BTreeMap<&'static str, Verdict>> {
+async fn try_methods(link: &Link, opening: &ConversationHeader) -> Result<BTreeMap<&'static str, Verdict>> {
     let mut verdicts = BTreeMap::new();
     for interface in acp_wire_api::all() {
         for method in &interface.methods {
@@ -139,7 +139,7 @@ fn every_daemon(cluster: &Cluster) -> Result<()> {
 
 /// Calls a method of n1's hub with invalid parameters, and returns the answer.
 fn ask_hub(cluster: &Cluster, method: &str) -> Result<String> {
-    let opened = cluster.ask_to_open(At::N2, &json!({ "service": "hub", "node": At::N1.name() }))?;
+    let opened = cluster.ask_to_open(NodeId::N2, &json!({ "service": "hub", "node": NodeId::N1.name() }))?;
     let mut hub = opened.map_err(|refused| anyhow::anyhow!("the agent opened nothing: {refused:?}"))?;
     hub.send(&json!({ "method": method, "parameters": { "no_such_key": 1 } }))?;
     Ok(hub.receive()?.context("the hub hung up")?.to_string())
@@ -159,9 +159,9 @@ fn as_user<T: Send>(uid: u32, work: impl FnOnce() -> Result<T> + Send) -> Result
 
 /// Forged names, keys and principals have no effect, regardless of how they are sent.
 fn forged_contexts(cluster: &Cluster) -> Result<()> {
-    let peer = Peer::with_files_of(cluster.member(At::N3))?;
-    let door = Door::of(cluster, At::N1)?;
-    let other = Files::of(cluster.member(At::N2))?;
+    let peer = Peer::with_files_of(cluster.member(NodeId::N3))?;
+    let door = AgentAddress::of(cluster, NodeId::N1)?;
+    let other = Files::of(cluster.member(NodeId::N2))?;
     let admin = json!({ "kind": "key", "name": "root", "scope": "admin" });
     let forged: [Value; 11] = [
         json!({ "node": other.node }),
@@ -176,8 +176,8 @@ fn forged_contexts(cluster: &Cluster) -> Result<()> {
         json!({ "key": "" }),
         json!("admin"),
     ];
-    let before = cluster.names(At::N1, "pool")?;
-    inside(cluster, At::N3, async || {
+    let before = cluster.names(NodeId::N1, "pool")?;
+    inside(cluster, NodeId::N3, async || {
         let link = peer.link(&door, Class::Calls).await?;
         for context in &forged {
             stays_powerless(&link, context).await.with_context(|| format!("with the context {context}"))?;
@@ -188,7 +188,7 @@ fn forged_contexts(cluster: &Cluster) -> Result<()> {
         denied(acted, "PermissionDenied").context("a peer named a principal itself")?;
         denied(call(&mut conversation, "acp.cluster.Create", create()).await?, "PermissionDenied").map(drop)
     })?;
-    ensure!(cluster.names(At::N1, "pool")? == before, "a pool was made");
+    ensure!(cluster.names(NodeId::N1, "pool")? == before, "a pool was made");
     renewal_is_for_oneself(cluster, &peer, &door)
 }
 
@@ -216,9 +216,9 @@ fn hash_of_a_key(directory: &Value) -> Result<String> {
 }
 
 /// A member only gets certificates for its own node and its own key.
-fn renewal_is_for_oneself(cluster: &Cluster, peer: &Peer, door: &Door) -> Result<()> {
+fn renewal_is_for_oneself(cluster: &Cluster, peer: &Peer, door: &AgentAddress) -> Result<()> {
     let foreign = acp_io_pki::NodeKey::generate()?.request()?;
-    inside(cluster, At::N3, async || {
+    inside(cluster, NodeId::N3, async || {
         let link = peer.link(door, Class::Control).await?;
         let mut hub = converse(&link, &opening("hub", json!({}))).await??;
         let request = json!({ "signing_request": acp_base::to_hex(foreign.der()) });

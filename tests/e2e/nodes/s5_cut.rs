@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     harness::Case,
     world::LIMIT,
 };
@@ -35,7 +35,7 @@ const PACE: Duration = Duration::from_millis(150);
 const NO_ANSWER: [i32; 2] = [6, 75];
 
 /// Call with the result that its caller has seen.
-struct Made {
+struct CallRecord {
     name: String,
     status: i32,
     said: String,
@@ -63,7 +63,7 @@ fn cut_and_heal(cluster: &Cluster) -> Result<()> {
         ended.collect::<Result<()>>().and(disturbed)
     })?;
     let made = calls.made.into_inner();
-    let (done, lost): (Vec<&Made>, Vec<&Made>) = made.iter().partition(|call| call.status == 0);
+    let (done, lost): (Vec<&CallRecord>, Vec<&CallRecord>) = made.iter().partition(|call| call.status == 0);
     for call in &lost {
         ensure!(NO_ANSWER.contains(&call.status), "{} ended with {}: {}", call.name, call.status, call.said);
     }
@@ -78,9 +78,9 @@ fn cut_and_heal(cluster: &Cluster) -> Result<()> {
         ensure!(count == 1 || call.status != 0, "{} was acknowledged and is not in the log", call.name);
     }
     // Delete the networks that remained.
-    let standing = cluster.names(At::N1, "network")?;
+    let standing = cluster.names(NodeId::N1, "network")?;
     for name in entries.keys().filter(|name| standing.contains(*name)) {
-        cluster.run(At::N1, &["--yes", "network", "delete", name])?;
+        cluster.run(NodeId::N1, &["--yes", "network", "delete", name])?;
     }
     cluster.wait_united()
 }
@@ -89,7 +89,7 @@ fn cut_and_heal(cluster: &Cluster) -> Result<()> {
 #[derive(Default)]
 struct Calls {
     is_over: AtomicBool,
-    made: Mutex<Vec<Made>>,
+    made: Mutex<Vec<CallRecord>>,
 }
 
 impl Calls {
@@ -103,8 +103,8 @@ impl Calls {
             let (name, address) = (format!("cut-{caller}-{call}"), format!("10.{}.{call}.1/24", 130 + caller));
             let started = Instant::now();
             let words = ["--node", "n1", "--timeout", &patience, "network", "create", &name, "--address", &address];
-            let said = cluster.acpctl(At::N2, &[&words[..], &["--dhcp=no", "--nat=no", "--no-wait"]].concat())?;
-            let made = Made { name, status: said.status, said: said.stderr, took: started.elapsed() };
+            let said = cluster.acpctl(NodeId::N2, &[&words[..], &["--dhcp=no", "--nat=no", "--no-wait"]].concat())?;
+            let made = CallRecord { name, status: said.status, said: said.stderr, took: started.elapsed() };
             self.made.lock().push(made);
             thread::park_timeout(PACE);
         }
@@ -128,14 +128,14 @@ impl Calls {
 }
 
 fn last_index(cluster: &Cluster) -> Result<u64> {
-    let status = cluster.call(At::N1, "cluster", "acp.cluster.GetStatus", json!({}))?;
+    let status = cluster.call(NodeId::N1, "cluster", "acp.cluster.GetStatus", json!({}))?;
     status["index"].as_u64().with_context(|| format!("no index in {status}"))
 }
 
 /// Returns the creating entries of n1's log from this index on: for each name, the IDs of the requests that caused
 /// them.
 fn entries(cluster: &Cluster, first: u64) -> Result<BTreeMap<String, Vec<Value>>> {
-    let mut log = Conversation::open(&cluster.layout(At::N1).socket("cluster"))?;
+    let mut log = Conversation::open(&cluster.layout(NodeId::N1).socket("cluster"))?;
     log.send(&json!({ "method": "acp.cluster.ReadLog", "parameters": { "from": first }, "more": true }))?;
     let mut found = BTreeMap::<String, Vec<Value>>::new();
     loop {

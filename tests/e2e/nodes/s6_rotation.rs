@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::traffic::Traffic;
 use crate::{
-    cluster::{At, Cluster, answer, granted},
+    cluster::{Cluster, NodeId, answer, granted},
     harness::Case,
     world::LIMIT,
 };
@@ -32,7 +32,7 @@ fn rotate(cluster: &Cluster) -> Result<()> {
     sign_for(cluster, None)?;
     rotated?;
     wait_for("n3 to have a certificate of days again", LIMIT, || {
-        let status = cluster.status(At::N3).map_err(|error| format!("{error:#}"))?;
+        let status = cluster.status(NodeId::N3).map_err(|error| format!("{error:#}"))?;
         let now = std::time::UNIX_EPOCH.elapsed().map_err(|error| error.to_string())?.as_millis();
         let until = u128::from(status["certificate_until_ms"].as_u64().unwrap_or_default());
         if until > now + u128::from(LONG_MS) { Ok(()) } else { Err(status.to_string()) }
@@ -40,10 +40,10 @@ fn rotate(cluster: &Cluster) -> Result<()> {
 }
 
 fn under_load(cluster: &Cluster) -> Result<()> {
-    super::members::leave(cluster, At::N3)?;
-    super::members::join(cluster, At::N3)?;
-    let mut kept = cluster.open(At::N1, At::N3, "cluster")?;
-    let (to, from) = (Traffic::new(cluster, At::N1, At::N3), Traffic::new(cluster, At::N3, At::N2));
+    super::members::leave(cluster, NodeId::N3)?;
+    super::members::join(cluster, NodeId::N3)?;
+    let mut kept = cluster.open(NodeId::N1, NodeId::N3, "cluster")?;
+    let (to, from) = (Traffic::new(cluster, NodeId::N1, NodeId::N3), Traffic::new(cluster, NodeId::N3, NodeId::N2));
     let (((), calling), called) = to.beside(|| {
         from.beside(|| {
             wait_renewals(cluster)?;
@@ -59,7 +59,7 @@ fn under_load(cluster: &Cluster) -> Result<()> {
 fn wait_renewals(cluster: &Cluster) -> Result<()> {
     let mut until = Vec::new();
     wait_for("certificates to be renewed", LIMIT, || {
-        let status = cluster.status(At::N3).map_err(|error| format!("{error:#}"))?;
+        let status = cluster.status(NodeId::N3).map_err(|error| format!("{error:#}"))?;
         let now = status["certificate_until_ms"].as_u64().ok_or_else(|| status.to_string())?;
         if until.last() != Some(&now) {
             until.push(now);
@@ -70,7 +70,7 @@ fn wait_renewals(cluster: &Cluster) -> Result<()> {
 
 /// Configures the lifetime of new certificates on all controllers, because any of them may sign.
 fn sign_for(cluster: &Cluster, lifetime: Option<Duration>) -> Result<()> {
-    for at in At::ALL {
+    for at in NodeId::ALL {
         let path = cluster.layout(at).etc().join("hub.toml");
         match lifetime {
             Some(lifetime) => fs::write(&path, format!("certificate_lifetime_s = {}\n", lifetime.as_secs()))?,

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::s7_moves::last_tick;
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     failpoints::{Failpoints, Mode},
     harness::Case,
     world::{BOOT_LIMIT, LIMIT, World},
@@ -40,37 +40,37 @@ fn runs_elsewhere(cluster: &Cluster) -> Result<()> {
     float(cluster)?;
     // A disk that exists on only one node prevents failover.
     let local = ["system", "create", "stuck", "--disk", "root,size=8MiB", "--floating"];
-    let said = cluster.acpctl(At::N1, &local)?;
+    let said = cluster.acpctl(NodeId::N1, &local)?;
     ensure!(said.status != 0 && said.stderr.contains("which is not shared"), "{said:?}");
 
-    count(cluster, At::N2)?;
-    let last = last_tick(cluster, At::N2, NAME)?;
+    count(cluster, NodeId::N2)?;
+    let last = last_tick(cluster, NodeId::N2, NAME)?;
     begin_another(cluster)?;
-    cluster.kill(At::N2)?;
+    cluster.kill(NodeId::N2)?;
     let silent = Instant::now();
     let home = wait_for("the guest to run elsewhere", ELSEWHERE_LIMIT, || {
-        let shown = objects::find(cluster.layout(At::N1), "system", NAME).map_err(|error| format!("{error:#}"))?;
+        let shown = objects::find(cluster.layout(NodeId::N1), "system", NAME).map_err(|error| format!("{error:#}"))?;
         let shown = shown.unwrap_or_default();
         let node = shown["status"]["node"].as_str().unwrap_or_default();
-        let home = [At::N1, At::N3].into_iter().find(|at| at.name() == node && shown["spec"]["node"] == node);
+        let home = [NodeId::N1, NodeId::N3].into_iter().find(|at| at.name() == node && shown["spec"]["node"] == node);
         home.filter(|_home| shown["status"]["state"] == "running").ok_or_else(|| shown.to_string())
     })?;
     println_time("a guest ran elsewhere", silent.elapsed());
     wait_for("remains of the interrupted failover", LIMIT, || {
-        let shown = objects::find(cluster.layout(At::N1), "system", BEGUN).map_err(|error| format!("{error:#}"))?;
+        let shown = objects::find(cluster.layout(NodeId::N1), "system", BEGUN).map_err(|error| format!("{error:#}"))?;
         let shown = shown.unwrap_or_default();
         let is_elsewhere = shown["spec"]["node"] != "n2" && shown["status"]["state"] == "running";
         if is_elsewhere { Ok(()) } else { Err(shown.to_string()) }
     })?;
     let kept = cluster.scratch(POOL)?.join("volumes").join(format!("{BEGUN}-root.uefi"));
     ensure!(kept.exists(), "the firmware's settings stay behind at the next failover");
-    cluster.run(At::N1, &["--yes", "system", "delete", "--force", BEGUN])?;
+    cluster.run(NodeId::N1, &["--yes", "system", "delete", "--force", BEGUN])?;
     let from = count(cluster, home)?;
     ensure!(from >= last, "the disk contains {from}, but {last} was acknowledged to the guest");
 
-    cluster.start_again(At::N2)?;
+    cluster.start_again(NodeId::N2)?;
     wait_for("the node that is back to have nothing of it", LIMIT, || {
-        let kept = has_something(cluster, At::N2).map_err(|error| format!("{error:#}"))?;
+        let kept = has_something(cluster, NodeId::N2).map_err(|error| format!("{error:#}"))?;
         if kept.is_empty() { Ok(()) } else { Err(kept.join(", ")) }
     })?;
     let before = last_tick(cluster, home, NAME)?;
@@ -78,17 +78,17 @@ fn runs_elsewhere(cluster: &Cluster) -> Result<()> {
         let tick = last_tick(cluster, home, NAME).map_err(|error| format!("{error:#}"))?;
         if tick > before { Ok(()) } else { Err(format!("{tick} after {before}")) }
     })?;
-    cluster.run(At::N2, &["--yes", "system", "delete", "--force", NAME])?;
-    cluster.run(At::N1, &["--yes", "image", "delete", "demo-nas"]).map(drop)
+    cluster.run(NodeId::N2, &["--yes", "system", "delete", "--force", NAME])?;
+    cluster.run(NodeId::N1, &["--yes", "image", "delete", "demo-nas"]).map(drop)
 }
 
 /// Makes n2 create the disk of another system and then stop.
 fn begin_another(cluster: &Cluster) -> Result<()> {
-    let points = Failpoints::open(cluster.layout(At::N2))?;
+    let points = Failpoints::open(cluster.layout(NodeId::N2))?;
     points.arm(MADE, Mode::Error, 1)?;
     let how = ["--on", "n2", "--floating", "--power", "on", "--firmware", "uefi", "--no-wait"];
     let disk = ["--disk", "root,size=8MiB,pool=nas"];
-    cluster.run(At::N1, &[&["system", "create", BEGUN], &how[..], &disk].concat())?;
+    cluster.run(NodeId::N1, &[&["system", "create", BEGUN], &how[..], &disk].concat())?;
     wait_for("its disk to be made", LIMIT, || if points.has_fired(MADE) { Ok(()) } else { Err("not yet") })
 }
 
@@ -97,17 +97,17 @@ fn float(cluster: &Cluster) -> Result<()> {
     let directory = cluster.scratch(POOL)?;
     fs::set_permissions(&directory, fs::Permissions::from_mode(0o777))?;
     let directory = directory.to_str().context("a path of this test is UTF-8")?;
-    cluster.run(At::N1, &["pool", "create", POOL, "--source", directory, "--shared"])?;
+    cluster.run(NodeId::N1, &["pool", "create", POOL, "--source", directory, "--shared"])?;
     let image = fs::canonicalize(World::image_path())?;
     let image = image.to_str().context("the image's path is no UTF-8")?;
-    cluster.run(At::N1, &["image", "import", "demo-nas", image, "--pool", POOL])?;
+    cluster.run(NodeId::N1, &["image", "import", "demo-nas", image, "--pool", POOL])?;
     let disks = ["--disk", "root,image=demo-nas,pool=nas", "--disk", "data,size=8MiB,pool=nas"];
-    cluster.run(At::N2, &[&["system", "create", NAME, "--on", "n2", "--floating"], &disks[..]].concat())?;
-    cluster.run(At::N1, &["system", "start", NAME]).map(drop)
+    cluster.run(NodeId::N2, &[&["system", "create", NAME, "--on", "n2", "--floating"], &disks[..]].concat())?;
+    cluster.run(NodeId::N1, &["system", "start", NAME]).map(drop)
 }
 
 /// Starts to count when the guest has booted on this node. Returns the first number.
-fn count(cluster: &Cluster, at: At) -> Result<u64> {
+fn count(cluster: &Cluster, at: NodeId) -> Result<u64> {
     wait_for("the guest to greet", BOOT_LIMIT, || {
         let said = cluster.run(at, &["system", "log", NAME]).map_err(|error| format!("{error:#}"))?;
         if said.contains("Welcome to ACP") { Ok(()) } else { Err(said) }
@@ -126,7 +126,7 @@ fn count(cluster: &Cluster, at: At) -> Result<u64> {
 }
 
 /// Lists what a node has of the system.
-fn has_something(cluster: &Cluster, at: At) -> Result<Vec<String>> {
+fn has_something(cluster: &Cluster, at: NodeId) -> Result<Vec<String>> {
     let shown = objects::find(cluster.layout(at), "system", NAME)?.context("it is declared")?;
     let uid = shown["uid"].as_str().context("a system has a uid")?.to_owned();
     let units = cluster.json(at, &["service", "list"])?.to_string();

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::members::{join, leave};
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     harness::Case,
 };
 
@@ -19,12 +19,12 @@ pub(crate) const CASES: &[Case<Cluster>] =
 const ALONE_LIMIT: Duration = Duration::from_secs(20);
 
 fn succeeded(cluster: &Cluster) -> Result<()> {
-    leave(cluster, At::N3)?;
-    let first = wait_for("one controller to be left", ALONE_LIMIT, || match &controllers(cluster, At::N1)[..] {
+    leave(cluster, NodeId::N3)?;
+    let first = wait_for("one controller to be left", ALONE_LIMIT, || match &controllers(cluster, NodeId::N1)[..] {
         [only] => Ok(only.clone()),
         several => Err(format!("{several:?}")),
     })?;
-    let (at, other) = if first == "n1" { (At::N1, At::N2) } else { (At::N2, At::N1) };
+    let (at, other) = if first == "n1" { (NodeId::N1, NodeId::N2) } else { (NodeId::N2, NodeId::N1) };
     let refused = cluster.acpctl(at, &["--yes", "node", "leave"])?;
     ensure!(refused.stderr.contains("first, and another node takes its place"), "{refused:?}");
 
@@ -34,11 +34,11 @@ fn succeeded(cluster: &Cluster) -> Result<()> {
     let nobody = cluster.acpctl(other, &["node", "park", other.name()])?;
     ensure!(nobody.stderr.contains("every other node is parked or gone"), "{nobody:?}");
     cluster.run(other, &["node", "unpark", &first])?;
-    join(cluster, At::N3)
+    join(cluster, NodeId::N3)
 }
 
 /// Lists the controllers according to a node; empty if it has no connection to the control plane.
-fn controllers(cluster: &Cluster, at: At) -> Vec<String> {
+fn controllers(cluster: &Cluster, at: NodeId) -> Vec<String> {
     let listed = cluster.json(at, &["node", "list", "--controller"]).context("no list").unwrap_or_default();
     let names = listed.as_array().into_iter().flatten().filter_map(|node| node["name"].as_str());
     names.map(str::to_owned).collect()

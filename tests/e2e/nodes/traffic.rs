@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 
 use crate::{
-    cluster::{At, Cluster, Refused, answer},
+    cluster::{CallError, Cluster, NodeId, answer},
     world::LIMIT,
 };
 
@@ -60,14 +60,14 @@ impl Tally {
 /// Continuous calls from a node to a service of another one.
 pub(super) struct Traffic<'a> {
     cluster: &'a Cluster,
-    from: At,
-    to: At,
+    from: NodeId,
+    to: NodeId,
     is_over: AtomicBool,
     tally: Mutex<Tally>,
 }
 
 impl<'a> Traffic<'a> {
-    pub(super) fn new(cluster: &'a Cluster, from: At, to: At) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, from: NodeId, to: NodeId) -> Self {
         Self { cluster, from, to, is_over: AtomicBool::new(false), tally: Mutex::default() }
     }
 
@@ -125,7 +125,7 @@ impl<'a> Traffic<'a> {
         }
     }
 
-    fn note(&self, came_to: Result<Duration, Result<Refused, anyhow::Error>>) {
+    fn note(&self, came_to: Result<Duration, Result<CallError, anyhow::Error>>) {
         let is_lost = came_to.is_err();
         {
             let mut tally = self.tally.lock();

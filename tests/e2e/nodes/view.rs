@@ -11,16 +11,16 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     world::LIMIT,
 };
 
 /// n2 watches the nodes with a role, which n3 gets and loses. n3 sets its tags, by which n2 finds it.
 pub(super) fn seen_from_everywhere(cluster: &Cluster) -> Result<()> {
     let told = cluster.scratch("view")?.join("told");
-    cluster.run(At::N3, &["role", "set", "seen", "--nodes", "n2"])?;
+    cluster.run(NodeId::N3, &["role", "set", "seen", "--nodes", "n2"])?;
     let words = ["-o", "json", "node", "list", "--follow", "--role", "seen"];
-    let mut command = node::acpctl_command(cluster.layout(At::N2), &words);
+    let mut command = node::acpctl_command(cluster.layout(NodeId::N2), &words);
     command.stderr(Stdio::null());
     let mut following = command.stdout(File::create(&told)?).spawn().context("cannot run acpctl")?;
     let outcome = noted_and_forgotten(cluster, &told);
@@ -30,22 +30,22 @@ pub(super) fn seen_from_everywhere(cluster: &Cluster) -> Result<()> {
 }
 
 fn noted_and_forgotten(cluster: &Cluster, told: &Path) -> Result<()> {
-    cluster.run(At::N3, &["role", "set", "seen", "--nodes", "n2,n3"])?;
+    cluster.run(NodeId::N3, &["role", "set", "seen", "--nodes", "n2,n3"])?;
     wait_told(told, &["came"])?;
-    cluster.run(At::N3, &["node", "set", "n3", "rack=7", "zone=west"])?;
+    cluster.run(NodeId::N3, &["node", "set", "n3", "rack=7", "zone=west"])?;
     wait_found(cluster, &[Some("n3")])?;
-    cluster.run(At::N2, &["node", "set", "n3", "--unset", "tag.rack,tag.zone"])?;
+    cluster.run(NodeId::N2, &["node", "set", "n3", "--unset", "tag.rack,tag.zone"])?;
     wait_found(cluster, &[])?;
-    cluster.run(At::N3, &["role", "set", "seen", "--nodes", "n2"])?;
+    cluster.run(NodeId::N3, &["role", "set", "seen", "--nodes", "n2"])?;
     wait_told(told, &["came", "went"])?;
-    cluster.run(At::N3, &["role", "set", "seen", "--nodes", ""]).map(drop)
+    cluster.run(NodeId::N3, &["role", "set", "seen", "--nodes", ""]).map(drop)
 }
 
 /// Waits until n2 finds exactly these nodes by the tags of n3.
 fn wait_found(cluster: &Cluster, expected: &[Option<&str>]) -> Result<()> {
     wait_for("n2 to know the tags of n3", LIMIT, || {
         let words = ["node", "list", "--where", "rack>=7", "--where", "zone=west", "--online"];
-        let found = cluster.json(At::N2, &words).map_err(|error| format!("{error:#}"))?;
+        let found = cluster.json(NodeId::N2, &words).map_err(|error| format!("{error:#}"))?;
         let names: Vec<_> = found.as_array().into_iter().flatten().map(|node| node["name"].as_str()).collect();
         if names == expected { Ok(()) } else { Err(found.to_string()) }
     })

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::view;
 use crate::{
-    cluster::{AGENT_PORT, At, Cluster, GUEST, answer, console_answers, denied},
+    cluster::{AGENT_PORT, Cluster, GUEST, NodeId, answer, console_answers, denied},
     harness::Case,
     world::LIMIT,
 };
@@ -22,24 +22,24 @@ pub(crate) const CASES: &[Case<Cluster>] = &[
 
 fn every_node(cluster: &Cluster) -> Result<()> {
     let guest = cluster.guest()?;
-    for from in At::ALL {
-        for to in At::ALL {
+    for from in NodeId::ALL {
+        for to in NodeId::ALL {
             let units = cluster.json(from, &["--node", to.name(), "service", "list"])?;
             let own = cluster.json(to, &["service", "list"])?;
             let pid = |units: &Value| unit_pid(units, "hypervisor");
             ensure!(pid(&units)? == pid(&own)?, "{from:?} lists other units than {to:?} has");
         }
     }
-    let shown = cluster.json(At::N3, &["--node", "n1", "system", "show", GUEST])?;
+    let shown = cluster.json(NodeId::N3, &["--node", "n1", "system", "show", GUEST])?;
     ensure!(shown["status"]["state"] == "running", "n3 sees {shown}");
     let create = ["--node", "n1", "network", "create", "remote", "--address", "10.99.0.1/24", "--nodes", "n1"];
-    cluster.run(At::N3, &create)?;
-    let has = |at: At| Ok::<bool, anyhow::Error>(cluster.names(at, "network")?.contains(&"remote".to_owned()));
-    ensure!(has(At::N1)? && !has(At::N3)?, "the network is not on n1, or on n3 as well");
-    cluster.run(At::N3, &["--node", "n1", "--yes", "network", "delete", "remote"])?;
-    let said = cluster.acpctl(At::N2, &["--node", "n7", "pool", "list"])?;
+    cluster.run(NodeId::N3, &create)?;
+    let has = |at: NodeId| Ok::<bool, anyhow::Error>(cluster.names(at, "network")?.contains(&"remote".to_owned()));
+    ensure!(has(NodeId::N1)? && !has(NodeId::N3)?, "the network is not on n1, or on n3 as well");
+    cluster.run(NodeId::N3, &["--node", "n1", "--yes", "network", "delete", "remote"])?;
+    let said = cluster.acpctl(NodeId::N2, &["--node", "n7", "pool", "list"])?;
     ensure!(said.status == 2 && said.stderr.contains("n7"), "an unknown node: {said:?}");
-    let mut console = cluster.console(At::N3)?;
+    let mut console = cluster.console(NodeId::N3)?;
     console_answers(&mut console, "far", 20)?;
     guest.is_unaffected(cluster)
 }
@@ -52,14 +52,14 @@ fn unit_pid(units: &Value, name: &str) -> Result<Value> {
 }
 
 fn trace(cluster: &Cluster) -> Result<()> {
-    let said = cluster.acpctl(At::N3, &["--node", "n1", "--trace", "pool", "list"])?;
+    let said = cluster.acpctl(NodeId::N3, &["--node", "n1", "--trace", "pool", "list"])?;
     ensure!(said.status == 0, "it failed: {}", said.stderr);
     for word in ["n3", "n1", "agent", "cluster"] {
         ensure!(said.stderr.contains(word), "the trace does not name {word}: {}", said.stderr);
     }
     ensure!(said.stderr.contains("ms") || said.stderr.contains("µs") || said.stderr.contains("us"), "{}", said.stderr);
     ensure!(!said.stdout.contains("agent"), "the trace is among the results: {}", said.stdout);
-    let mut conversation = cluster.open(At::N3, At::N1, "cluster")?;
+    let mut conversation = cluster.open(NodeId::N3, NodeId::N1, "cluster")?;
     conversation.send(&json!({ "method": "acp.cluster.GetStatus", "parameters": {}, "acp.ctx": { "trace": true } }))?;
     let reply = conversation.receive()?.context("no answer")?;
     let traced = &reply["acp.trace"];
@@ -76,9 +76,9 @@ fn relayed(cluster: &Cluster) -> Result<()> {
     called?;
     cluster.wait_united()?;
     wait_for("n1 to be asked to lead", LIMIT, || {
-        cluster.run(At::N1, &["hub", "transfer", "n1"]).map_err(|error| format!("{error:#}"))
+        cluster.run(NodeId::N1, &["hub", "transfer", "n1"]).map_err(|error| format!("{error:#}"))
     })?;
-    cluster.run(At::N1, &["cluster", "voters", "1"])?;
+    cluster.run(NodeId::N1, &["cluster", "voters", "1"])?;
     let called = wait_controllers(cluster, &["n1"]).and_then(|()| {
         view::seen_from_everywhere(cluster)?;
         block(cluster, true)?;
@@ -86,7 +86,7 @@ fn relayed(cluster: &Cluster) -> Result<()> {
         block(cluster, false)?;
         called
     });
-    cluster.run(At::N1, &["cluster", "voters", "3"])?;
+    cluster.run(NodeId::N1, &["cluster", "voters", "3"])?;
     called?;
     cluster.wait_united()
 }
@@ -94,7 +94,7 @@ fn relayed(cluster: &Cluster) -> Result<()> {
 /// Waits until every node lists these controllers.
 fn wait_controllers(cluster: &Cluster, names: &[&str]) -> Result<()> {
     wait_for(&format!("{names:?} to be the controllers"), LIMIT, || {
-        At::ALL.into_iter().try_for_each(|at| {
+        NodeId::ALL.into_iter().try_for_each(|at| {
             let listed = cluster.call(at, "agent", "acp.agent.ListMembers", json!({}));
             let listed = listed.map_err(|error| format!("{error:#}"))?;
             let nodes = listed["nodes"].as_array().cloned().unwrap_or_default();
@@ -108,7 +108,7 @@ fn wait_controllers(cluster: &Cluster, names: &[&str]) -> Result<()> {
 /// All three nodes are controllers, and n3 keeps voting although nobody can connect to it.
 fn over_its_own_link(cluster: &Cluster) -> Result<()> {
     wait_for("n2 to reach n3 over the link of n3, which is ready", LIMIT, || {
-        let said = cluster.acpctl(At::N2, &["--node", "n3", "--trace", "--timeout", "8s", "status"]);
+        let said = cluster.acpctl(NodeId::N2, &["--node", "n3", "--trace", "--timeout", "8s", "status"]);
         let said = said.map_err(|error| format!("{error:#}"))?;
         if said.status == 0 && said.stderr.contains("relayed") { Ok(()) } else { Err(format!("{said:?}")) }
     })
@@ -121,7 +121,7 @@ fn block(cluster: &Cluster, is_blocked: bool) -> Result<()> {
          add rule inet blocked input tcp dport {AGENT_PORT} drop"
     );
     let rule = if is_blocked { rule.as_str() } else { "delete table inet blocked" };
-    cluster.layout(At::N3).namespace().run(|| {
+    cluster.layout(NodeId::N3).namespace().run(|| {
         let out = Command::new("nft").arg(rule).output().context("cannot run nft")?;
         ensure!(out.status.success(), "nft: {}", String::from_utf8_lossy(&out.stderr));
         Ok(())
@@ -131,20 +131,21 @@ fn block(cluster: &Cluster, is_blocked: bool) -> Result<()> {
 fn through_the_relay(cluster: &Cluster) -> Result<()> {
     // It takes a moment to detect that existing links to n3 are dead. Until then, a call may time out.
     wait_for("n2 to reach n3 through n1", LIMIT, || {
-        let said = cluster.acpctl(At::N2, &["--node", "n3", "--trace", "--timeout", "8s", "status"]);
+        let said = cluster.acpctl(NodeId::N2, &["--node", "n3", "--trace", "--timeout", "8s", "status"]);
         let said = said.map_err(|error| format!("{error:#}"))?;
         let is_relayed = said.status == 0 && said.stderr.contains("relayed") && said.stderr.contains("n1");
         if is_relayed { Ok(()) } else { Err(format!("{said:?}")) }
     })?;
-    let asked = json!({ "service": "cluster", "node": "n3", "key": cluster.root_key(At::N2)? });
-    let mut conversation = cluster.ask_to_open(At::N2, &asked)?.map_err(|refused| anyhow::anyhow!("{refused:?}"))?;
+    let asked = json!({ "service": "cluster", "node": "n3", "key": cluster.root_key(NodeId::N2)? });
+    let mut conversation =
+        cluster.ask_to_open(NodeId::N2, &asked)?.map_err(|refused| anyhow::anyhow!("{refused:?}"))?;
     for _call in 0..20 {
         let reply = conversation.call("acp.cluster.GetStatus", json!({}))?;
         ensure!(reply["error"].is_null(), "a relayed call: {reply}");
     }
     // n1 must not act for others: without a key, nothing is forwarded, not even calls that any node may make.
     let asked = json!({ "service": "agent", "node": "n3" });
-    match cluster.ask_to_open(At::N2, &asked)? {
+    match cluster.ask_to_open(NodeId::N2, &asked)? {
         Err(_turned_away) => {}
         Ok(mut conversation) => {
             let answered = answer(conversation.call("acp.daemon.GetHealth", json!({}))?);
@@ -152,8 +153,10 @@ fn through_the_relay(cluster: &Cluster) -> Result<()> {
         }
     }
     // n1 itself reaches n3 over the same link, with the permissions of a node.
-    let said = cluster
-        .acpctl(At::N1, &["--node", "n3", "--timeout", &format!("{}s", Duration::from_secs(8).as_secs()), "status"])?;
+    let said = cluster.acpctl(
+        NodeId::N1,
+        &["--node", "n3", "--timeout", &format!("{}s", Duration::from_secs(8).as_secs()), "status"],
+    )?;
     ensure!(said.status == 0, "n1 does not reach n3: {}", said.stderr);
     Ok(())
 }

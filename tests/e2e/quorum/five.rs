@@ -13,7 +13,7 @@ use std::{
 use acp_base::Mutex;
 use acp_dev_lab::{Lab, Member, MemberName, Plan, Quorum, quorum_of};
 use acp_dev_testkit::{
-    node::{self, Said},
+    node::{self, CommandOutput},
     objects,
     process::Identity,
     varlink::{self, Conversation},
@@ -81,7 +81,7 @@ impl Five {
     }
 
     /// Runs `acpctl` on a node.
-    pub(crate) fn acpctl(&self, number: usize, arguments: &[&str]) -> Result<Said> {
+    pub(crate) fn acpctl(&self, number: usize, arguments: &[&str]) -> Result<CommandOutput> {
         node::acpctl(&self.member(number).layout, arguments)
     }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::five::{Five, LIMIT, NODES, ask};
 use crate::{
-    cluster::{Refused, granted},
+    cluster::{CallError, granted},
     soak::Random,
 };
 
@@ -191,7 +191,7 @@ impl Client<'_> {
         }
     }
 
-    fn ask(&mut self, method: &str, parameters: &Value) -> Result<Result<Value, Refused>> {
+    fn ask(&mut self, method: &str, parameters: &Value) -> Result<Result<Value, CallError>> {
         ask(self.connected()?, PATIENCE, method, parameters)
     }
 

@@ -17,14 +17,15 @@ pub(crate) const CASES: &[Case<Five>] =
 
 /// Failure of the leader.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum LeaderFault {
     HubKilled,
     HubFrozen,
     NodeKilled,
     CutOff,
 }
 
-const FATES: [Fate; 4] = [Fate::HubKilled, Fate::HubFrozen, Fate::NodeKilled, Fate::CutOff];
+const FATES: [LeaderFault; 4] =
+    [LeaderFault::HubKilled, LeaderFault::HubFrozen, LeaderFault::NodeKilled, LeaderFault::CutOff];
 
 /// Number of rounds with each failure, unless [`ROUNDS`] is set.
 const ROUNDS_IN_THE_GATE: usize = 1;
@@ -60,14 +61,14 @@ fn leader_lost(five: &Five) -> Result<()> {
 }
 
 /// Causes the failure, waits for the next confirmed write, and repairs it. Returns the time without writes.
-fn meets(five: &Five, registers: &Registers<'_>, fate: Fate) -> Result<Duration> {
+fn meets(five: &Five, registers: &Registers<'_>, fate: LeaderFault) -> Result<Duration> {
     let leader = five.leader()?;
     match fate {
-        Fate::HubKilled => {
+        LeaderFault::HubKilled => {
             five.unit(leader, "hub")?.signal(Signal::KILL)?;
             registers.wait_acknowledged(LIMIT)
         }
-        Fate::HubFrozen => {
+        LeaderFault::HubFrozen => {
             let hub = five.unit(leader, "hub")?;
             hub.signal(Signal::STOP)?;
             let took = registers.wait_acknowledged(LIMIT);
@@ -77,13 +78,13 @@ fn meets(five: &Five, registers: &Registers<'_>, fate: Fate) -> Result<Duration>
             }
             took
         }
-        Fate::NodeKilled => {
+        LeaderFault::NodeKilled => {
             five.kill(leader)?;
             let took = registers.wait_acknowledged(LIMIT);
             five.start_again(leader)?;
             took
         }
-        Fate::CutOff => {
+        LeaderFault::CutOff => {
             five.cut(&groups(&[&[leader], &others(&[leader])]))?;
             let took = registers.wait_acknowledged(LIMIT);
             five.heal()?;

@@ -2,7 +2,7 @@
 
 use acp_dev_testkit::{
     Layout,
-    node::{self, Said},
+    node::{self, CommandOutput},
 };
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
@@ -68,7 +68,7 @@ pub(super) fn must(layout: &Layout, words: &[String]) -> Result<()> {
     Ok(())
 }
 
-fn failure(said: &Said) -> Result<Answer> {
+fn failure(said: &CommandOutput) -> Result<Answer> {
     let found = said.stderr.lines().rev().find_map(|line| serde_json::from_str::<Value>(line).ok());
     let text = |key: &str| found.as_ref().and_then(|error| error[key].as_str().map(str::to_owned));
     let why = || format!("acpctl ended with {} and said {:?}", said.status, said.stderr);

@@ -35,7 +35,7 @@ const RESTORED_MAX: usize = 6;
 
 /// Operation of a round.
 #[derive(Clone, Copy, Debug)]
-enum Deed {
+enum BackupOperation {
     BackUp,
     Restore,
     Copy,
@@ -44,8 +44,14 @@ enum Deed {
     FillUp,
 }
 
-const WEIGHTS: [(u64, Deed); 6] =
-    [(6, Deed::BackUp), (3, Deed::Restore), (2, Deed::Copy), (1, Deed::Delete), (2, Deed::Prune), (2, Deed::FillUp)];
+const WEIGHTS: [(u64, BackupOperation); 6] = [
+    (6, BackupOperation::BackUp),
+    (3, BackupOperation::Restore),
+    (2, BackupOperation::Copy),
+    (1, BackupOperation::Delete),
+    (2, BackupOperation::Prune),
+    (2, BackupOperation::FillUp),
+];
 
 struct Soak<'a> {
     world: &'a World,
@@ -121,20 +127,20 @@ fn run(world: &World, space: &Mount, plan: Plan) -> Result<String> {
 }
 
 impl Soak<'_> {
-    fn perform(&mut self, deed: Deed) -> Result<()> {
+    fn perform(&mut self, deed: BackupOperation) -> Result<()> {
         let known: Vec<String> = self.known.keys().cloned().collect();
         let chosen = self.random.pick(&known).cloned();
         match (deed, chosen) {
-            (Deed::BackUp, _) | (_, None) => self.back_up(),
-            (Deed::Restore, Some(id)) => self.restore(&id),
-            (Deed::Copy, Some(id)) => self.copy(&id),
-            (Deed::Delete, Some(id)) => {
+            (BackupOperation::BackUp, _) | (_, None) => self.back_up(),
+            (BackupOperation::Restore, Some(id)) => self.restore(&id),
+            (BackupOperation::Copy, Some(id)) => self.copy(&id),
+            (BackupOperation::Delete, Some(id)) => {
                 self.patiently(&["--yes", "backup", "delete", "nas/safe", &id])?;
                 self.known.remove(&id);
                 Ok(())
             }
-            (Deed::Prune, Some(_)) => self.prune(),
-            (Deed::FillUp, Some(_)) => {
+            (BackupOperation::Prune, Some(_)) => self.prune(),
+            (BackupOperation::FillUp, Some(_)) => {
                 self.space.fill()?;
                 self.guest_writes()?;
                 let full = self.world.node.acpctl(&["backup", "create", "nas/safe"])?;

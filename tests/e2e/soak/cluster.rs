@@ -25,14 +25,14 @@ use acp_dev_testkit::{node, wait_for};
 use anyhow::{Context as _, Result, bail};
 
 use self::{
-    faults::{Standing, Strike},
+    faults::{ActiveFaults, InjectedFault},
     guests::Guests,
     sites::Sites,
     specs::Specs,
 };
 use super::{
-    Plan, What,
-    load::{self, Door, Shared},
+    Plan, SoakKind,
+    load::{self, NodeAccess, Shared},
     look,
     model::{Kind, Model},
     random::Random,
@@ -67,7 +67,7 @@ const CONDUCTOR: u64 = 0;
 const SPECS_FROM: u64 = 100;
 
 fn seed_1(five: &Five) -> Result<()> {
-    run(five, Plan { what: What::Cluster, time: SHORT, seed: 1 }, &Sites::few(), &|_line| {}).map(drop)
+    run(five, Plan { what: SoakKind::Cluster, time: SHORT, seed: 1 }, &Sites::few(), &|_line| {}).map(drop)
 }
 
 /// Runs the soak test on its own cluster.
@@ -160,7 +160,7 @@ impl<'a> Soak<'a> {
         thread::scope(|scope| {
             for (client, home) in self.sites.clients.iter().enumerate() {
                 let random = Random::stream(plan.seed, u64::try_from(client).unwrap_or_default() + 1);
-                let door = Door::any(&self.five.member(*home).layout, format!("n{home}"), entries.clone());
+                let door = NodeAccess::any(&self.five.member(*home).layout, format!("n{home}"), entries.clone());
                 scope.spawn(move || load::work(&door, &self.shared, client, random));
             }
             for client in 0..specs::CLIENTS {
@@ -168,7 +168,7 @@ impl<'a> Soak<'a> {
                 scope.spawn(move || self.specs.work(self.five, &self.shared, client, random));
             }
             scope.spawn(|| self.guests.watch(&self.shared.journal, &self.shared.stop));
-            let mut standing = Standing::default();
+            let mut standing = ActiveFaults::default();
             let result = self.break_things(plan, &mut standing, say);
             self.shared.stop.end();
             // Clients can only complete their last operations if a node responds.
@@ -176,7 +176,7 @@ impl<'a> Soak<'a> {
         })
     }
 
-    fn break_things(&self, plan: Plan, standing: &mut Standing, say: &dyn Fn(&str)) -> Result<()> {
+    fn break_things(&self, plan: Plan, standing: &mut ActiveFaults, say: &dyn Fn(&str)) -> Result<()> {
         let mut random = Random::stream(plan.seed, CONDUCTOR);
         let journal = &self.shared.journal;
         let began = Instant::now();
@@ -202,9 +202,9 @@ impl<'a> Soak<'a> {
         self.agree()
     }
 
-    fn strike(&self, standing: &mut Standing, random: &mut Random, say: &dyn Fn(&str)) -> Result<()> {
+    fn strike(&self, standing: &mut ActiveFaults, random: &mut Random, say: &dyn Fn(&str)) -> Result<()> {
         let journal = &self.shared.journal;
-        let Strike { kind, hit } = standing.strike(self, random)?;
+        let InjectedFault { kind, hit } = standing.strike(self, random)?;
         if let Some(hit) = hit {
             journal.fault(kind, Duration::ZERO);
             journal.note(&format!("fault {kind}: {hit}"));

@@ -16,11 +16,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 use super::{
     Plan, failpoints,
     faults::{self, Fault},
-    load::{self, Door, Shared},
+    load::{self, NodeAccess, Shared},
     look,
     model::{Kind, Model},
     random::Random,
-    tight::{self, Tight},
+    tight::{self, SmallFileSystem},
     verify,
     witness::Witness,
 };
@@ -52,7 +52,7 @@ pub(super) struct Soak<'a> {
     pub(super) world: &'a World,
     pub(super) shared: Shared,
     pub(super) witness: Witness,
-    pub(super) tight: Tight,
+    pub(super) tight: SmallFileSystem,
     /// Systems whose guests were ended by a failure since the last complete comparison.
     hurt: Mutex<BTreeSet<String>>,
     /// Last known index of the log.
@@ -83,7 +83,7 @@ impl<'a> Soak<'a> {
         let disk = world.scratch("soak")?.join("disk.raw");
         fs::write(&disk, boot_disk())?;
         let disk = disk.to_str().context("a path without strange characters")?.to_owned();
-        let tight = Tight::make(world)?;
+        let tight = SmallFileSystem::make(world)?;
         let soak = Self {
             world,
             witness: Witness::make(world)?,
@@ -114,7 +114,7 @@ impl<'a> Soak<'a> {
         thread::scope(|scope| {
             for client in 0..load::CLIENTS {
                 let random = Random::stream(plan.seed, u64::try_from(client).unwrap_or_default() + 1);
-                let door = Door::own(self.world.node.layout());
+                let door = NodeAccess::own(self.world.node.layout());
                 scope.spawn(move || load::work(&door, &self.shared, client, random));
             }
             scope.spawn(|| self.witness.watch(self.world, &self.shared.journal, &self.shared.stop));
@@ -224,7 +224,7 @@ impl<'a> Soak<'a> {
             load::delete_all(self.world.node.layout(), &mut model.lock())?;
         }
         self.witness.end(self.world)?;
-        Tight::end(self.world)?;
+        SmallFileSystem::end(self.world)?;
         let layout = self.world.node.layout();
         wait_for("nothing to be left", AGREE_LIMIT, || {
             let left = verify::leftovers(layout).map_err(|error| format!("{error:#}"))?;

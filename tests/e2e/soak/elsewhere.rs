@@ -12,9 +12,9 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use acp_dev_testkit::wait_for;
 use anyhow::{Context as _, Result, bail};
 
-use super::{Plan, What, random::Random, records};
+use super::{Plan, SoakKind, random::Random, records};
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     harness::Stage as _,
     nodes::last_tick,
     world::World,
@@ -26,7 +26,7 @@ const COUNT_LIMIT: Duration = Duration::from_secs(240);
 /// Runs the soak test on its own cluster.
 #[expect(clippy::print_stdout, reason = "the output contains the results")]
 pub(super) fn run_alone(plan: Plan) -> ExitCode {
-    let what = if plan.what == What::Move { "move" } else { "ha" };
+    let what = if plan.what == SoakKind::Move { "move" } else { "ha" };
     println!("soak of guests that change their node, {} rounds with seed {}", plan.rounds(), plan.seed);
     match run_on_own_cluster(plan) {
         Ok(said) => {
@@ -52,8 +52,10 @@ fn run_on_own_cluster(plan: Plan) -> Result<String> {
     let cluster = Cluster::start()?;
     let mut random = Random::stream(plan.seed, 0);
     let result = match plan.what {
-        What::Move => moves::run(&cluster, plan.rounds(), &mut random),
-        What::Ha | What::Node | What::Cluster | What::Backup => failover::run(&cluster, plan.rounds(), &mut random),
+        SoakKind::Move => moves::run(&cluster, plan.rounds(), &mut random),
+        SoakKind::Ha | SoakKind::Node | SoakKind::Cluster | SoakKind::Backup => {
+            failover::run(&cluster, plan.rounds(), &mut random)
+        }
     };
     if result.is_err() {
         println!("{}", cluster.evidence("soak::elsewhere"));
@@ -70,7 +72,7 @@ fn program(cluster: &Cluster) -> Result<String> {
 }
 
 /// Waits until the guest has counted beyond a number on this node. Returns the last number.
-fn counts_beyond(cluster: &Cluster, at: At, name: &str, number: u64) -> Result<u64> {
+fn counts_beyond(cluster: &Cluster, at: NodeId, name: &str, number: u64) -> Result<u64> {
     wait_for(&format!("{name} to count on {} beyond {number}", at.name()), COUNT_LIMIT, || {
         let tick = last_tick(cluster, at, name).map_err(|error| format!("{error:#}"))?;
         if tick > number { Ok(tick) } else { Err(tick.to_string()) }
@@ -78,6 +80,6 @@ fn counts_beyond(cluster: &Cluster, at: At, name: &str, number: u64) -> Result<u
 }
 
 /// Returns a node that is none of these.
-fn bystander(not: &[At]) -> At {
-    At::ALL.into_iter().find(|at| !not.contains(at)).unwrap_or(At::N1)
+fn bystander(not: &[NodeId]) -> NodeId {
+    NodeId::ALL.into_iter().find(|at| !not.contains(at)).unwrap_or(NodeId::N1)
 }

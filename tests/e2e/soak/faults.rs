@@ -262,7 +262,7 @@ fn in_namespace(world: &World, program: &str, words: &[&str]) -> Result<String> 
     world.node.layout().namespace().run(run)
 }
 
-fn network(world: &World, name: &str) -> Result<look::Seen> {
+fn network(world: &World, name: &str) -> Result<look::ObservedObject> {
     let objects = patiently("the list of objects", || look::objects(world.node.layout()))?;
     let found = objects.into_iter().find(|seen| seen.kind == "network" && seen.name == name);
     found.with_context(|| format!("the network {name} is lost"))

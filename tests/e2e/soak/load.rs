@@ -17,7 +17,7 @@ use super::{
     ask::{Answer, ask, must},
     journal::Journal,
     look,
-    model::{Belief, Item, Kind, Model, Power, Verb},
+    model::{Existence, Item, Kind, Model, Power, Verb},
     random::Random,
     stop::Stop,
 };
@@ -61,7 +61,7 @@ impl Shared {
 
 /// Access of a client to the node that has its objects.
 #[derive(Clone, Debug)]
-pub(super) struct Door {
+pub(super) struct NodeAccess {
     home: Layout,
     /// Name of that node, if requests are sent through other nodes.
     name: Option<String>,
@@ -69,7 +69,7 @@ pub(super) struct Door {
     asked: Vec<Layout>,
 }
 
-impl Door {
+impl NodeAccess {
     /// Sends requests to the node itself.
     pub(super) fn own(home: &Layout) -> Self {
         Self { home: home.clone(), name: None, asked: vec![home.clone()] }
@@ -92,7 +92,7 @@ impl Door {
 }
 
 /// Sends operations until the soak test ends or an answer contradicts a confirmed operation.
-pub(super) fn work(door: &Door, shared: &Shared, client: usize, mut random: Random) {
+pub(super) fn work(door: &NodeAccess, shared: &Shared, client: usize, mut random: Random) {
     while !shared.stop.wait_for_end(Duration::ZERO) {
         if shared.is_away.load(Ordering::SeqCst) {
             shared.stop.wait_for_end(AWAY_PAUSE);
@@ -109,7 +109,7 @@ pub(super) fn work(door: &Door, shared: &Shared, client: usize, mut random: Rand
     }
 }
 
-fn operate(door: &Door, shared: &Shared, client: usize, model: &mut Model, random: &mut Random) -> Result<()> {
+fn operate(door: &NodeAccess, shared: &Shared, client: usize, model: &mut Model, random: &mut Random) -> Result<()> {
     let Some((at, verb)) = random.weighed(&model.choices()) else {
         shared.stop.wait_for_end(AWAY_PAUSE);
         return Ok(());
@@ -176,7 +176,7 @@ impl Plan {
         let line = match (verb, item.kind) {
             (Verb::Create, Kind::System) => {
                 let own = model.items.iter().find(|item| item.kind == Kind::Network);
-                let own = own.filter(|own| own.belief == Belief::Present && random.below(2) == 0);
+                let own = own.filter(|own| own.belief == Existence::Present && random.below(2) == 0);
                 let network = own.map_or("default", |own| own.name.as_str());
                 plan.network = Some(network.to_owned());
                 format!("system create {name} --image demo --memory 64MiB --network {network}")
@@ -237,7 +237,7 @@ pub(super) fn delete_all(layout: &Layout, model: &mut Model) -> Result<()> {
         Kind::Volume => 1,
         Kind::Image | Kind::Network => 2,
     };
-    let mut left: Vec<_> = model.items.drain(..).filter(|item| item.belief == Belief::Present).collect();
+    let mut left: Vec<_> = model.items.drain(..).filter(|item| item.belief == Existence::Present).collect();
     left.sort_by_key(|item| rank(item.kind));
     while !left.is_empty() {
         let is_source = |name: &String| left.iter().any(|other| other.source.as_ref() == Some(name));

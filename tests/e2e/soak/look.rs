@@ -14,7 +14,7 @@ const BATCHES_MAX: usize = 1_000;
 
 /// Object with its reported status.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct ObservedObject {
     pub(super) kind: String,
     pub(super) name: String,
     pub(super) uid: String,
@@ -23,7 +23,7 @@ pub(super) struct Seen {
     pub(super) status: Value,
 }
 
-impl Seen {
+impl ObservedObject {
     /// Returns the UID without dashes, as in the names of units and files.
     pub(super) fn simple(&self) -> String {
         self.uid.replace('-', "")
@@ -35,7 +35,7 @@ impl Seen {
 }
 
 /// Returns every object of every kind.
-pub(super) fn objects(layout: &Layout) -> Result<Vec<Seen>> {
+pub(super) fn objects(layout: &Layout) -> Result<Vec<ObservedObject>> {
     let mut conversation = Conversation::open(&layout.socket("cluster"))?;
     conversation.send(&json!({ "method": "acp.cluster.List", "parameters": {}, "more": true }))?;
     let mut found = Vec::new();
@@ -53,11 +53,11 @@ pub(super) fn objects(layout: &Layout) -> Result<Vec<Seen>> {
     bail!("more than {BATCHES_MAX} batches of objects")
 }
 
-fn seen(object: &Value) -> Option<Seen> {
+fn seen(object: &Value) -> Option<ObservedObject> {
     let text = |key: &str| object[key].as_str().map(str::to_owned);
     let status = object["slots"].as_array()?.iter().filter(|slot| slot["facet"] == "status");
     let newest = status.min_by_key(|slot| slot["age_ms"].as_u64());
-    Some(Seen {
+    Some(ObservedObject {
         kind: text("kind")?,
         name: text("name")?,
         uid: text("uid")?,

@@ -38,12 +38,12 @@ impl Kind {
 
 /// Expected existence of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Belief {
-    /// It must not exist.
+pub(super) enum Existence {
+    /// The object must not exist.
     Absent,
-    /// It must exist.
+    /// The object must exist.
     Present,
-    /// It may exist completely or not at all.
+    /// The object may exist completely or not at all.
     Unclear,
 }
 
@@ -57,7 +57,7 @@ pub(super) enum Power {
 
 /// Declaration as it was first read.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct FirstDeclaration {
     pub(super) uid: String,
     pub(super) version: u64,
     pub(super) spec: Value,
@@ -68,7 +68,7 @@ pub(super) struct Seen {
 pub(super) struct Item {
     pub(super) kind: Kind,
     pub(super) name: String,
-    pub(super) belief: Belief,
+    pub(super) belief: Existence,
     pub(super) power: Power,
     /// Network of a system.
     pub(super) network: Option<String>,
@@ -76,7 +76,7 @@ pub(super) struct Item {
     pub(super) source: Option<String>,
     /// Possible sizes of a volume in MiB. There are several after an expansion with an unknown result.
     pub(super) sizes: Vec<u64>,
-    pub(super) seen: Option<Seen>,
+    pub(super) seen: Option<FirstDeclaration>,
     /// Time since which the result of an operation is unknown. It may still be executed.
     pub(super) doubted: Option<Instant>,
     /// Process of a running system, if it is known.
@@ -88,7 +88,7 @@ impl Item {
         Self {
             kind,
             name,
-            belief: Belief::Absent,
+            belief: Existence::Absent,
             power: Power::Off,
             network: None,
             source: None,
@@ -103,12 +103,12 @@ impl Item {
     pub(super) fn created(&mut self, answer: &Answer) -> Result<(), String> {
         self.power = Power::Off;
         self.belief = match answer {
-            Answer::Done => Belief::Present,
-            Answer::Failed { code, .. } if code == "AlreadyExists" && self.belief == Belief::Absent => {
+            Answer::Done => Existence::Present,
+            Answer::Failed { code, .. } if code == "AlreadyExists" && self.belief == Existence::Absent => {
                 return Err(format!("{} {} exists and must not", self.kind.noun(), self.name));
             }
-            Answer::Failed { is_unchanged: true, .. } => Belief::Absent,
-            Answer::Failed { .. } => Belief::Unclear,
+            Answer::Failed { is_unchanged: true, .. } => Existence::Absent,
+            Answer::Failed { .. } => Existence::Unclear,
         };
         Ok(())
     }
@@ -121,7 +121,7 @@ impl Item {
                 self.lost_unless_unclear()?;
                 self.forget();
             }
-            Answer::Failed { .. } => self.belief = Belief::Unclear,
+            Answer::Failed { .. } => self.belief = Existence::Unclear,
         }
         Ok(())
     }
@@ -161,7 +161,7 @@ impl Item {
     }
 
     fn lost_unless_unclear(&self) -> Result<(), String> {
-        if self.belief == Belief::Present {
+        if self.belief == Existence::Present {
             return Err(format!("{} {} was acknowledged and is lost", self.kind.noun(), self.name));
         }
         Ok(())
@@ -223,12 +223,12 @@ impl Model {
         all.filter(|(_, item)| !self.is_resting(item))
             .flat_map(|(at, item)| {
                 let verbs = match (item.belief, item.kind) {
-                    (Belief::Absent, Kind::Volume) => self.volume_makers(item),
-                    (Belief::Absent, _) => vec![(5, Verb::Create)],
-                    (Belief::Unclear, _) => vec![(5, Verb::Delete)],
-                    (Belief::Present, Kind::System) => self.power_verbs(item),
-                    (Belief::Present, Kind::Volume) => self.volume_verbs(item),
-                    (Belief::Present, Kind::Image | Kind::Network) => self.deletion(item),
+                    (Existence::Absent, Kind::Volume) => self.volume_makers(item),
+                    (Existence::Absent, _) => vec![(5, Verb::Create)],
+                    (Existence::Unclear, _) => vec![(5, Verb::Delete)],
+                    (Existence::Present, Kind::System) => self.power_verbs(item),
+                    (Existence::Present, Kind::Volume) => self.volume_verbs(item),
+                    (Existence::Present, Kind::Image | Kind::Network) => self.deletion(item),
                 };
                 verbs.into_iter().map(move |(weight, verb)| (weight, (at, verb)))
             })
@@ -243,7 +243,7 @@ impl Model {
     fn volume_makers(&self, item: &Item) -> Vec<(u64, Verb)> {
         let pool = |name: &str| name.split('/').next().map(str::to_owned);
         let sources = self.items.iter().enumerate().filter(|(_, source)| {
-            source.kind == Kind::Volume && source.belief == Belief::Present && pool(&source.name) == pool(&item.name)
+            source.kind == Kind::Volume && source.belief == Existence::Present && pool(&source.name) == pool(&item.name)
         });
         let clones = sources
             .flat_map(|(from, _)| [(3, Verb::Clone { from, linked: false }), (2, Verb::Clone { from, linked: true })]);
@@ -262,7 +262,7 @@ impl Model {
     fn is_used(&self, item: &Item) -> bool {
         let uses =
             |other: &Item| other.source.as_ref() == Some(&item.name) || other.network.as_ref() == Some(&item.name);
-        self.items.iter().any(|other| other.belief != Belief::Absent && uses(other))
+        self.items.iter().any(|other| other.belief != Existence::Absent && uses(other))
     }
 
     /// Only one system of a client runs at a time, because emulated guests use all available processor time.

@@ -22,11 +22,11 @@ const SIZE_MIB: u64 = 288;
 
 /// File system, which is unmounted when this is dropped.
 #[derive(Debug)]
-pub(super) struct Tight {
+pub(super) struct SmallFileSystem {
     mount: PathBuf,
 }
 
-impl Tight {
+impl SmallFileSystem {
     /// Mounts the file system and creates the pool on it.
     pub(super) fn make(world: &World) -> Result<Self> {
         let mount = world.scratch("soak")?.join("tight");
@@ -65,7 +65,7 @@ impl Tight {
     }
 }
 
-impl Drop for Tight {
+impl Drop for SmallFileSystem {
     fn drop(&mut self) {
         // A lazy unmount also works while a worker still uses the file system.
         if let Err(error) = run(Command::new("umount").arg("--lazy").arg(&self.mount)) {

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::{
     faults::DAEMONS,
-    look::{self, Seen},
-    model::{Belief, Item, Kind, Model, PREFIX, Power},
+    look::{self, ObservedObject},
+    model::{Existence, Item, Kind, Model, PREFIX, Power},
     tight,
 };
 use crate::world::units;
@@ -24,7 +24,7 @@ const SETTLED: [&str; 3] = ["stopped", "running", "failed"];
 /// Data of one comparison.
 struct Node<'a> {
     layout: &'a Layout,
-    objects: Vec<Seen>,
+    objects: Vec<ObservedObject>,
     units: Vec<Value>,
     links: Vec<String>,
 }
@@ -33,7 +33,7 @@ struct Node<'a> {
 /// on this node, as it reports them. `hurt` are the systems whose guests were ended by a failure, so they may be off.
 pub(super) fn differences<'a>(
     layout: &Layout,
-    objects: Vec<Seen>,
+    objects: Vec<ObservedObject>,
     models: impl Iterator<Item = &'a Model> + Clone,
     hurt: &BTreeSet<String>,
 ) -> Result<Vec<String>> {
@@ -53,7 +53,7 @@ pub(super) fn differences<'a>(
 }
 
 /// Updates the uncertain entries of the models, and adds the UIDs of the other objects.
-pub(super) fn learn<'a>(objects: &[Seen], models: impl Iterator<Item = &'a mut Model>) {
+pub(super) fn learn<'a>(objects: &[ObservedObject], models: impl Iterator<Item = &'a mut Model>) {
     for model in models {
         let rest = model.rest;
         let settled = |item: &&mut Item| item.doubted.is_none_or(|since| since.elapsed() >= rest);
@@ -66,10 +66,10 @@ pub(super) fn learn<'a>(objects: &[Seen], models: impl Iterator<Item = &'a mut M
     }
 }
 
-fn learn_item(item: &mut Item, seen: &Seen) {
-    item.belief = Belief::Present;
-    let Seen { uid, version, spec, .. } = seen.clone();
-    item.seen = Some(super::model::Seen { uid, version, spec });
+fn learn_item(item: &mut Item, seen: &ObservedObject) {
+    item.belief = Existence::Present;
+    let ObservedObject { uid, version, spec, .. } = seen.clone();
+    item.seen = Some(super::model::FirstDeclaration { uid, version, spec });
     match item.kind {
         Kind::System => {
             item.power = match (seen.status["intent"] == "on", seen.state() == "running") {
@@ -90,7 +90,7 @@ fn learn_item(item: &mut Item, seen: &Seen) {
     }
 }
 
-fn process(seen: &Seen) -> Option<Identity> {
+fn process(seen: &ObservedObject) -> Option<Identity> {
     Identity::of(i32::try_from(seen.status["pid"].as_i64()?).ok()?)
 }
 
@@ -107,7 +107,7 @@ pub(super) fn log(layout: &Layout, before: u64) -> Result<u64, String> {
 }
 
 impl Node<'_> {
-    fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Seen> {
+    fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a ObservedObject> {
         self.objects.iter().filter(move |seen| seen.kind == kind)
     }
 
@@ -115,10 +115,10 @@ impl Node<'_> {
         let found = self.of_kind(item.kind.noun()).find(|seen| seen.name == item.name);
         let called = format!("{} {}", item.kind.noun(), item.name);
         match (item.belief, found) {
-            (Belief::Present, None) => vec![format!("{called} was acknowledged and is lost")],
-            (Belief::Absent, Some(seen)) => vec![format!("{called} exists, but must not exist: {}", seen.status)],
-            (Belief::Absent | Belief::Unclear, _) => Vec::new(),
-            (Belief::Present, Some(seen)) => {
+            (Existence::Present, None) => vec![format!("{called} was acknowledged and is lost")],
+            (Existence::Absent, Some(seen)) => vec![format!("{called} exists, but must not exist: {}", seen.status)],
+            (Existence::Absent | Existence::Unclear, _) => Vec::new(),
+            (Existence::Present, Some(seen)) => {
                 let mut wrong = declared(item, seen);
                 wrong.extend(match item.kind {
                     Kind::System => power(item, seen, hurt.contains(&item.name)),
@@ -216,7 +216,7 @@ impl Node<'_> {
         }
         let root = self.layout.state().join("network/dhcp");
         let expected = self.of_kind("network").filter(|network| network.spec["dhcp"] == true);
-        wrong.extend(compare("DHCP directories", &expected.map(Seen::simple).collect(), &look::names(&root)));
+        wrong.extend(compare("DHCP directories", &expected.map(ObservedObject::simple).collect(), &look::names(&root)));
         for network in self.of_kind("network") {
             let hosts = self.of_kind("system").flat_map(nics).filter(|nic| nic["network"] == network.name.as_str());
             let hosts = hosts.filter_map(|nic| Some(nic["mac"].as_str()?.replace(':', "-"))).collect();
@@ -241,7 +241,11 @@ impl Node<'_> {
             wrong.extend(compare(&format!("volumes of {}", pool.name), &volumes.map(str::to_owned).collect(), &files));
             let images = self.of_kind("image").filter(|image| image.spec["pool"] == pool.name.as_str());
             let files = look::names(&path.join("images"));
-            wrong.extend(compare(&format!("images of {}", pool.name), &images.map(Seen::simple).collect(), &files));
+            wrong.extend(compare(
+                &format!("images of {}", pool.name),
+                &images.map(ObservedObject::simple).collect(),
+                &files,
+            ));
             wrong.extend(compare(
                 &format!("staged files of {}", pool.name),
                 &BTreeSet::new(),
@@ -264,16 +268,16 @@ impl Node<'_> {
     }
 }
 
-fn nics(system: &Seen) -> impl Iterator<Item = &Value> {
+fn nics(system: &ObservedObject) -> impl Iterator<Item = &Value> {
     parts(system, "nics")
 }
 
-fn parts<'a>(system: &'a Seen, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+fn parts<'a>(system: &'a ObservedObject, field: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     system.spec[field].as_object().into_iter().flat_map(|parts| parts.values())
 }
 
 /// Checks that the declaration is the confirmed one.
-fn declared(item: &Item, seen: &Seen) -> Vec<String> {
+fn declared(item: &Item, seen: &ObservedObject) -> Vec<String> {
     let Some(before) = &item.seen else { return Vec::new() };
     let mut wrong = Vec::new();
     if before.uid != seen.uid {
@@ -288,7 +292,7 @@ fn declared(item: &Item, seen: &Seen) -> Vec<String> {
     wrong
 }
 
-fn power(item: &Item, seen: &Seen, is_hurt: bool) -> Option<String> {
+fn power(item: &Item, seen: &ObservedObject, is_hurt: bool) -> Option<String> {
     let status = &seen.status;
     let (is_on, is_running) = (status["intent"] == "on", seen.state() == "running");
     let contradicts = match item.power {
@@ -304,13 +308,13 @@ fn power(item: &Item, seen: &Seen, is_hurt: bool) -> Option<String> {
         .then(|| format!("was not touched and has another process than {before:?}: {status}"))
 }
 
-fn size(item: &Item, seen: &Seen) -> Option<String> {
+fn size(item: &Item, seen: &ObservedObject) -> Option<String> {
     let bytes = seen.status["size_bytes"].as_u64().unwrap_or_default();
     let fits = item.sizes.iter().any(|mib| mib << 20 == bytes) && seen.status["reason"] == "";
     (!fits).then(|| format!("must have {:?} MiB, but has {}", item.sizes, seen.status))
 }
 
-fn present(seen: &Seen) -> Option<String> {
+fn present(seen: &ObservedObject) -> Option<String> {
     (seen.status["present"] != true).then(|| format!("has no file: {}", seen.status))
 }
 

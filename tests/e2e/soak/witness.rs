@@ -25,7 +25,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 /// Results of the requests.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Watched {
+pub(super) struct WitnessReport {
     pub(super) pages: u64,
     pub(super) longest: Duration,
 }
@@ -36,7 +36,7 @@ pub(super) struct Witness {
     address: IpAddr,
     /// Its process; `None` while it may be missing.
     process: Mutex<Option<Identity>>,
-    watched: Mutex<Watched>,
+    watched: Mutex<WitnessReport>,
 }
 
 fn words(line: &str) -> Vec<String> {
@@ -80,7 +80,7 @@ impl Witness {
     }
 
     /// Returns the results so far.
-    pub(super) fn watched(&self) -> Watched {
+    pub(super) fn watched(&self) -> WitnessReport {
         *self.watched.lock()
     }
 

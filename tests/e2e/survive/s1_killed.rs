@@ -10,7 +10,7 @@ use acp_dev_testkit::{node, process, record::Record, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
-use self::counting::Counting;
+use self::counting::CountingGuest;
 use super::outage::{self, BACK_LIMIT, Subject};
 use crate::{
     harness::Case,
@@ -28,7 +28,7 @@ fn killed(world: &World) -> Result<()> {
     let subject = outage::started(world, "steady")?;
     let address = world.wait_greeting("steady", 1)?;
     subject.ask_for_volume()?;
-    let mut console = Counting::open(world, &subject)?;
+    let mut console = CountingGuest::open(world, &subject)?;
     let (times, visits) = visitor::visiting(world, address, || kill_each_way(world, &subject, &mut console))?;
     console.verify(world)?;
     let mut said = String::new();
@@ -44,13 +44,13 @@ fn killed(world: &World) -> Result<()> {
     world.delete("steady")
 }
 
-fn kill_each_way(world: &World, subject: &Subject<'_>, console: &mut Counting) -> Result<Times> {
+fn kill_each_way(world: &World, subject: &Subject<'_>, console: &mut CountingGuest) -> Result<Times> {
     let mut times = Times::new();
     for unit in subject.daemons() {
         times.push((unit.clone(), outage::kill(subject, &unit)?));
         survived(world, subject, console, &unit)?;
     }
-    for (what, kill) in [("framework", kill_framework as Way), ("guard", kill_guard), ("all", kill_all)] {
+    for (what, kill) in [("framework", kill_framework as KillMethod), ("guard", kill_guard), ("all", kill_all)] {
         times.push((what.to_owned(), kill(world, subject)?));
         survived(world, subject, console, what)?;
     }
@@ -58,9 +58,9 @@ fn kill_each_way(world: &World, subject: &Subject<'_>, console: &mut Counting) -
 }
 
 /// Function that kills several units at once. Returns the time until they work again.
-type Way = fn(&World, &Subject<'_>) -> Result<Duration>;
+type KillMethod = fn(&World, &Subject<'_>) -> Result<Duration>;
 
-fn survived(world: &World, subject: &Subject<'_>, console: &mut Counting, what: &str) -> Result<()> {
+fn survived(world: &World, subject: &Subject<'_>, console: &mut CountingGuest, what: &str) -> Result<()> {
     ensure!(subject.qemu.is_alive(), "the guest died with {what}");
     ensure!(
         Subject::of(&world.node, subject.name)?.qemu == subject.qemu,

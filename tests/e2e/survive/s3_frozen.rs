@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_dev_testkit::{
-    node::{Said, unit_name},
+    node::{CommandOutput, unit_name},
     process::Identity,
     wait_for,
 };
@@ -79,7 +79,7 @@ fn unheard(world: &World, arguments: &[&str]) -> Result<()> {
 }
 
 /// Runs `acpctl` with a short time limit. Returns the result and the duration.
-fn timed(world: &World, arguments: &[&str]) -> Result<(Said, Duration)> {
+fn timed(world: &World, arguments: &[&str]) -> Result<(CommandOutput, Duration)> {
     let started = Instant::now();
     let patience = format!("{}s", PATIENCE.as_secs());
     let said = world.node.acpctl(&[&["--timeout", &patience], arguments].concat())?;

@@ -1,7 +1,7 @@
 //! S6: full and read-only file systems. The cluster database, the logs and a pool of a separate node are on small file
 //! systems in memory. Disks that fail during a write are tested in `crates/io/store/tests`.
 
-use acp_dev_testkit::{Node, guard, mount::Mount, node::Said, process::Identity, wait_for};
+use acp_dev_testkit::{Node, guard, mount::Mount, node::CommandOutput, process::Identity, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -174,7 +174,7 @@ fn tried_twice(node: &Node) -> Result<Value> {
     })
 }
 
-fn ended(said: Said, status: i32) -> Result<String> {
+fn ended(said: CommandOutput, status: i32) -> Result<String> {
     ensure!(said.status == status, "it ended with {}, not {status}: {}{}", said.status, said.stdout, said.stderr);
     Ok(said.stderr)
 }

@@ -97,9 +97,9 @@ fn qemus(world: &World) -> Result<Vec<String>> {
 }
 
 /// Manually started QEMU. It ends when this is dropped.
-struct ByHand(Child);
+struct ManualQemu(Child);
 
-impl ByHand {
+impl ManualQemu {
     /// Starts QEMU, and returns when it has locked the disk. It only answers commands when all drives are open.
     /// Checking the disk with another QEMU tool would take the lock that this process needs.
     fn start(disk: &Path) -> Result<Self> {
@@ -122,7 +122,7 @@ impl ByHand {
     }
 }
 
-impl Drop for ByHand {
+impl Drop for ManualQemu {
     fn drop(&mut self) {
         // Ends the process if it is still running.
         drop(self.0.kill());
@@ -133,7 +133,7 @@ impl Drop for ByHand {
 /// A manually started QEMU uses the disk of a stopped system. The system cannot be started, and the message contains
 /// the reason.
 fn by_hand_first(world: &World, disk: &Path) -> Result<()> {
-    let by_hand = ByHand::start(disk)?;
+    let by_hand = ManualQemu::start(disk)?;
     let said = world.node.acpctl(&["system", "start", "one"])?;
     ensure!(said.status != 0, "a system was started on a disk that is used: {}", said.stdout);
     ensure!(

@@ -126,10 +126,10 @@ fn hosts_are_mended(world: &World) -> Result<()> {
 }
 
 /// Time of the removal, and the processes that used the sockets.
-type Removed = (Instant, Vec<(String, Identity)>);
+type SocketRemoval = (Instant, Vec<(String, Identity)>);
 
 /// Removes the sockets of a daemon, of a guest's monitor and of the framework.
-fn remove_sockets(world: &World, subject: &Subject<'_>) -> Result<Removed> {
+fn remove_sockets(world: &World, subject: &Subject<'_>) -> Result<SocketRemoval> {
     let units = ["hypervisor".to_owned(), subject.unit("vmm"), "framework".to_owned()];
     let before =
         units.into_iter().map(|unit| Ok((unit.clone(), subject.process(&unit)?))).collect::<Result<Vec<_>>>()?;
@@ -140,7 +140,7 @@ fn remove_sockets(world: &World, subject: &Subject<'_>) -> Result<Removed> {
     Ok((at, before))
 }
 
-fn sockets_are_mended(subject: &Subject<'_>, (at, before): Removed) -> Result<()> {
+fn sockets_are_mended(subject: &Subject<'_>, (at, before): SocketRemoval) -> Result<()> {
     for (unit, process) in before {
         within(&format!("{unit} is found again"), at, FRAMEWORK_ROUND, || subject.works(&unit, process))?;
     }

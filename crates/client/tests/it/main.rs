@@ -17,7 +17,7 @@ use acp_client::{
             self, Get, GetReply, GetStatus, List, ListReply, Status, Watch, WatchChange, WatchEvent, WatchReply,
         },
         hypervisor::{self, StartSystem},
-        jobs::{self, JobReply, Started},
+        jobs::{self, JobReply, StartedJob},
     },
     key_file,
     model::{
@@ -113,7 +113,7 @@ fn job(state: JobState) -> Job {
 fn add_hypervisor(nodes: &mut Nodes, node: &'static str) -> Arc<AtomicU32> {
     let watched = Arc::new(AtomicU32::new(0));
     let mut router = Router::new();
-    router.once::<StartSystem, _, _>(|_call| std::future::ready(Ok(Started::new(Uid::from_u128(7)))));
+    router.once::<StartSystem, _, _>(|_call| std::future::ready(Ok(StartedJob::new(Uid::from_u128(7)))));
     let mut routes = router.with(&watched);
     routes.stream::<jobs::Watch, _>(|count, _call, sink| {
         let is_last = count.fetch_add(1, Ordering::SeqCst) == 2;

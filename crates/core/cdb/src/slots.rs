@@ -1,11 +1,11 @@
 //! Slots: the status that reporters publish about objects. They are only kept in memory.
 //!
-//! Reporters on this node publish their slots directly. Slots from other nodes are stored by [`heard`]. Both have
+//! Reporters on this node publish their slots directly. Slots from other nodes are stored by [`remote`]. Both have
 //! limits of their own, so that neither can use up the room of the other.
 
 mod check;
-mod heard;
-mod said;
+mod outbound;
+mod remote;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,9 +22,9 @@ use crate::{
     state::State,
     view::{SlotRecord, SlotView},
 };
-pub(crate) use heard::Hearing;
-pub use heard::{RemoteSlot, RemoteValue};
-pub use said::{PendingSlots, SlotId};
+pub use outbound::{PendingSlots, SlotId};
+pub(crate) use remote::RemoteSlotOutcome;
+pub use remote::{RemoteSlot, RemoteValue};
 
 /// One slot in a publication.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,7 +74,7 @@ pub(crate) enum SlotEffect {
 
 /// Result of a publication.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Published {
+pub(crate) struct PublishOutcome {
     /// IDs for which no declared object exists.
     pub(crate) unknown: Vec<Uid>,
     /// Changes in the order of the reports.
@@ -140,7 +140,7 @@ pub struct Slots {
     /// Totals for reporters on this node; `heard` are those for other nodes.
     own: Totals,
     heard: Totals,
-    said: said::Unsent,
+    said: outbound::UnsentSlots,
     bytes_max: usize,
 }
 
@@ -159,7 +159,7 @@ impl Slots {
             reporters: BTreeMap::new(),
             own: Totals { slots: 0, bytes: 0, reported: 0 },
             heard: Totals { slots: 0, bytes: 0, reported: 0 },
-            said: said::Unsent::new(),
+            said: outbound::UnsentSlots::new(),
             bytes_max,
         }
     }
@@ -185,12 +185,12 @@ impl Slots {
 
     /// Returns the slots of an object.
     pub(crate) fn of(&self, holder: &Holder) -> Vec<SlotView> {
-        let view = |slot: &Arc<SlotRecord>| SlotView { slot: Arc::clone(slot), stood: self.stood_by(slot) };
+        let view = |slot: &Arc<SlotRecord>| SlotView { slot: Arc::clone(slot), stood: self.confirmed_at(slot) };
         holder.slots.values().map(view).collect()
     }
 
     /// Returns when a slot was published or last confirmed by a heartbeat. Heartbeats do not confirm measurements.
-    fn stood_by(&self, slot: &SlotRecord) -> BootInstant {
+    fn confirmed_at(&self, slot: &SlotRecord) -> BootInstant {
         let stood = self.reporters.get(&slot.reporter).and_then(|reporter| reporter.stood);
         let counts = |stood: &Heartbeat| {
             slot.facet == Facet::Status && stood.incarnation.is_none_or(|incarnation| incarnation == slot.incarnation)
@@ -231,7 +231,7 @@ impl Slots {
         now: BootInstant,
         reporter: &str,
         publication: Publication,
-    ) -> Result<Published, Refusal> {
+    ) -> Result<PublishOutcome, Refusal> {
         self.check_order(reporter, &publication)?;
         self.displace(reporter);
         let values = self.check_reports(state, &publication)?;
@@ -244,10 +244,10 @@ impl Slots {
             // A heartbeat only confirms slots of the same incarnation.
             known.stood = Some(Heartbeat { at: now, incarnation: Some(publication.incarnation) });
             self.said.confirm(&name);
-            return Ok(Published::default());
+            return Ok(PublishOutcome::default());
         }
         let mut stale = if publication.replace { known.slots.clone() } else { BTreeSet::new() };
-        let mut published = Published::default();
+        let mut published = PublishOutcome::default();
         for (report, value) in publication.reports.into_iter().zip(values) {
             let key = (report.uid, report.facet);
             if report.kind.is_declared() && state.get(report.uid).is_none_or(|record| record.kind != report.kind) {

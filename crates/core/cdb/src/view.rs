@@ -110,8 +110,8 @@ impl View {
     }
 
     /// Returns a value that serialises exactly like [`View::to_object`], without building JSON values first.
-    pub const fn rendered(&self, now: BootInstant) -> Rendered<'_> {
-        Rendered { view: self, now }
+    pub const fn rendered(&self, now: BootInstant) -> RenderedView<'_> {
+        RenderedView { view: self, now }
     }
 
     /// Removes the secrets from the spec.
@@ -171,12 +171,12 @@ impl SlotView {
 /// A view that serialises as an [`Object`]. Specs and slots are already JSON and only copied, so a list of 10,000
 /// objects takes a few milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub struct Rendered<'a> {
+pub struct RenderedView<'a> {
     view: &'a View,
     now: BootInstant,
 }
 
-impl Serialize for Rendered<'_> {
+impl Serialize for RenderedView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { view, now } = *self;
         let mut object = serializer.serialize_struct("Object", 6)?;

@@ -6,12 +6,12 @@ use std::{
 };
 
 use acp_base::{BootInstant, Name, Uid, WallTime, fnv1a};
-use acp_wire_api::monitor::{Affected, Line, Score, Severity, Step, Trouble};
+use acp_wire_api::monitor::{AffectedObjects, Line, Score, Severity, Step, Trouble};
 use acp_wire_model::{
     Kind,
     alarm::{AlarmSpec, MuteSpec},
     message::{ALARM, Message},
-    resource::About,
+    resource::KindInfo,
 };
 use serde_json::{Value, json};
 
@@ -202,7 +202,8 @@ fn begun(by: u64, line: &Line, trouble: &Trouble) -> AlarmSpec {
 
 /// Returns the description of the problem with the number of affected objects.
 fn text(trouble: &Trouble) -> String {
-    let affected: Vec<String> = trouble.with.iter().map(|Affected { kind, count }| counted(*count, *kind)).collect();
+    let affected: Vec<String> =
+        trouble.with.iter().map(|AffectedObjects { kind, count }| counted(*count, *kind)).collect();
     let affected = if affected.is_empty() { String::new() } else { format!("; also affects {}", affected.join(", ")) };
     let room = TEXT_MAX.saturating_sub(affected.chars().count());
     trouble.text.chars().filter(|c| !c.is_control()).take(room).chain(affected.chars()).collect()
@@ -288,7 +289,7 @@ fn lasted(seconds: u64) -> String {
 }
 
 fn counted(count: u32, kind: Kind) -> String {
-    match About::of(kind) {
+    match KindInfo::of(kind) {
         _ if count == 1 => format!("1 {kind}"),
         Some(about) => format!("{count} {}", about.plural),
         None => format!("{count} {kind}s"),

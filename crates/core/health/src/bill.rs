@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
-use acp_wire_api::monitor::{Affected, Cause, KindHealth, Line, Score, Severity, Trouble};
+use acp_wire_api::monitor::{AffectedObjects, Cause, KindHealth, Line, Score, Severity, Trouble};
 use acp_wire_model::Kind;
 
 use crate::{
-    Known, Question, Subject,
+    Question, RuleInput, Subject,
     blame::Roots,
     episodes::{Episode, Key, question},
     remedy,
@@ -26,7 +26,7 @@ const ERROR_POINTS: u32 = 5;
 const GRAVE_POINTS: u32 = 10;
 
 pub(crate) fn make(
-    known: &Known<'_>,
+    known: &RuleInput<'_>,
     roots: &Roots<'_>,
     episodes: &BTreeMap<Key, Episode>,
     causes: &BTreeMap<Question, Option<Cause>>,
@@ -121,13 +121,13 @@ fn trouble(
         since_ms: episode.since_ms,
         first_ms: episode.first_ms,
         cause,
-        with: affected.into_iter().map(|(kind, count)| Affected { kind, count }).collect(),
+        with: affected.into_iter().map(|(kind, count)| AffectedObjects { kind, count }).collect(),
         remedy: undo.into_iter().chain(finding.remedy.iter().cloned()).collect(),
     }
 }
 
 /// Returns the points of the most severe problem of each object.
-fn states<'a>(known: &Known<'_>, troubles: impl Iterator<Item = (&'a Key, u32)>) -> BTreeMap<Uid, u32> {
+fn states<'a>(known: &RuleInput<'_>, troubles: impl Iterator<Item = (&'a Key, u32)>) -> BTreeMap<Uid, u32> {
     let mut worst = BTreeMap::new();
     for (key, points) in troubles.filter(|(key, _)| known.subjects.contains_key(&key.2) || key.1 == Kind::Node) {
         let state: &mut u32 = worst.entry(key.2).or_default();
@@ -136,7 +136,7 @@ fn states<'a>(known: &Known<'_>, troubles: impl Iterator<Item = (&'a Key, u32)>)
     worst
 }
 
-fn kinds(known: &Known<'_>, states: &BTreeMap<Uid, u32>) -> Vec<KindHealth> {
+fn kinds(known: &RuleInput<'_>, states: &BTreeMap<Uid, u32>) -> Vec<KindHealth> {
     let online: BTreeSet<_> = known.nodes.iter().filter(|node| is_online(node)).map(|node| &node.node.name).collect();
     let is_out_of_reach = |subject: &Subject| {
         let is_away = subject.home.as_ref().is_some_and(|home| !online.is_empty() && !online.contains(home));

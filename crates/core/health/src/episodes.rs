@@ -11,7 +11,7 @@ use acp_wire_api::monitor::{Cause, Score};
 use acp_wire_model::Kind;
 
 use crate::{
-    Known,
+    RuleInput,
     alarms::named,
     bill,
     blame::Roots,
@@ -95,7 +95,7 @@ impl Health {
 
     /// Evaluates the current state. The wall clock time is corrected by the clocks of the other nodes and is only
     /// displayed.
-    pub fn judge(&mut self, now: BootInstant, wall: WallTime, known: &Known<'_>) -> Score {
+    pub fn judge(&mut self, now: BootInstant, wall: WallTime, known: &RuleInput<'_>) -> Score {
         let wall = known.measured.time(wall);
         self.follow_clock(now, wall);
         let mut seen = BTreeMap::new();
@@ -128,7 +128,7 @@ impl Health {
 
     /// Returns the accidents since the last evaluation. A service that restarts within milliseconds is never seen as
     /// stopped; only its restart count changes.
-    fn new_accidents(&mut self, known: &Known<'_>) -> Vec<Finding> {
+    fn new_accidents(&mut self, known: &RuleInput<'_>) -> Vec<Finding> {
         self.accidents.retain(|(uid, _), _| known.subjects.contains_key(uid));
         let all = known.subjects.values().flat_map(|subject| subject.accidents.iter().map(move |one| (subject, one)));
         let mut new = Vec::new();
@@ -143,7 +143,7 @@ impl Health {
     }
 
     /// Returns the time for the recurrence counter, multiplied by `haste`.
-    fn hurried(&self, now: BootInstant) -> BootInstant {
+    fn scaled_time(&self, now: BootInstant) -> BootInstant {
         BootInstant::from_nanos(now.as_nanos().saturating_mul(self.haste.into()))
     }
 
@@ -182,8 +182,8 @@ impl Health {
         self.causes.insert(question, cause);
     }
 
-    fn end_others(&mut self, now: BootInstant, seen: &BTreeMap<Key, Finding>, known: &Known<'_>) {
-        let (over, hurried) = (OVER / self.haste, self.hurried(now));
+    fn end_others(&mut self, now: BootInstant, seen: &BTreeMap<Key, Finding>, known: &RuleInput<'_>) {
+        let (over, hurried) = (OVER / self.haste, self.scaled_time(now));
         self.episodes.retain(|key, episode| {
             if seen.contains_key(key) {
                 return true;
@@ -213,7 +213,7 @@ impl Health {
         let hold = finding.rule.hold / self.haste;
         let raises = finding.strength == Strength::Raises;
         let since_ms = finding.since_ms.filter(|since| *since <= wall.0).unwrap_or(wall.0);
-        let hurried = self.hurried(now);
+        let hurried = self.scaled_time(now);
         let episode = match self.episodes.get_mut(&key) {
             Some(episode) => episode,
             None if raises => {
@@ -245,7 +245,7 @@ impl Health {
                 episode.recurrence.begin(hurried);
             }
         }
-        episode.recurrence.go_on(hurried);
+        episode.recurrence.extend(hurried);
         episode.recurs = finding.rule.counts_recurrences() && episode.recurrence.is_on(hurried);
         (episode.finding, episode.version) = (finding, version);
         episode.is_raised |= raises && (episode.recurs || now.since(episode.again) >= hold);

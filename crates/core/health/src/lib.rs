@@ -21,5 +21,5 @@ pub use alarms::{Alarm, Alarms, Order, is_muted, is_outdated, message, unmuted_m
 pub use episodes::{Health, Question};
 pub use measurements::Measurements;
 pub use remedy::examples;
-pub use rules::{Known, MAJORITY};
+pub use rules::{MAJORITY, RuleInput};
 pub use subject::{Subject, complaints};

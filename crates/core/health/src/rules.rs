@@ -11,7 +11,7 @@ use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
 use acp_wire_api::{
-    hub::{NodePresence, Standing},
+    hub::{MemberLiveness, NodePresence},
     monitor::Step,
 };
 use acp_wire_model::{
@@ -32,12 +32,12 @@ use crate::{
     Measurements, Subject,
     blame::names,
     remedy,
-    subject::{Complaint, Mend},
+    subject::{Complaint, RemedyKind},
 };
 
 /// Data that the rules evaluate.
 #[derive(Clone, Copy, Debug)]
-pub struct Known<'a> {
+pub struct RuleInput<'a> {
     /// Objects, without measurements.
     pub subjects: &'a BTreeMap<Uid, Subject>,
     /// Members as judged by the control plane. Empty while it does not answer.
@@ -185,7 +185,7 @@ pub(crate) struct Finding {
 }
 
 /// Returns all problems at this instant.
-pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &Known<'_>) -> Vec<Finding> {
+pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     let mut found: Vec<Finding> = known.nodes.iter().filter_map(|node| away(known, node)).collect();
     found.extend(majority(known));
     found.extend(known.subjects.values().flat_map(|subject| complaints(known, subject)));
@@ -222,16 +222,16 @@ fn of_node(rule: Rule, strength: Strength, (uid, name): (Uid, &Name), text: Stri
 /// Returns whether a member is online. Until the leader has a verdict, an open session is sufficient.
 pub(crate) fn is_online(node: &NodePresence) -> bool {
     match node.judged.as_ref().map(|judged| judged.standing) {
-        None | Some(Standing::Unknown) => node.online,
-        Some(standing) => standing == Standing::Online,
+        None | Some(MemberLiveness::Unknown) => node.online,
+        Some(standing) => standing == MemberLiveness::Online,
     }
 }
 
-fn away(known: &Known<'_>, node: &NodePresence) -> Option<Finding> {
+fn away(known: &RuleInput<'_>, node: &NodePresence) -> Option<Finding> {
     if node.node.parked || is_online(node) {
         return None;
     }
-    let judged = node.judged.as_ref().filter(|judged| judged.standing != Standing::Unknown);
+    let judged = node.judged.as_ref().filter(|judged| judged.standing != MemberLiveness::Unknown);
     let text = match judged {
         Some(judged) => format!("it is {}: {}", judged.standing.word(), judged.evidence),
         None if !known.degraded.is_empty() => "this side does not receive its datagrams".to_owned(),
@@ -251,19 +251,21 @@ fn away(known: &Known<'_>, node: &NodePresence) -> Option<Finding> {
 
 /// Returns a hint and the command that brings a member back. If the cause is unknown, the operator should start the
 /// host or park the node.
-fn recovery(known: &Known<'_>, node: &NodePresence, agent: Option<&Complaint>) -> (String, Vec<Step>) {
+fn recovery(known: &RuleInput<'_>, node: &NodePresence, agent: Option<&Complaint>) -> (String, Vec<Step>) {
     let name = &node.node.name;
     let standing = node.judged.as_ref().map(|judged| judged.standing);
     // With such a wrong clock, all certificates appear invalid. The node renews its own once the clock is correct.
     let offset = known.measured.clocks.get(name).filter(|_| is_clock_wrong(known, name));
-    if let Some(offset) = offset.filter(|_| standing != Some(Standing::Down)) {
+    if let Some(offset) = offset.filter(|_| standing != Some(MemberLiveness::Down)) {
         return (format!("; {}", off(*offset)), vec![remedy::set_clock(name)]);
     }
     match agent.map(|said| said.mend) {
         _ if agent.is_some_and(|said| said.text.contains(EXPIRED)) => (String::new(), renewal(known, name)),
-        Some(Mend::Start) if standing != Some(Standing::Down) => (String::new(), vec![remedy::start_agent(name)]),
+        Some(RemedyKind::Start) if standing != Some(MemberLiveness::Down) => {
+            (String::new(), vec![remedy::start_agent(name)])
+        }
         // The session is still open, so the node needs neither a start nor parking.
-        _ if standing == Some(Standing::Isolated) => (String::new(), vec![remedy::ways()]),
+        _ if standing == Some(MemberLiveness::Isolated) => (String::new(), vec![remedy::ways()]),
         // Parking requires a quorum.
         _ if !known.degraded.is_empty() => (String::new(), Vec::new()),
         _ => ("; start it, or park it if it should stay off".to_owned(), vec![remedy::park(name)]),
@@ -271,19 +273,19 @@ fn recovery(known: &Known<'_>, node: &NodePresence, agent: Option<&Complaint>) -
 }
 
 /// Returns the command that gives a node a new certificate if it cannot renew its own. It requires a controller.
-fn renewal(known: &Known<'_>, node: &Name) -> Vec<Step> {
+fn renewal(known: &RuleInput<'_>, node: &Name) -> Vec<Step> {
     let controller = known.nodes.iter().find(|one| one.node.controller && is_online(one));
     controller.map(|one| remedy::rejoin(node, &one.node.address)).into_iter().collect()
 }
 
 /// Returns whether the clock of a node is so wrong that certificates may be invalid.
-fn is_clock_wrong(known: &Known<'_>, node: &Name) -> bool {
+fn is_clock_wrong(known: &RuleInput<'_>, node: &Name) -> bool {
     known.measured.clocks.get(node).is_some_and(|offset| offset.unsigned_abs() > CLOCK_TOLERATED_MS)
 }
 
 /// Returns a finding if there is no quorum. The problem belongs to the cluster; the first reachable controller
 /// represents it.
-fn majority(known: &Known<'_>) -> Option<Finding> {
+fn majority(known: &RuleInput<'_>) -> Option<Finding> {
     if known.degraded.is_empty() {
         return None;
     }
@@ -294,22 +296,22 @@ fn majority(known: &Known<'_>) -> Option<Finding> {
     Some(Finding { node: None, lies_on: Vec::new(), remedy: vec![remedy::quorum()], ..found })
 }
 
-fn complaints(known: &Known<'_>, subject: &Subject) -> impl Iterator<Item = Finding> {
+fn complaints(known: &RuleInput<'_>, subject: &Subject) -> impl Iterator<Item = Finding> {
     let is_news = |one: &&Complaint| match one.mend {
-        Mend::Lack => !is_said(known, subject, &one.node),
-        Mend::Repeated => !is_about_another(known, subject, one),
-        Mend::Start | Mend::Log | Mend::Unknown => true,
+        RemedyKind::Lack => !is_already_reported(known, subject, &one.node),
+        RemedyKind::Repeated => !is_about_another(known, subject, one),
+        RemedyKind::Start | RemedyKind::Log | RemedyKind::Unknown => true,
     };
     subject.complaints.iter().filter(is_news).map(|complaint| of_complaint(known, subject, complaint))
 }
 
 /// Converts the complaint of a service into a finding.
-pub(crate) fn of_complaint(known: &Known<'_>, subject: &Subject, complaint: &Complaint) -> Finding {
+pub(crate) fn of_complaint(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Finding {
     let rule = match complaint.mend {
-        Mend::Lack => LACKS,
-        Mend::Repeated => REPEATED,
-        Mend::Start | Mend::Log | Mend::Unknown if is_depended_on(subject.kind) => REASON,
-        Mend::Start | Mend::Log | Mend::Unknown => MINOR_REASON,
+        RemedyKind::Lack => LACKS,
+        RemedyKind::Repeated => REPEATED,
+        RemedyKind::Start | RemedyKind::Log | RemedyKind::Unknown if is_depended_on(subject.kind) => REASON,
+        RemedyKind::Start | RemedyKind::Log | RemedyKind::Unknown => MINOR_REASON,
     };
     Finding {
         rule,
@@ -328,7 +330,7 @@ pub(crate) fn of_complaint(known: &Known<'_>, subject: &Subject, complaint: &Com
 
 /// Returns the name of an object for display. Units that belong to an object contain its name instead of its ID, as in
 /// `dnsmasq@lan`.
-fn called(known: &Known<'_>, subject: &Subject) -> String {
+fn called(known: &RuleInput<'_>, subject: &Subject) -> String {
     let made_for = subject.name.split_once('@').filter(|_| subject.kind == Kind::Service);
     let made_for = made_for.and_then(|(unit, of)| Some((unit, known.subjects.get(&of.parse().ok()?)?)));
     made_for.map_or_else(|| subject.name.clone(), |(unit, of)| format!("{unit}@{}", of.name))
@@ -340,7 +342,7 @@ const fn is_depended_on(kind: Kind) -> bool {
 }
 
 /// Returns whether a service's complaint is about another object for which the service reports a failure itself.
-fn is_about_another(known: &Known<'_>, service: &Subject, said: &Complaint) -> bool {
+fn is_about_another(known: &RuleInput<'_>, service: &Subject, said: &Complaint) -> bool {
     let of_service = |one: &Complaint| one.service == service.name && one.node == said.node;
     let mut others = known.subjects.values().filter(|other| other.kind != Kind::Service);
     others.any(|other| names(&said.text, &other.name) && other.complaints.iter().any(of_service))
@@ -348,7 +350,7 @@ fn is_about_another(known: &Known<'_>, service: &Subject, said: &Complaint) -> b
 
 /// Returns whether the deficiency of a service is already covered by another finding: an object with a complaint of the
 /// same service, a lost quorum, or a clock so wrong that certificates appear invalid.
-fn is_said(known: &Known<'_>, service: &Subject, node: &Name) -> bool {
+fn is_already_reported(known: &RuleInput<'_>, service: &Subject, node: &Name) -> bool {
     let mut all = known.subjects.values().filter(|subject| subject.kind != Kind::Service);
     let is_its = |said: &Complaint| said.service == service.name && said.node == *node;
     let is_late = service.complaints.iter().any(|said| said.text.contains(EXPIRED)) && is_clock_wrong(known, node);
@@ -356,7 +358,7 @@ fn is_said(known: &Known<'_>, service: &Subject, node: &Name) -> bool {
 }
 
 /// Returns the objects that the spec refers to, and the nodes of the systems among them.
-fn named(known: &Known<'_>, subject: &Subject) -> impl Iterator<Item = (Kind, String)> {
+fn named(known: &RuleInput<'_>, subject: &Subject) -> impl Iterator<Item = (Kind, String)> {
     let is_named = |one: &&Subject| {
         one.kind == Kind::System
             && subject.needs.iter().any(|(kind, name)| *kind == one.kind && name.as_str() == one.name)
@@ -369,7 +371,7 @@ fn named(known: &Known<'_>, subject: &Subject) -> impl Iterator<Item = (Kind, St
 
 /// Returns the possible causes of a complaint: the node, the reporting service, and the objects that the spec refers
 /// to.
-fn lies_on(known: &Known<'_>, subject: &Subject, complaint: &Complaint) -> Vec<(Kind, String)> {
+fn lies_on(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<(Kind, String)> {
     let node = (Kind::Node, complaint.node.to_string());
     if subject.kind == Kind::Service {
         return vec![node];
@@ -381,16 +383,16 @@ fn lies_on(known: &Known<'_>, subject: &Subject, complaint: &Complaint) -> Vec<(
     [node, service].into_iter().chain(neighbours).chain(named(known, subject)).collect()
 }
 
-fn mend(known: &Known<'_>, subject: &Subject, complaint: &Complaint) -> Vec<Step> {
+fn mend(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<Step> {
     let disk = complaint.text.split_once(DISK_OF).and_then(|(_, rest)| rest.split_once(" is "));
     if let Some((directory, _percent)) = disk {
         return vec![remedy::largest(&complaint.node, directory)];
     }
     match (subject.kind, complaint.mend) {
-        (Kind::System, Mend::Start) => vec![remedy::start_system(&subject.name)],
-        (Kind::Service, Mend::Start) => vec![remedy::service(&complaint.node, "start", &subject.name)],
-        (Kind::System, Mend::Log) => vec![remedy::system_log(&subject.name)],
-        (Kind::Service, Mend::Log | Mend::Lack | Mend::Repeated) => {
+        (Kind::System, RemedyKind::Start) => vec![remedy::start_system(&subject.name)],
+        (Kind::Service, RemedyKind::Start) => vec![remedy::service(&complaint.node, "start", &subject.name)],
+        (Kind::System, RemedyKind::Log) => vec![remedy::system_log(&subject.name)],
+        (Kind::Service, RemedyKind::Log | RemedyKind::Lack | RemedyKind::Repeated) => {
             vec![remedy::service_log(&complaint.node, &called(known, subject))]
         }
         (Kind::Pool, _) if complaint.text.starts_with(POOL_FULL) => {
@@ -398,11 +400,13 @@ fn mend(known: &Known<'_>, subject: &Subject, complaint: &Complaint) -> Vec<Step
         }
         // A pipeline that sends to an address has no program, and therefore no log.
         (Kind::Pipeline, _) if complaint.text.contains("program") => vec![remedy::pipeline_log(&subject.name)],
-        (_, Mend::Start | Mend::Log | Mend::Lack | Mend::Repeated | Mend::Unknown) => Vec::new(),
+        (_, RemedyKind::Start | RemedyKind::Log | RemedyKind::Lack | RemedyKind::Repeated | RemedyKind::Unknown) => {
+            Vec::new()
+        }
     }
 }
 
-fn measured(known: &Known<'_>) -> Vec<Finding> {
+fn measured(known: &RuleInput<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     for ((uid, node), used) in &known.measured.pools {
         let Some(pool) = known.subjects.get(uid) else { continue };
@@ -462,7 +466,7 @@ fn off(offset: i64) -> String {
 }
 
 /// Finds guests whose packets are dropped because they route or share an address without being trusted.
-fn unheard(known: &Known<'_>) -> impl Iterator<Item = Finding> {
+fn unheard(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
     known.measured.unheard.iter().filter_map(|((uid, node, nic), packets)| {
         let (system, strength) = (known.subjects.get(uid)?, UNHEARD_PER_S.judge(*packets)?);
         let text = format!(

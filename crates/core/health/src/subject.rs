@@ -43,12 +43,12 @@ pub struct Subject {
     pub(crate) is_reported: bool,
     pub(crate) complaints: Vec<Complaint>,
     /// Last unplanned end on each node, if the object runs again.
-    pub(crate) accidents: Vec<Accident>,
+    pub(crate) accidents: Vec<UnplannedExit>,
 }
 
 /// An unplanned end of a service or system that was started again.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Accident {
+pub(crate) struct UnplannedExit {
     /// Value that differs for each accident: the restart count or the ID of the new process.
     pub(crate) mark: u64,
     pub(crate) complaint: Complaint,
@@ -64,12 +64,12 @@ pub(crate) struct Complaint {
     pub(crate) since_ms: Option<u64>,
     /// Field of the spec that the complaint is about.
     pub(crate) about: Option<String>,
-    pub(crate) mend: Mend,
+    pub(crate) mend: RemedyKind,
 }
 
 /// Remedy for a complaint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mend {
+pub(crate) enum RemedyKind {
     /// No command is known.
     Unknown,
     /// Start the object.
@@ -114,7 +114,7 @@ impl Subject {
             is_part: is_made || object.kind == Kind::Rule,
             is_on: said.clone().any(|slot| is_on(object.kind, slot)),
             is_reported: said.clone().next().is_some(),
-            complaints: complaints.filter(|one| !is_made || one.mend == Mend::Repeated).collect(),
+            complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),
             accidents: said.filter_map(|slot| accident(object.kind, slot)).collect(),
         })
     }
@@ -147,21 +147,21 @@ fn complaints_of(kind: Kind, slot: &Slot) -> Vec<Complaint> {
         Kind::Service => serde_json::from_value(slot.data.clone()).ok().as_ref().and_then(of_unit),
         // A failed backup is repeated. The rules about backups decide when that has lasted too long.
         Kind::Backup => None,
-        _other => slot.data["reason"].as_str().map(|text| (text.to_owned(), Mend::Unknown)),
+        _other => slot.data["reason"].as_str().map(|text| (text.to_owned(), RemedyKind::Unknown)),
     };
     let Some((text, mend)) = found else { return Vec::new() };
     let (text, repeated) = match text.split_once(REPEATED) {
         // The status contains both the deficiency and the repeated failure in one text.
-        Some((text, repeated)) if mend == Mend::Lack => (text.trim_end_matches("; ").to_owned(), Some(repeated)),
+        Some((text, repeated)) if mend == RemedyKind::Lack => (text.trim_end_matches("; ").to_owned(), Some(repeated)),
         _ => (text, None),
     };
     // Drop a deficiency that consists only of the prefix `is degraded: `.
     let lack = Some((text, mend)).filter(|(text, _)| !(text.is_empty() || repeated.is_some() && text.ends_with(": ")));
-    let repeated = repeated.map(|text| (format!("{REPEATED}{text}"), Mend::Repeated));
+    let repeated = repeated.map(|text| (format!("{REPEATED}{text}"), RemedyKind::Repeated));
     lack.into_iter().chain(repeated).filter_map(|(text, mend)| complaint(slot, text, mend)).collect()
 }
 
-fn complaint(slot: &Slot, text: String, mend: Mend) -> Option<Complaint> {
+fn complaint(slot: &Slot, text: String, mend: RemedyKind) -> Option<Complaint> {
     let (service, node) = slot.reporter.split_once('@')?;
     Some(Complaint {
         service: service.to_owned(),
@@ -170,7 +170,7 @@ fn complaint(slot: &Slot, text: String, mend: Mend) -> Option<Complaint> {
         // one.
         text: text.replace("acpctl service ", &format!("acpctl --node {node} service ")),
         // `since_ms` is the time since which the service is ready, which says nothing about the deficiency.
-        since_ms: slot.data["since_ms"].as_u64().filter(|_| !matches!(mend, Mend::Lack | Mend::Repeated)),
+        since_ms: slot.data["since_ms"].as_u64().filter(|_| !matches!(mend, RemedyKind::Lack | RemedyKind::Repeated)),
         about: slot.data["about"].as_str().map(str::to_owned),
         mend,
     })
@@ -178,17 +178,17 @@ fn complaint(slot: &Slot, text: String, mend: Mend) -> Option<Complaint> {
 
 /// Returns the complaint of a system. The reason why a stopped system ended is no problem. For a running system, the
 /// reason is about its present state, for example a guest that hangs.
-fn of_system(status: &SystemStatus) -> Option<(String, Mend)> {
+fn of_system(status: &SystemStatus) -> Option<(String, RemedyKind)> {
     let is_up = is_up(status);
     if status.intent == PowerIntent::On && !status.reason.is_empty() {
         let mend = match status.state {
-            SystemState::Failed => Mend::Start,
-            _ if is_up => Mend::Log,
-            _ => Mend::Unknown,
+            SystemState::Failed => RemedyKind::Start,
+            _ if is_up => RemedyKind::Log,
+            _ => RemedyKind::Unknown,
         };
         return Some((status.reason.clone(), mend));
     }
-    (!status.trouble.is_empty()).then(|| (status.trouble.clone(), Mend::Unknown))
+    (!status.trouble.is_empty()).then(|| (status.trouble.clone(), RemedyKind::Unknown))
 }
 
 const fn is_up(status: &SystemStatus) -> bool {
@@ -196,11 +196,11 @@ const fn is_up(status: &SystemStatus) -> bool {
 }
 
 /// Returns the last unplanned end of an object that runs again.
-fn accident(kind: Kind, slot: &Slot) -> Option<Accident> {
+fn accident(kind: Kind, slot: &Slot) -> Option<UnplannedExit> {
     let (mark, text, about) = match kind {
         Kind::Service => {
             let unit: UnitStatus = serde_json::from_value(slot.data.clone()).ok()?;
-            let why = unit.exit.as_ref().map_or_else(|| "it ended".to_owned(), how_it_ended);
+            let why = unit.exit.as_ref().map_or_else(|| "it ended".to_owned(), describe_exit);
             (unit.restarts.into(), format!("was restarted: {why}"), None)
         }
         Kind::System => {
@@ -219,8 +219,8 @@ fn accident(kind: Kind, slot: &Slot) -> Option<Accident> {
         }
         _other => return None,
     };
-    let complaint = complaint(slot, text, Mend::Log)?;
-    Some(Accident { mark, complaint: Complaint { about, ..complaint } })
+    let complaint = complaint(slot, text, RemedyKind::Log)?;
+    Some(UnplannedExit { mark, complaint: Complaint { about, ..complaint } })
 }
 
 fn reaches_nobody<'a>(said: impl Iterator<Item = &'a Slot>) -> bool {
@@ -238,7 +238,7 @@ fn below(kind: Kind, slot: &Slot) -> Option<String> {
     Some(format!("{}/{}", slot.data["pool"].as_str()?, backing["name"].as_str()?))
 }
 
-fn how_it_ended(exit: &UnitExit) -> String {
+fn describe_exit(exit: &UnitExit) -> String {
     match (exit.out_of_memory, exit.signal, exit.status) {
         (true, ..) => "its memory limit was reached".to_owned(),
         (false, Some(signal), _) => format!("signal {signal} ended it"),
@@ -247,18 +247,18 @@ fn how_it_ended(exit: &UnitExit) -> String {
     }
 }
 
-fn of_unit(status: &UnitStatus) -> Option<(String, Mend)> {
+fn of_unit(status: &UnitStatus) -> Option<(String, RemedyKind)> {
     let mend = match status.state {
-        UnitState::Failed | UnitState::Stopped => Mend::Start,
-        UnitState::Ready => Mend::Lack,
-        UnitState::Backoff | UnitState::Waiting | UnitState::Starting | UnitState::Stopping => Mend::Log,
+        UnitState::Failed | UnitState::Stopped => RemedyKind::Start,
+        UnitState::Ready => RemedyKind::Lack,
+        UnitState::Backoff | UnitState::Waiting | UnitState::Starting | UnitState::Stopping => RemedyKind::Log,
     };
     status.trouble().map(|text| (text, mend))
 }
 
 /// References from the spec of an object to others.
 #[derive(Debug, Default)]
-struct Ties {
+struct SpecReferences {
     home: Option<Name>,
     nodes: Option<Vec<Name>>,
     needs: Vec<(Kind, Name)>,
@@ -267,10 +267,10 @@ struct Ties {
 
 macro_rules! ties {
     ($(#[doc = $about:literal] $kind:ident $name:literal $plural:literal $spec:ty;)*) => {
-        fn ties(object: &Object) -> Ties {
+        fn ties(object: &Object) -> SpecReferences {
             match object.kind {
                 $(Kind::$kind => ties_of::<$spec>(object),)*
-                _reported => Ties::default(),
+                _reported => SpecReferences::default(),
             }
         }
     };
@@ -278,11 +278,11 @@ macro_rules! ties {
 
 acp_wire_model::declared!(ties);
 
-fn ties_of<K: Resource>(object: &Object) -> Ties {
+fn ties_of<K: Resource>(object: &Object) -> SpecReferences {
     let Ok(mut spec) = object.spec_as::<K>() else {
         // The secrets of a pipeline are concealed here, so its spec cannot be parsed.
         let nodes = serde_json::from_value::<Option<Vec<Name>>>(object.spec["nodes"].clone());
-        return Ties { nodes: nodes.unwrap_or_default(), ..Ties::default() };
+        return SpecReferences { nodes: nodes.unwrap_or_default(), ..SpecReferences::default() };
     };
     let (home, nodes) = match spec.home() {
         Home::Node(node) => (Some(node.clone()), Some(vec![node.clone()])),
@@ -298,5 +298,5 @@ fn ties_of<K: Resource>(object: &Object) -> Ties {
         Claim::Volume(pool, volume) => Some(format!("{pool}/{volume}")),
         _other => None,
     });
-    Ties { home, nodes, needs, volumes: volumes.collect() }
+    SpecReferences { home, nodes, needs, volumes: volumes.collect() }
 }

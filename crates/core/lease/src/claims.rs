@@ -2,9 +2,9 @@
 //!
 //! The driver sends [`Claims::request`] to the leader every [`Timing::renewal`](crate::Timing::renewal), one at a time.
 //! A reply that arrives after the next request was created is ignored. The driver passes replies to
-//! [`Claims::answered`], calls [`Claims::due`] at [`Claims::next_deadline`], and reacts to the returned [`News`]. After
-//! a restart, the driver knows no leases. It requests leases for all systems that it runs, and gets a new term for
-//! each.
+//! [`Claims::answered`], calls [`Claims::due`] at [`Claims::next_deadline`], and reacts to the returned [`LeaseEvent`].
+//! After a restart, the driver knows no leases. It requests leases for all systems that it runs, and gets a new term
+//! for each.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,11 +14,11 @@ use std::{
 use acp_base::{BootInstant, Uid};
 use acp_wire_api::hub::{HeldLease, LeaseAnswer, RenewSessionReply, RenewSessionRequest};
 
-use crate::{Deadlines, Due, LEASES_MAX, Timing, TimingError};
+use crate::{DeadManAction, Deadlines, LEASES_MAX, Timing, TimingError};
 
 /// Change of a lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum LeaseEvent {
     /// The lease was granted or renewed.
     Extended {
         /// ID of the system.
@@ -60,11 +60,11 @@ enum Claim {
 pub struct Claims {
     claims: BTreeMap<Uid, Claim>,
     /// The pending request.
-    asked: Option<Asked>,
+    asked: Option<PendingRenewal>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct PendingRenewal {
     sent: BootInstant,
     systems: BTreeSet<Uid>,
     released: Vec<HeldLease>,
@@ -111,7 +111,7 @@ impl Claims {
     /// Returns the deadlines of a system, or `None` if it may not run.
     pub fn deadlines(&self, system: Uid, now: BootInstant) -> Option<Deadlines> {
         match self.claims.get(&system) {
-            Some(Claim::Held { deadlines }) if deadlines.due(now) == Due::Run => Some(*deadlines),
+            Some(Claim::Held { deadlines }) if deadlines.due(now) == DeadManAction::Run => Some(*deadlines),
             _ => None,
         }
     }
@@ -137,14 +137,14 @@ impl Claims {
             }
         }
         let systems = self.claims.keys().copied().collect();
-        self.asked = Some(Asked { sent: now, systems, released: request.released.clone() });
+        self.asked = Some(PendingRenewal { sent: now, systems, released: request.released.clone() });
         request
     }
 
     /// Processes the reply to the last request. A reply with invalid times is treated like a missing reply.
-    pub fn answered(&mut self, reply: &RenewSessionReply, now: BootInstant) -> Result<Vec<News>, TimingError> {
+    pub fn answered(&mut self, reply: &RenewSessionReply, now: BootInstant) -> Result<Vec<LeaseEvent>, TimingError> {
         let timing = Timing::of_reply(reply)?;
-        let Some(Asked { sent, systems, released }) = self.asked.take() else { return Ok(Vec::new()) };
+        let Some(PendingRenewal { sent, systems, released }) = self.asked.take() else { return Ok(Vec::new()) };
         for released in released {
             if matches!(self.claims.get(&released.system), Some(Claim::Released { term }) if *term == released.term) {
                 self.claims.remove(&released.system);
@@ -155,14 +155,14 @@ impl Claims {
     }
 
     /// Returns the leases that have expired.
-    pub fn due(&mut self, now: BootInstant) -> Vec<News> {
+    pub fn due(&mut self, now: BootInstant) -> Vec<LeaseEvent> {
         let mut news = Vec::new();
         for (system, claim) in &mut self.claims {
             if let Claim::Held { deadlines } = *claim
-                && deadlines.due(now) == Due::Kill
+                && deadlines.due(now) == DeadManAction::Kill
             {
                 *claim = Claim::Wanted { above: deadlines.term };
-                news.push(News::Lost { system: *system, term: deadlines.term });
+                news.push(LeaseEvent::Lost { system: *system, term: deadlines.term });
             }
         }
         news
@@ -177,7 +177,13 @@ impl Claims {
         held.min().map(|at| at.since(now))
     }
 
-    fn take(&mut self, answer: &LeaseAnswer, sent: BootInstant, timing: &Timing, now: BootInstant) -> Option<News> {
+    fn take(
+        &mut self,
+        answer: &LeaseAnswer,
+        sent: BootInstant,
+        timing: &Timing,
+        now: BootInstant,
+    ) -> Option<LeaseEvent> {
         let system = answer.system;
         let (above, held) = match self.claims.get(&system) {
             Some(Claim::Wanted { above }) => (*above, None),
@@ -194,19 +200,19 @@ impl Claims {
         let Some(term) = answer.term else { return Some(self.refused(answer, held, now)) };
         let deadlines = Deadlines::counted_from(sent, term, timing);
         // Ignore late replies, and older terms, which belong to another claim.
-        if term <= above || deadlines.due(now) != Due::Run {
+        if term <= above || deadlines.due(now) != DeadManAction::Run {
             return None;
         }
         self.insert(system, Claim::Held { deadlines });
-        Some(News::Extended { system, deadlines })
+        Some(LeaseEvent::Extended { system, deadlines })
     }
 
-    fn refused(&mut self, answer: &LeaseAnswer, held: Option<Deadlines>, now: BootInstant) -> News {
+    fn refused(&mut self, answer: &LeaseAnswer, held: Option<Deadlines>, now: BootInstant) -> LeaseEvent {
         let deadlines = held.map(|held| Deadlines { pause_at: held.pause_at.min(now), ..held });
         if let Some(deadlines) = deadlines {
             self.insert(answer.system, Claim::Held { deadlines });
         }
-        News::Refused { system: answer.system, reason: answer.reason.clone(), deadlines }
+        LeaseEvent::Refused { system: answer.system, reason: answer.reason.clone(), deadlines }
     }
 
     fn insert(&mut self, system: Uid, claim: Claim) {

@@ -32,18 +32,18 @@ impl Deadlines {
     }
 
     /// Returns the action that is due at this time.
-    pub fn due(&self, now: BootInstant) -> Due {
+    pub fn due(&self, now: BootInstant) -> DeadManAction {
         match () {
-            () if now >= self.kill_at => Due::Kill,
-            () if now >= self.pause_at => Due::Pause,
-            () => Due::Run,
+            () if now >= self.kill_at => DeadManAction::Kill,
+            () if now >= self.pause_at => DeadManAction::Pause,
+            () => DeadManAction::Run,
         }
     }
 }
 
 /// Action for the virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Due {
+pub enum DeadManAction {
     /// The machine may run.
     Run,
     /// The processors must be paused.
@@ -85,10 +85,10 @@ impl DeadMan {
     }
 
     /// Returns the due action. A machine without deadlines runs without a lease.
-    pub fn due(&mut self, now: BootInstant) -> Due {
-        let due = self.deadlines.map_or(Due::Run, |deadlines| deadlines.due(now));
-        self.has_killed |= due == Due::Kill;
-        if self.has_killed { Due::Kill } else { due }
+    pub fn due(&mut self, now: BootInstant) -> DeadManAction {
+        let due = self.deadlines.map_or(DeadManAction::Run, |deadlines| deadlines.due(now));
+        self.has_killed |= due == DeadManAction::Kill;
+        if self.has_killed { DeadManAction::Kill } else { due }
     }
 
     /// Returns the current deadlines.
@@ -119,32 +119,36 @@ mod tests {
     #[test]
     fn runs_pauses_and_kills_at_its_instants() {
         let mut timer = DeadMan::default();
-        assert_eq!((timer.due(at(1 << 40)), timer.next_deadline(at(0))), (Due::Run, None), "no lease, no end");
+        assert_eq!(
+            (timer.due(at(1 << 40)), timer.next_deadline(at(0))),
+            (DeadManAction::Run, None),
+            "no lease, no end"
+        );
         timer.extend(deadlines(1, 1_000)).expect("the first");
-        assert_eq!(timer.due(at(3_999)), Due::Run);
+        assert_eq!(timer.due(at(3_999)), DeadManAction::Run);
         assert_eq!(timer.next_deadline(at(3_999)), Some(Duration::from_millis(1)));
-        assert_eq!(timer.due(at(4_000)), Due::Pause);
+        assert_eq!(timer.due(at(4_000)), DeadManAction::Pause);
         assert_eq!(timer.next_deadline(at(4_000)), Some(Duration::from_millis(1_500)));
-        assert_eq!(timer.due(at(5_499)), Due::Pause);
-        assert_eq!(timer.due(at(5_500)), Due::Kill);
+        assert_eq!(timer.due(at(5_499)), DeadManAction::Pause);
+        assert_eq!(timer.due(at(5_500)), DeadManAction::Kill);
         assert_eq!(timer.next_deadline(at(5_500)), None);
     }
 
     #[test]
     fn an_extension_before_the_kill_lets_it_run_and_none_after_it() {
         let mut timer = DeadMan::resumed(deadlines(1, 0));
-        assert_eq!(timer.due(at(4_000)), Due::Pause);
+        assert_eq!(timer.due(at(4_000)), DeadManAction::Pause);
         timer.extend(deadlines(1, 3_800)).expect("the same term");
-        assert_eq!(timer.due(at(4_000)), Due::Run);
-        assert_eq!(timer.due(at(60_000)), Due::Kill, "a suspended machine is late for both");
+        assert_eq!(timer.due(at(4_000)), DeadManAction::Run);
+        assert_eq!(timer.due(at(60_000)), DeadManAction::Kill, "a suspended machine is late for both");
         timer.extend(deadlines(2, 60_000)).expect("a newer term");
-        assert_eq!(timer.due(at(60_000)), Due::Kill, "what was killed stays killed");
+        assert_eq!(timer.due(at(60_000)), DeadManAction::Kill, "what was killed stays killed");
     }
 
     #[test]
     fn an_older_term_is_refused_and_changes_nothing() {
         let mut timer = DeadMan::resumed(deadlines(3, 0));
         assert_eq!(timer.extend(deadlines(2, 3_000)), Err(OldTerm { given: 2, known: 3 }));
-        assert_eq!(timer.due(at(4_000)), Due::Pause);
+        assert_eq!(timer.due(at(4_000)), DeadManAction::Pause);
     }
 }

@@ -30,7 +30,7 @@ const HOST_UP_MIN: Duration = Duration::from_secs(120);
 
 /// A floating system that should run, but whose lease nobody holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Idle {
+pub struct UnleasedSystem {
     /// ID of the system.
     pub system: Uid,
     /// ID of its current node.
@@ -55,7 +55,7 @@ pub struct Failover {
 
 impl Failover {
     /// Returns the systems that must be started on another node now. `idle` contains all idle systems.
-    pub fn due(&mut self, now: BootInstant, idle: &[Idle]) -> Vec<Idle> {
+    pub fn due(&mut self, now: BootInstant, idle: &[UnleasedSystem]) -> Vec<UnleasedSystem> {
         self.forget(now, idle);
         let mut due = Vec::new();
         for one in idle {
@@ -75,13 +75,13 @@ impl Failover {
     }
 
     /// Records that a system was moved to another node.
-    pub fn moved(&mut self, one: Idle, now: BootInstant) {
+    pub fn moved(&mut self, one: UnleasedSystem, now: BootInstant) {
         let in_vain = (!one.is_away).then_some(one.node);
         self.moves.entry(one.system).or_default().push_back((now, in_vain));
     }
 
     /// Whether the node recently had the system and did not run it. Other nodes should be tried first.
-    pub fn was_in_vain(&self, system: Uid, node: Uid) -> bool {
+    pub fn recently_failed_on(&self, system: Uid, node: Uid) -> bool {
         self.moves.get(&system).into_iter().flatten().any(|(_at, in_vain)| *in_vain == Some(node))
     }
 
@@ -90,7 +90,7 @@ impl Failover {
         self.retries.insert(system, now + RETRY).is_none()
     }
 
-    fn forget(&mut self, now: BootInstant, idle: &[Idle]) {
+    fn forget(&mut self, now: BootInstant, idle: &[UnleasedSystem]) {
         // A set is used because there may be many systems after a power failure.
         let there: BTreeSet<Uid> = idle.iter().map(|one| one.system).collect();
         self.idle.retain(|system, _known| there.contains(system));
@@ -110,8 +110,8 @@ mod tests {
         BootInstant::from_millis(seconds * 1_000)
     }
 
-    fn idle(node: u128, is_away: bool) -> Idle {
-        Idle { system: Uid::from_u128(9), node: Uid::from_u128(node), term: 4, is_away }
+    fn idle(node: u128, is_away: bool) -> UnleasedSystem {
+        UnleasedSystem { system: Uid::from_u128(9), node: Uid::from_u128(node), term: 4, is_away }
     }
 
     #[test]
@@ -150,8 +150,9 @@ mod tests {
         let mut failover = Failover::default();
         failover.moved(idle(1, true), at(1_000));
         failover.moved(idle(2, false), at(1_000));
-        let in_vain =
-            |failover: &Failover| [1, 2].map(|node| failover.was_in_vain(Uid::from_u128(9), Uid::from_u128(node)));
+        let in_vain = |failover: &Failover| {
+            [1, 2].map(|node| failover.recently_failed_on(Uid::from_u128(9), Uid::from_u128(node)))
+        };
         assert_eq!(in_vain(&failover), [false, true]);
         assert_eq!(failover.due(at(1_600), &[]), []);
         assert_eq!(in_vain(&failover), [false, false]);

@@ -31,8 +31,8 @@ mod failover;
 mod sessions;
 mod timing;
 
-pub use claims::{Claims, News};
-pub use deadman::{DeadMan, Deadlines, Due, OldTerm};
-pub use failover::{Failover, Idle};
-pub use sessions::{Fact, LEASES_MAX, RenewError, Renewal, Rest, Sessions};
+pub use claims::{Claims, LeaseEvent};
+pub use deadman::{DeadMan, DeadManAction, Deadlines, OldTerm};
+pub use failover::{Failover, UnleasedSystem};
+pub use sessions::{Fact, FailoverPause, LEASES_MAX, RenewError, Renewal, Sessions};
 pub use timing::{Timing, TimingError};

@@ -40,7 +40,7 @@ pub struct Fact {
 
 /// State of automatic failover in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rest {
+pub struct FailoverPause {
     /// Whether failover is off. No leases are revoked then, and guests continue to run even if their nodes are
     /// unreachable.
     pub is_on: bool,
@@ -88,7 +88,7 @@ pub struct Sessions {
     timing: Timing,
     began: BootInstant,
     withholds: bool,
-    rest: Rest,
+    rest: FailoverPause,
     sessions: BTreeMap<Uid, Session>,
     /// Terms for which a revocation was requested, by system, until the log has decided.
     revoking: BTreeMap<Uid, u64>,
@@ -118,7 +118,7 @@ impl Sessions {
             timing,
             began: now,
             withholds: false,
-            rest: Rest { is_on: false, floor: 0 },
+            rest: FailoverPause { is_on: false, floor: 0 },
             sessions: BTreeMap::new(),
             revoking: BTreeMap::new(),
             newest: None,
@@ -138,7 +138,7 @@ impl Sessions {
 
     /// Updates the state of automatic failover. It must be read from the log before anything else for a renewal or for
     /// [`Self::expired`].
-    pub const fn heed(&mut self, rest: Rest) {
+    pub const fn set_failover_pause(&mut self, rest: FailoverPause) {
         self.rest = rest;
     }
 
@@ -166,12 +166,12 @@ impl Sessions {
             renewal.release(*released, log(released.system));
         }
         let resting: BTreeSet<Uid> = request.resting.iter().copied().collect();
-        let held = |system| if resting.contains(&system) { Held::Resting } else { Held::Counting };
+        let held = |system| if resting.contains(&system) { LeaseHold::Resting } else { LeaseHold::Counting };
         let asked = request.held.iter().map(|lease| (lease.system, held(lease.system)));
-        for (system, held) in asked.chain(request.wanted.iter().map(|system| (*system, Held::Not))) {
+        for (system, held) in asked.chain(request.wanted.iter().map(|system| (*system, LeaseHold::Not))) {
             if !renewal.asks.contains_key(&system) {
                 let fact = log(system);
-                self.hear(node, system, held, fact);
+                self.record_hold(node, system, held, fact);
                 let answer = self.decide(node, system, held, received, fact);
                 renewal.ask(system, answer);
             }
@@ -228,21 +228,21 @@ impl Sessions {
     }
 
     /// Records whether a guest may still have long deadlines although its lease is about to become revocable.
-    fn hear(&mut self, node: Uid, system: Uid, held: Held, fact: Option<Fact>) {
+    fn record_hold(&mut self, node: Uid, system: Uid, held: LeaseHold, fact: Option<Fact>) {
         let is_old = fact.is_some_and(|fact| fact.holder == Some(node) && fact.term <= self.rest.floor);
         match held {
-            Held::Not if is_old && !self.rest.is_on => {
+            LeaseHold::Not if is_old && !self.rest.is_on => {
                 self.unheard.insert(system, node);
             }
-            Held::Counting if self.unheard.get(&system) == Some(&node) => {
+            LeaseHold::Counting if self.unheard.get(&system) == Some(&node) => {
                 self.unheard.remove(&system);
             }
-            Held::Not | Held::Counting | Held::Resting => {}
+            LeaseHold::Not | LeaseHold::Counting | LeaseHold::Resting => {}
         }
     }
 
-    fn decide(&self, node: Uid, system: Uid, held: Held, now: BootInstant, fact: Option<Fact>) -> Decision {
-        let is_held = held != Held::Not;
+    fn decide(&self, node: Uid, system: Uid, held: LeaseHold, now: BootInstant, fact: Option<Fact>) -> Decision {
+        let is_held = held != LeaseHold::Not;
         let Fact { holder, term } = fact.unwrap_or(Fact { holder: None, term: 0 });
         match holder {
             Some(holder) if holder != node => Decision::Refuse(String::new()),
@@ -251,7 +251,7 @@ impl Sessions {
             }
             // Now the guest is known to have normal deadlines, so it gets a new term, which can be revoked. This must
             // not happen earlier, because the reply with the normal deadlines may be lost.
-            Some(_) if held == Held::Counting && !self.rest.is_on && term <= self.rest.floor => {
+            Some(_) if held == LeaseHold::Counting && !self.rest.is_on && term <= self.rest.floor => {
                 Decision::Grant { above: term }
             }
             Some(_) if is_held => Decision::Keep { above: term.saturating_sub(1) },
@@ -290,7 +290,7 @@ impl Sessions {
 
 /// State of a requested lease on the node that requests it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Held {
+enum LeaseHold {
     /// The node does not hold the lease.
     Not,
     /// The node holds the lease with normal deadlines.

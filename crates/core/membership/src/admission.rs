@@ -9,7 +9,7 @@ use crate::{
     Digest, Key, Member, NewNode, Outcome, Rejection, RootKey, State, Token,
     limits::{KEYS_MAX, MEMBERS_MAX, NODES_MAX, SYSTEMS_MAX},
     roles, root_key_name,
-    state::Founded,
+    state::ClusterIdentity,
 };
 
 /// Result of simulating a join. If there are several conflicts, joining fails with the first one.
@@ -84,11 +84,11 @@ impl State {
 
     pub(crate) fn clashes(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
         let gone = self.is_gone(node.uid).then_some(Rejection::Gone { uid: node.uid });
-        gone.into_iter().chain(self.clashes_but_gone(node, root_key)).collect()
+        gone.into_iter().chain(self.clashes_ignoring_removal(node, root_key)).collect()
     }
 
     /// Returns all conflicts, without checking whether the node was a member before.
-    pub(crate) fn clashes_but_gone(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
+    pub(crate) fn clashes_ignoring_removal(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
         let mut clashes = Vec::new();
         if !is_dialled(node.address) {
             clashes.push(Rejection::Address { address: node.address });
@@ -136,7 +136,7 @@ impl State {
         Ok(Outcome::Changed)
     }
 
-    pub(crate) fn init(&mut self, founded: Founded, node: NewNode, now_ms: u64) -> Result<Outcome, Rejection> {
+    pub(crate) fn init(&mut self, founded: ClusterIdentity, node: NewNode, now_ms: u64) -> Result<Outcome, Rejection> {
         if let Some(known) = &self.founded {
             return self.init_again(&known.name.clone(), &founded.name, node);
         }

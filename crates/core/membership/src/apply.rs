@@ -10,7 +10,7 @@ use crate::{
         TOKEN_USES_MAX, TOKENS_MAX,
     },
     root_key_name,
-    state::{Founded, Removed, Token},
+    state::{ClusterIdentity, RemovedNode, Token},
 };
 
 impl State {
@@ -28,7 +28,7 @@ impl State {
         match command {
             Command::Init { cluster, name, authority, node } => {
                 let first = Some(node.uid);
-                self.init(Founded { uid: cluster, name, authority, first }, node, now_ms)
+                self.init(ClusterIdentity { uid: cluster, name, authority, first }, node, now_ms)
             }
             Command::Join { token, node } => self.join(&token, node, now_ms),
             Command::Ask { request, node, wait_ms } => self.ask(request, node, wait_ms, now_ms),
@@ -76,7 +76,7 @@ impl State {
         let key = self.members.remove(&node).map(|member| member.key);
         self.keys.remove(&root_key_name(&name));
         let until_ms = now_ms.saturating_add(CERTIFICATE_LIFETIME_MAX_MS + CLOCK_SLACK_MS);
-        self.removed.insert(node, Removed { name, until_ms, key });
+        self.removed.insert(node, RemovedNode { name, until_ms, key });
         self.revision += 1;
         Ok(Outcome::Changed)
     }

@@ -38,5 +38,5 @@ pub use command::{Command, NewKey, NewNode, NewToken, Outcome, RootKey};
 pub use digest::Digest;
 pub use filter::{Filter, FilterError};
 pub use rejection::Rejection;
-pub use state::{Founded, Key, Member, Removed, Request, State, Token, root_key_name};
+pub use state::{ClusterIdentity, Key, Member, RemovedNode, Request, State, Token, root_key_name};
 pub use verify::Inconsistency;

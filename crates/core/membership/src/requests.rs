@@ -22,7 +22,7 @@ impl State {
         match self.member_again(node) {
             Some(member) => self.plan_again(member, node),
             None => {
-                let clashes = self.clashes_coming(node, node.root_key);
+                let clashes = self.clashes_on_join(node, node.root_key);
                 Plan { again: false, root_key: node.root_key.is_some(), clashes }
             }
         }
@@ -96,14 +96,14 @@ impl State {
         self.cluster()?;
         let known = self.good_token(token, now_ms)?;
         let root_key = node.root_key.filter(|_| !known.no_root_key);
-        Ok(Plan { again: false, root_key: root_key.is_some(), clashes: self.clashes_coming(node, root_key) })
+        Ok(Plan { again: false, root_key: root_key.is_some(), clashes: self.clashes_on_join(node, root_key) })
     }
 
     /// Returns the conflicts of a node that joins for the first time or returns.
-    fn clashes_coming(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
+    fn clashes_on_join(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
         let is_other = self.removed.get(&node.uid).is_some_and(|removed| removed.key != Some(node.key));
         let key = is_other.then_some(Rejection::OtherKey { uid: node.uid });
-        key.into_iter().chain(self.clashes_but_gone(node, root_key)).collect()
+        key.into_iter().chain(self.clashes_ignoring_removal(node, root_key)).collect()
     }
 
     /// Removes a node from the lists of former members.

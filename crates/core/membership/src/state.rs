@@ -14,13 +14,13 @@ use crate::{Digest, NewNode, Rejection, limits, roles};
 /// The replicated state. It is empty before the cluster is created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    pub(crate) founded: Option<Founded>,
+    pub(crate) founded: Option<ClusterIdentity>,
     pub(crate) revision: u64,
     #[serde(default)]
     pub(crate) changes: u64,
     pub(crate) members: BTreeMap<Uid, Member>,
     /// Removed nodes whose certificates may still be valid.
-    pub(crate) removed: BTreeMap<Uid, Removed>,
+    pub(crate) removed: BTreeMap<Uid, RemovedNode>,
     /// IDs of nodes that were removed longer ago, the oldest first.
     pub(crate) retired: VecDeque<Uid>,
     pub(crate) tokens: BTreeMap<Uid, Token>,
@@ -62,7 +62,7 @@ const fn voters_wanted() -> u32 {
 
 /// Identity of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founded {
+pub struct ClusterIdentity {
     /// ID of the cluster.
     pub uid: Uid,
     /// Name of the cluster.
@@ -118,7 +118,7 @@ pub struct Request {
 
 /// A node that was removed or has left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Removed {
+pub struct RemovedNode {
     /// Its last name as a member.
     pub name: Name,
     /// Time when all its certificates have expired, in milliseconds since the Unix epoch.
@@ -179,7 +179,7 @@ pub fn root_key_name(node: &Name) -> String {
 
 impl State {
     /// Returns the identity of the cluster, if there is one.
-    pub const fn founded(&self) -> Option<&Founded> {
+    pub const fn founded(&self) -> Option<&ClusterIdentity> {
         self.founded.as_ref()
     }
 
@@ -224,7 +224,7 @@ impl State {
     }
 
     /// Returns the pending join requests, the oldest first.
-    pub fn waiting(&self, now_ms: u64) -> Vec<api::JoinAsked> {
+    pub fn waiting(&self, now_ms: u64) -> Vec<api::PendingJoinRequest> {
         let mut waiting: Vec<_> = self.requests.iter().filter(|(_, request)| now_ms < request.until_ms).collect();
         waiting.sort_by_key(|(uid, request)| (request.asked_ms, **uid));
         waiting.into_iter().map(|(uid, request)| describe_request(*uid, request)).collect()
@@ -246,7 +246,7 @@ impl State {
         self.removed.contains_key(&node) || self.retired.contains(&node)
     }
 
-    pub(crate) fn cluster(&self) -> Result<&Founded, Rejection> {
+    pub(crate) fn cluster(&self) -> Result<&ClusterIdentity, Rejection> {
         self.founded.as_ref().ok_or(Rejection::NoCluster)
     }
 
@@ -321,8 +321,8 @@ fn describe(uid: Uid, member: &Member) -> api::Member {
     }
 }
 
-fn describe_request(uid: Uid, request: &Request) -> api::JoinAsked {
-    api::JoinAsked {
+fn describe_request(uid: Uid, request: &Request) -> api::PendingJoinRequest {
+    api::PendingJoinRequest {
         request: uid,
         node: request.node.uid,
         name: request.node.name.clone(),

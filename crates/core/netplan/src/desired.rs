@@ -9,8 +9,8 @@ use std::{
 
 use acp_base::{Name, Uid};
 use acp_wire_model::{
-    firewall::FirewallSpec, forward::Forward, host_name::HostName, network::NetworkSpec, object::Declared,
-    prefix::Prefix, resource::Within, system::SystemSpec,
+    firewall::FirewallSpec, forward::Forward, host_name::HostName, network::NetworkSpec, object::DeclaredObject,
+    prefix::Prefix, resource::BoundedU32, system::SystemSpec,
 };
 
 use crate::{
@@ -21,20 +21,20 @@ use crate::{
     guard::Sender,
     ipv6,
     link::{bridge_link, bridge_mac},
-    observed::{Observed, ObservedLink},
+    observed::{ObservedLink, ObservedState},
     overlay::DesiredOverlay,
 };
 
 pub use guests::{default_nic, members, sender, tap_of};
 
 /// A declared network.
-pub type NetworkInput = Declared<NetworkSpec>;
+pub type NetworkInput = DeclaredObject<NetworkSpec>;
 
 /// A declared firewall.
-pub type FirewallInput = Declared<FirewallSpec>;
+pub type FirewallInput = DeclaredObject<FirewallSpec>;
 
 /// A declared system.
-pub type SystemInput = Declared<SystemSpec>;
+pub type SystemInput = DeclaredObject<SystemSpec>;
 
 /// Desired state of a network's bridge. Each network has one on each of its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,7 +163,7 @@ pub struct RejectedNetwork {
 
 /// Desired state of this node's networks.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Desired {
+pub struct DesiredState {
     /// Firewalls by ID.
     pub firewalls: BTreeMap<Uid, DesiredFirewall>,
     /// Bridges of all valid networks, by network ID.
@@ -184,7 +184,7 @@ pub struct Desired {
     pub domain: Option<HostName>,
 }
 
-impl Desired {
+impl DesiredState {
     /// Derives the desired state from the specs of the networks and systems on this node.
     pub fn from_specs<'a>(
         firewalls: impl IntoIterator<Item = &'a FirewallInput>,
@@ -213,7 +213,7 @@ impl Desired {
     }
 
     /// Removes port forwardings that cannot work on this node, and returns the reasons.
-    pub fn give_way(&mut self, observed: &Observed) -> Vec<Problem> {
+    pub fn remove_unusable_forwards(&mut self, observed: &ObservedState) -> Vec<Problem> {
         let mut problems = Vec::new();
         let networks = &self.networks;
         self.forwards.retain(|DesiredForward { forward, network, system, .. }| {
@@ -236,12 +236,12 @@ impl Desired {
     ///
     /// Returns the networks in `held` that no longer have an uplink in their spec. The node becomes their gateway only
     /// after the uplink has been released, because releasing it also removes the bridge's own address.
-    pub fn keep_own_addresses(&mut self, held: &BTreeSet<Uid>, observed: &Observed) -> Vec<Uid> {
+    pub fn keep_own_addresses(&mut self, held: &BTreeSet<Uid>, observed: &ObservedState) -> Vec<Uid> {
         for bridge in self.bridges.values_mut() {
             let is_held = held.contains(&bridge.uid);
             bridge.carries_node |= is_held;
             let Some(there) = observed.link(&bridge.link).filter(|_| bridge.carries_node) else { continue };
-            let is_wire = |port: &ObservedLink| port.tap_of().is_none() && port.way_of().is_none();
+            let is_wire = |port: &ObservedLink| port.tap_of().is_none() && port.transport_network().is_none();
             // A bridge takes over the MAC address of its uplink together with the node's addresses. If the bridge still
             // has that MAC address but no uplink, the node's addresses stay on the bridge until there is another
             // uplink.
@@ -287,7 +287,7 @@ impl Desired {
                 let address6 = spec.address6.as_deref().and_then(|text| Prefix::of_bridge6(text).ok());
                 let has_ipv6 = address6.is_some();
                 let carries_node = uplink.is_some();
-                let declared = spec.mtu.map(Within::get);
+                let declared = spec.mtu.map(BoundedU32::get);
                 // The bridge only connects guests, so no other device determines the MTU.
                 let is_alone = uplink.is_none() && spec.vni.is_none() && spec.trunk.is_none();
                 let mtu = declared.or_else(|| is_alone.then_some(crate::MTU));
@@ -378,7 +378,7 @@ mod tests {
         let networks = [network(1, "lan", "10.77.0.1/24", true), network(2, "raw", "10.78.0.1/24", false)];
         let nics = [("lan", "52:54:00:00:00:01", "10.77.0.10"), ("raw", "52:54:00:00:00:02", ""), ("gone", "", "")];
         let systems = [system(7, &nics)];
-        let desired = Desired::from_specs(&[], &networks, &systems);
+        let desired = DesiredState::from_specs(&[], &networks, &systems);
         let taps: Vec<_> =
             desired.taps.values().map(|tap| (tap.link.as_str(), tap.nic.as_str(), tap.network)).collect();
         let uid = Uid::from_u128;
@@ -399,7 +399,7 @@ mod tests {
         let nics = [("c", "52:54:00:00:00:01", "10.77.0.10"), ("a", "52:54:00:00:00:02", "10.77.0.11")];
         let mut systems = [system(7, &nics)];
         let aside = |systems: &[SystemInput]| {
-            let desired = Desired::from_specs(&[], &networks, systems);
+            let desired = DesiredState::from_specs(&[], &networks, systems);
             let names = desired.networks.values().filter(|network| !network.aside.is_empty());
             names.map(|network| network.name.to_string()).collect::<Vec<_>>()
         };
@@ -414,14 +414,14 @@ mod tests {
     fn an_address_outside_the_network_is_not_handed_out() {
         for address in ["10.78.0.10", "10.77.0.1", "10.77.0.255", "nonsense"] {
             let systems = [system(7, &[("lan", "52:54:00:00:00:01", address)])];
-            let desired = Desired::from_specs(&[], &[network(1, "lan", "10.77.0.1/24", true)], &systems);
+            let desired = DesiredState::from_specs(&[], &[network(1, "lan", "10.77.0.1/24", true)], &systems);
             assert!(desired.networks[&Uid::from_u128(1)].hosts.is_empty(), "{address}");
         }
     }
 
     #[test]
     fn a_spec_that_cannot_be_built_is_rejected_and_still_named() {
-        let desired = Desired::from_specs(&[], &[network(1, "lan", "10.77.0.0/24", true)], &[]);
+        let desired = DesiredState::from_specs(&[], &[network(1, "lan", "10.77.0.0/24", true)], &[]);
         assert!(desired.networks.is_empty() && desired.names_bridge(&bridge_link(Uid::from_u128(1))));
         assert!(desired.rejected[0].reason.contains("the address of the subnet itself"), "{:?}", desired.rejected);
     }
@@ -432,7 +432,7 @@ mod tests {
             FirewallInput { uid: Uid::from_u128(3), name: name("web"), version: 1, spec: FirewallSpec::default() };
         let networks = [network(1, "lan", "10.77.0.1/24", true), network(2, "raw", "10.78.0.1/24", false)];
         let systems = [system(7, &[("lan", "52:54:00:00:00:01", "10.77.0.10"), ("raw", "52:54:00:00:00:02", "")])];
-        let desired = Desired::from_specs(&[firewall], &networks, &systems);
+        let desired = DesiredState::from_specs(&[firewall], &networks, &systems);
         let firewall = &desired.firewalls[&Uid::from_u128(3)];
         assert_eq!(firewall.guests[0], (bridge_link(Uid::from_u128(1)), vec![Ipv4Addr::new(10, 77, 0, 10).into()]));
         assert_eq!(desired.members, members(&networks, &systems));

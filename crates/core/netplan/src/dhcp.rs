@@ -70,7 +70,7 @@ impl Host {
 
 /// DHCP options that describe the node's connection to the outside, for networks with NAT.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WayOut {
+pub struct UplinkOptions {
     /// Name servers.
     pub name_servers: Vec<Ipv4Addr>,
     /// Largest packet in bytes, if it is smaller than [`MTU`](crate::MTU).
@@ -95,7 +95,12 @@ pub enum Resolver {
 
 /// Returns the arguments for a network's dnsmasq, in addition to those of its unit template. `hosts_dir` is the hosts
 /// directory. Guests of a network without NAT get neither a router nor the options in `way_out`.
-pub fn arguments(network: &DesiredNetwork, hosts_dir: &str, way_out: &WayOut, resolver: &Resolver) -> Vec<String> {
+pub fn arguments(
+    network: &DesiredNetwork,
+    hosts_dir: &str,
+    way_out: &UplinkOptions,
+    resolver: &Resolver,
+) -> Vec<String> {
     let address = network.address;
     let name_servers: Vec<_> = match resolver {
         Resolver::Answers(_) => vec![address.address().to_string()],
@@ -203,8 +208,12 @@ mod tests {
         }
     }
 
-    fn way_out() -> WayOut {
-        WayOut { name_servers: vec![[9, 9, 9, 9].into(), [1, 1, 1, 1].into()], mtu: Some(1400), ..WayOut::default() }
+    fn way_out() -> UplinkOptions {
+        UplinkOptions {
+            name_servers: vec![[9, 9, 9, 9].into(), [1, 1, 1, 1].into()],
+            mtu: Some(1400),
+            ..UplinkOptions::default()
+        }
     }
 
     #[test]
@@ -237,7 +246,7 @@ mod tests {
 
     #[test]
     fn guests_without_a_name_server_soon_ask_again() {
-        let arguments = arguments(&network(true), "/run/hosts", &WayOut::default(), &Resolver::Absent);
+        let arguments = arguments(&network(true), "/run/hosts", &UplinkOptions::default(), &Resolver::Absent);
         assert!(arguments.contains(&"--dhcp-range=10.77.0.0,static,255.255.255.0,2m".to_owned()), "{arguments:?}");
     }
 

@@ -4,11 +4,11 @@ use acp_base::{Name, Uid};
 
 use crate::{
     Cidr, FORWARDING_SYSCTL,
-    desired::{Desired, DesiredBridge, DesiredNetwork, DesiredTap},
+    desired::{DesiredBridge, DesiredNetwork, DesiredState, DesiredTap},
     ipv6,
     link::{bridge_mac, patch_links},
     no_ipv6_sysctl,
-    observed::{LinkKind, Observed, ObservedLink},
+    observed::{LinkKind, ObservedLink, ObservedState},
     overlay,
     step::Step,
 };
@@ -194,7 +194,7 @@ pub struct Plan {
 }
 
 /// Plans the steps from `observed` to `desired`.
-pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
+pub fn plan(desired: &DesiredState, observed: &ObservedState) -> Plan {
     let mut plan = Plan::default();
     for rejected in &desired.rejected {
         plan.problems.push(Problem::Rejected { network: rejected.uid, reason: rejected.reason.clone() });
@@ -234,7 +234,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
 
 /// Checks whether the subnet of a network that is not set up yet is in use: by a foreign link, by another network that
 /// is set up, or by an older network.
-fn overlap(network: &DesiredNetwork, desired: &Desired, observed: &Observed) -> Option<Problem> {
+fn overlap(network: &DesiredNetwork, desired: &DesiredState, observed: &ObservedState) -> Option<Problem> {
     let stands = |network: &DesiredNetwork| {
         let link = observed.link(&network.link).filter(|link| link.is_bridge_of(network.uid));
         link.is_some_and(|link| link.addresses.contains(&network.address))
@@ -261,7 +261,7 @@ fn overlap(network: &DesiredNetwork, desired: &Desired, observed: &Observed) -> 
     Some(Problem::Overlap { network: network.uid, address: network.address, found, owner })
 }
 
-fn crossed(network: &DesiredNetwork, observed: &Observed) -> Option<Problem> {
+fn crossed(network: &DesiredNetwork, observed: &ObservedState) -> Option<Problem> {
     let (link, route) = observed.crossing(&network.address)?;
     Some(Problem::Crossed { network: network.uid, address: network.address, route, link: link.name.clone() })
 }
@@ -280,7 +280,7 @@ fn clash(bridge: &DesiredBridge, link: &ObservedLink) -> Problem {
 /// Returns the MTU for a bridge. `index` is the bridge's index if it exists. If the bridge carries addresses of the
 /// node, its MTU must not exceed that of its narrowest port. Otherwise packets of the node would be lost, and the node
 /// would be cut off from the cluster.
-fn carried(bridge: &DesiredBridge, index: Option<u32>, observed: &Observed) -> Option<u32> {
+fn carried(bridge: &DesiredBridge, index: Option<u32>, observed: &ObservedState) -> Option<u32> {
     let is_uplink =
         |name: &str| bridge.uplink.as_ref().is_some_and(|uplink| uplink.split('+').any(|part| part == name));
     let is_port = |link: &ObservedLink| index.is_some() && link.master == index && link.tap_of().is_none();
@@ -295,7 +295,7 @@ fn switch(is_on: bool) -> String {
 }
 
 impl Plan {
-    fn create(&mut self, bridge: &DesiredBridge, address: Option<Cidr>, observed: &Observed) {
+    fn create(&mut self, bridge: &DesiredBridge, address: Option<Cidr>, observed: &ObservedState) {
         let (uid, link) = (bridge.uid, || bridge.link.clone());
         self.steps.extend([
             Step::CreateBridge { network: uid, link: link(), mac: bridge_mac(uid) },
@@ -312,7 +312,13 @@ impl Plan {
         self.steps.push(Step::SetUp { network: uid, link: link() });
     }
 
-    fn repair(&mut self, bridge: &DesiredBridge, address: Option<Cidr>, found: &ObservedLink, observed: &Observed) {
+    fn repair(
+        &mut self,
+        bridge: &DesiredBridge,
+        address: Option<Cidr>,
+        found: &ObservedLink,
+        observed: &ObservedState,
+    ) {
         let (uid, link) = (bridge.uid, || bridge.link.clone());
         if found.alias.is_none() {
             self.steps.push(Step::MarkBridge { network: uid, link: link() });
@@ -349,13 +355,13 @@ impl Plan {
     }
 
     /// Plans a change of a sysctl, if it exists and has another value.
-    pub(crate) fn sysctl(&mut self, network: Option<Uid>, key: String, value: &str, observed: &Observed) {
+    pub(crate) fn sysctl(&mut self, network: Option<Uid>, key: String, value: &str, observed: &ObservedState) {
         if observed.sysctls.get(&key).is_some_and(|found| found != value) {
             self.steps.push(Step::SetSysctl { network, key, value: value.to_owned() });
         }
     }
 
-    fn keep_attached(&mut self, tap: &DesiredTap, desired: &Desired, observed: &Observed) {
+    fn keep_attached(&mut self, tap: &DesiredTap, desired: &DesiredState, observed: &ObservedState) {
         let found = observed.link(&tap.link).filter(|link| link.tap_of() == Some((tap.system, tap.number)));
         let (Some(found), Some(network)) = (found, desired.bridges.get(&tap.network)) else { return };
         let bridge = observed.link(&network.link);
@@ -377,12 +383,12 @@ impl Plan {
 
     /// Plans the removal of bridges that ACP has created for networks that no longer exist, even if a bridge is not
     /// completely marked yet. A bridge with ports stays, because a guest may still be shutting down.
-    fn remove_ended(&mut self, desired: &Desired, observed: &Observed) {
+    fn remove_ended(&mut self, desired: &DesiredState, observed: &ObservedState) {
         for link in &observed.links {
-            let Some(network) = link.bridge_of_somebody().filter(|_network| !desired.names_bridge(&link.name)) else {
+            let Some(network) = link.bridge_network().filter(|_network| !desired.names_bridge(&link.name)) else {
                 continue;
             };
-            match observed.ports(link.index).find(|port| port.way_of().is_none()) {
+            match observed.ports(link.index).find(|port| port.transport_network().is_none()) {
                 None => self.steps.push(Step::DeleteBridge { network, link: link.name.clone() }),
                 Some(port) => {
                     let (link, port) = (link.name.clone(), port.name.clone());

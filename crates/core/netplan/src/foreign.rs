@@ -13,11 +13,11 @@ use serde_json::Value;
 
 use crate::{
     BRIDGE_FILTER_SYSCTL, TABLE_FAMILY, TABLE_NAME,
-    desired::{Desired, DesiredNetwork},
+    desired::{DesiredNetwork, DesiredState},
     diff::Problem,
     link::BRIDGE_PREFIX,
     nft::commands,
-    observed::Observed,
+    observed::ObservedState,
 };
 
 /// Packets of guests to the node: a description for messages, the port over IPv4, and the port over IPv6.
@@ -75,7 +75,7 @@ impl ForeignFilters {
     }
 
     /// Returns the problems that these tables cause for guests of the node's networks.
-    pub fn problems(&self, desired: &Desired, observed: &Observed) -> Vec<Problem> {
+    pub fn problems(&self, desired: &DesiredState, observed: &ObservedState) -> Vec<Problem> {
         let is_bridged = observed.sysctls.get(BRIDGE_FILTER_SYSCTL).is_some_and(|value| value != "0");
         let of_network = |network: &DesiredNetwork| {
             let requests: Vec<Request> =
@@ -87,7 +87,7 @@ impl ForeignFilters {
     }
 
     /// Returns the networks whose guests cannot send DNS queries to this node.
-    pub fn unheard(&self, desired: &Desired) -> BTreeSet<Uid> {
+    pub fn unheard(&self, desired: &DesiredState) -> BTreeSet<Uid> {
         let is_unheard = |network: &&DesiredNetwork| !self.of_network(network, &[DNS], false).is_empty();
         desired.networks.values().filter(is_unheard).map(|network| network.uid).collect()
     }

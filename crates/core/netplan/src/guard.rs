@@ -1,7 +1,7 @@
 //! The table of the family `bridge`: protection against spoofing by guests, and firewalls if the kernel supports
 //! connection tracking within bridges.
 //!
-//! It processes frames from a tap before the bridge learns their sender address.
+//! The table processes frames from a tap before the bridge learns their sender address.
 //!
 //! **Invariant**: a guest that is not trusted can only use its own addresses, and cannot act as router or DHCP server.
 
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Mac,
-    desired::{Desired, DesiredTap},
+    desired::{DesiredState, DesiredTap},
     expressions::{any_of, chain, equals, hook, jump, matches, meta, payload, replacement, rule, table, verdict},
     firewall::{chain_name, chains, directions},
     link::bridge_mac,
@@ -54,7 +54,7 @@ pub struct Sender {
 
 /// Returns the document for `nft -j -f -` that replaces the table `bridge acp`. If no rules are needed, it removes the
 /// table.
-pub fn bridge_document(desired: &Desired) -> Value {
+pub fn bridge_document(desired: &DesiredState) -> Value {
     let mut commands = replacement(BRIDGE_FAMILY);
     let guarded = || desired.taps.values().filter(|tap| !tap.is_trusted);
     let has_firewalls = desired.tracks_bridges && desired.taps.values().any(|tap| tap.firewall.is_some());
@@ -104,12 +104,12 @@ fn lead(from: &str, key: &str, chains: impl Iterator<Item = (String, String)>) -
 
 /// Returns the senders of all interfaces that a guest has in the network of a tap. With two interfaces in one network,
 /// it answers through either of them.
-fn senders<'a>(tap: &'a DesiredTap, desired: &'a Desired) -> impl Iterator<Item = &'a Sender> {
+fn senders<'a>(tap: &'a DesiredTap, desired: &'a DesiredState) -> impl Iterator<Item = &'a Sender> {
     desired.taps_of(tap.network).filter(move |other| other.system == tap.system).map(|tap| &tap.sender)
 }
 
 /// Returns the chain of a tap, which counts and drops frames that the guest must not send.
-fn own_frames(tap: &DesiredTap, desired: &Desired) -> Vec<Value> {
+fn own_frames(tap: &DesiredTap, desired: &DesiredState) -> Vec<Value> {
     let sender = &tap.sender;
     let comment = format!("system {}, interface {}", tap.system_name, tap.nic);
     let dropped = |condition: Value| {
@@ -156,7 +156,7 @@ fn own_frames(tap: &DesiredTap, desired: &Desired) -> Vec<Value> {
 /// Returns rules that drop messages in which a guest uses its own sender address but makes claims about others:
 /// neighbour and router advertisements for another host's IPv6 address, and DHCP messages that decline another guest's
 /// address. They must be the last rules of the chain, because valid messages leave the chain here.
-fn about_others(tap: &DesiredTap, desired: &Desired) -> Vec<Vec<Value>> {
+fn about_others(tap: &DesiredTap, desired: &DesiredState) -> Vec<Vec<Value>> {
     let dropped = |conditions: Vec<Value>| {
         conditions.into_iter().chain([json!({ "counter": null }), verdict("drop")]).collect::<Vec<_>>()
     };
@@ -189,7 +189,7 @@ fn about_others(tap: &DesiredTap, desired: &Desired) -> Vec<Vec<Value>> {
 
 /// Returns the node's IPv6 addresses in the tap's network: the link-local address that guests use as router, and the
 /// node's own addresses on the bridge of a physical network.
-fn addresses6_of_node(tap: &DesiredTap, desired: &Desired) -> Vec<Ipv6Addr> {
+fn addresses6_of_node(tap: &DesiredTap, desired: &DesiredState) -> Vec<Ipv6Addr> {
     let Mac(bridge) = bridge_mac(tap.network);
     let is_router = desired.networks.get(&tap.network).is_some_and(|network| network.address6.is_some());
     let of_link = Prefix::new(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).into(), 64).host(bridge);
@@ -198,7 +198,7 @@ fn addresses6_of_node(tap: &DesiredTap, desired: &Desired) -> Vec<Ipv6Addr> {
 }
 
 /// Returns the chains of all firewalls, and the rules that jump to them for each guest.
-fn firewalls(desired: &Desired) -> Vec<Value> {
+fn firewalls(desired: &DesiredState) -> Vec<Value> {
     let mut commands = vec![
         hook(BRIDGE_FAMILY, "sent", "prerouting", "filter", FIREWALL_PRIORITY),
         hook(BRIDGE_FAMILY, "delivered", "postrouting", "filter", FIREWALL_PRIORITY),
@@ -225,7 +225,7 @@ fn firewalls(desired: &Desired) -> Vec<Value> {
 /// Returns the rules for packets that every guest needs: ARP and neighbour discovery, DHCP, and packets to and from the
 /// node. None of them may allow packets to other destinations, because a guest that may not send anything could use
 /// them to bypass its firewall.
-fn always(desired: &Desired) -> Vec<Value> {
+fn always(desired: &DesiredState) -> Vec<Value> {
     let pass = |conditions: Vec<Value>| {
         let expressions: Vec<Value> = conditions.into_iter().chain([verdict("accept")]).collect();
         rule(BRIDGE_FAMILY, ALWAYS, "what every guest needs", json!(expressions))

@@ -7,9 +7,9 @@
 use acp_wire_model::prefix::Prefix;
 
 use crate::{
-    desired::{Desired, DesiredNetwork},
+    desired::{DesiredNetwork, DesiredState},
     diff::Plan,
-    observed::Observed,
+    observed::ObservedState,
     step::Step,
 };
 
@@ -22,25 +22,25 @@ pub fn advertisements_sysctl(link: &str) -> String {
     format!("net/ipv6/conf/{link}/accept_ra")
 }
 
-impl Desired {
+impl DesiredState {
     /// Whether guests use NAT to reach the outside over IPv6.
     pub fn routes_ipv6(&self) -> bool {
         self.networks.values().any(|network| network.nat && network.address6.is_some())
     }
 }
 
-fn bridges(desired: &Desired) -> impl Iterator<Item = (&DesiredNetwork, Prefix)> {
+fn bridges(desired: &DesiredState) -> impl Iterator<Item = (&DesiredNetwork, Prefix)> {
     desired.networks.values().filter_map(|network| Some((network, network.address6?)))
 }
 
 /// Returns the sysctls that [`extend`] needs, except those of the node's own links.
-pub(crate) fn sysctls(desired: &Desired) -> Vec<String> {
+pub(crate) fn sysctls(desired: &DesiredState) -> Vec<String> {
     let links = bridges(desired).map(|(network, _address)| advertisements_sysctl(&network.link));
     links.chain(desired.routes_ipv6().then(|| FORWARDING6_SYSCTL.to_owned())).collect()
 }
 
 /// Adds the steps for IPv6 to the plan.
-pub(crate) fn extend(plan: &mut Plan, desired: &Desired, observed: &Observed) {
+pub(crate) fn extend(plan: &mut Plan, desired: &DesiredState, observed: &ObservedState) {
     for (network, address) in bridges(desired) {
         let is_blocked =
             |plan: &Plan| plan.problems.iter().any(|problem| problem.network() == network.uid && problem.is_blocking());
@@ -60,7 +60,7 @@ pub(crate) fn extend(plan: &mut Plan, desired: &Desired, observed: &Observed) {
     }
 }
 
-fn give_address(plan: &mut Plan, network: &DesiredNetwork, address: Prefix, observed: &Observed) {
+fn give_address(plan: &mut Plan, network: &DesiredNetwork, address: Prefix, observed: &ObservedState) {
     let (uid, link) = (network.uid, || network.link.clone());
     let key = advertisements_sysctl(&network.link);
     let there = observed.link(&network.link);

@@ -1,8 +1,8 @@
 //! Plans the links, the packet filter and the DHCP servers of a node.
 //!
-//! `specs -> [`Desired`]`, then `([`Desired`], [`Observed`]) -> [`Plan`]`. A plan contains ordered steps, each of which
-//! can be repeated safely, and problems that ACP cannot fix. [`nft_document`] and [`dhcp`] create the configuration of
-//! nftables and dnsmasq.
+//! `specs -> [`DesiredState`]`, then `([`DesiredState`], [`ObservedState`]) -> [`Plan`]`. A plan contains ordered
+//! steps, each of which can be repeated safely, and problems that ACP cannot fix. [`nft_document`] and [`dhcp`] create
+//! the configuration of nftables and dnsmasq.
 //!
 //! This crate does not use netlink, processes or files. A driver (`services/network`) observes the node, requests a
 //! plan, executes it and observes again. Taps are not created here: the service creates a tap when a system is started,
@@ -25,13 +25,13 @@ mod nft;
 mod observed;
 mod overlay;
 mod step;
-mod turn;
+mod uplink_order;
 mod vlan;
 
 pub use acp_wire_model::{cidr::Cidr, mac::Mac};
 pub use desired::{
-    Desired, DesiredBridge, DesiredFirewall, DesiredNetwork, DesiredTap, FirewallInput, NetworkInput, RejectedNetwork,
-    SystemInput, default_nic, members, sender, tap_of,
+    DesiredBridge, DesiredFirewall, DesiredNetwork, DesiredState, DesiredTap, FirewallInput, NetworkInput,
+    RejectedNetwork, SystemInput, default_nic, members, sender, tap_of,
 };
 pub use diff::{Plan, Problem, plan};
 pub use expressions::TABLE_NAME;
@@ -44,10 +44,12 @@ pub use link::{
     vlan_link,
 };
 pub use nft::{TABLE_FAMILY, TableContent, nft_document};
-pub use observed::{LinkKind, Observed, ObservedLink, ObservedRoute};
-pub use overlay::{DesiredOverlay, OVERLAY_PORT, ObservedOverlay, TUNNEL_LINK, TUNNEL_PREFIX, Ways, overlay_mac};
+pub use observed::{LinkKind, ObservedLink, ObservedRoute, ObservedState};
+pub use overlay::{
+    DesiredOverlay, OVERLAY_PORT, ObservedOverlay, PeerAddresses, TUNNEL_LINK, TUNNEL_PREFIX, overlay_mac,
+};
 pub use step::Step;
-pub use turn::{Peer, Turn, turn};
+pub use uplink_order::{Peer, UplinkDecision, turn};
 
 /// Sysctl that enables forwarding of IPv4 packets, as a path below `/proc/sys`.
 pub const FORWARDING_SYSCTL: &str = "net/ipv4/ip_forward";

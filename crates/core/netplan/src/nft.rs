@@ -10,7 +10,7 @@ use acp_wire_model::{firewall::Direction, prefix::Prefix};
 use serde_json::{Value, json};
 
 use crate::{
-    desired::{Desired, DesiredFirewall, DesiredForward, DesiredNetwork},
+    desired::{DesiredFirewall, DesiredForward, DesiredNetwork, DesiredState},
     expressions::{self, any_of, equals, jump, matches, meta, payload, replacement, subnet, verdict},
     firewall::{chain_name, chains, directions},
     link::BRIDGE_PREFIX,
@@ -32,7 +32,7 @@ pub const TABLE_FAMILY: &str = "inet";
 ///   and leaves the rest to other tables.
 ///
 /// A `drop` in a chain of another table still takes effect ([`ForeignFilters`](crate::ForeignFilters)).
-pub fn nft_document(desired: &Desired) -> Value {
+pub fn nft_document(desired: &DesiredState) -> Value {
     let mut commands = replacement(TABLE_FAMILY);
     if !desired.networks.is_empty() {
         commands.push(expressions::table(TABLE_FAMILY));
@@ -51,7 +51,7 @@ pub fn nft_document(desired: &Desired) -> Value {
                     .flatten(),
             );
             let targets: BTreeSet<_> = desired.forwards.iter().map(|forward| forward.network).collect();
-            commands.extend(targets.iter().filter_map(|network| desired.networks.get(network)).map(turn_back));
+            commands.extend(targets.iter().filter_map(|network| desired.networks.get(network)).map(hairpin_nat));
         }
         commands.extend(overlay::senders(TABLE_FAMILY, desired));
         if !desired.tracks_bridges {
@@ -134,7 +134,7 @@ fn lead(chain: &str, forward: &DesiredForward) -> Vec<Value> {
 
 /// Masquerades connections from a guest to a forwarded port that leads to its own network. Otherwise the reply would
 /// come directly from the other guest, and not from the address that was contacted.
-fn turn_back(network: &DesiredNetwork) -> Value {
+fn hairpin_nat(network: &DesiredNetwork) -> Value {
     let is_forwarded = matches("in", json!({ "ct": { "key": "status" } }), json!("dnat"));
     let (from, to) = (link("==", "iifname", &network.link), link("==", "oifname", &network.link));
     rule("postrouting", network, json!([is_forwarded, from, to, { "masquerade": null }]))
@@ -142,14 +142,14 @@ fn turn_back(network: &DesiredNetwork) -> Value {
 
 /// Returns the chains of firewalls with guests, and the rules that jump to them. Outgoing rules are checked first,
 /// because the destination may have a firewall as well.
-fn firewalls(desired: &Desired) -> Vec<Value> {
+fn firewalls(desired: &DesiredState) -> Vec<Value> {
     let mut commands = Vec::new();
     let (mut to_guests, mut from_guests) = (Vec::new(), Vec::new());
     for (uid, firewall) in desired.firewalls.iter().filter(|(_, firewall)| !firewall.guests.is_empty()) {
         commands.extend(chains(TABLE_FAMILY, *uid, firewall, &desired.members, None));
         for direction in directions(firewall) {
             let ways = if direction.is_in() { &mut to_guests } else { &mut from_guests };
-            ways.extend(ways_to(*uid, firewall, direction));
+            ways.extend(firewall_jumps(*uid, firewall, direction));
         }
     }
     commands.extend(from_guests.into_iter().chain(to_guests));
@@ -157,7 +157,7 @@ fn firewalls(desired: &Desired) -> Vec<Value> {
 }
 
 /// Returns a rule for each address behind the firewall that jumps to its chain.
-fn ways_to(uid: Uid, firewall: &DesiredFirewall, direction: Direction) -> Vec<Value> {
+fn firewall_jumps(uid: Uid, firewall: &DesiredFirewall, direction: Direction) -> Vec<Value> {
     let (here, there, side) =
         if direction.is_in() { ("oifname", "iifname", "daddr") } else { ("iifname", "oifname", "saddr") };
     let way = |(bridge, address): (&String, &IpAddr)| {

@@ -10,7 +10,7 @@ use acp_wire_model::{cidr::Cidr, mac::Mac, prefix::Prefix};
 
 use crate::{
     MTU,
-    dhcp::WayOut,
+    dhcp::UplinkOptions,
     link::{Alias, NIC_COUNT_MAX, bridge_link, bridge_mac, tap_link},
     overlay::ObservedOverlay,
 };
@@ -77,12 +77,12 @@ impl ObservedLink {
 
     /// Whether ACP has created this link and may change it.
     pub fn is_ours(&self) -> bool {
-        self.bridge_of().is_some() || self.tap_of().is_some() || self.way_of().is_some()
+        self.bridge_of().is_some() || self.tap_of().is_some() || self.transport_network().is_some()
     }
 
     /// Returns the network if this is a bridge created by ACP, even if it has no alias yet. In that case, the returned
     /// ID only contains the last 40 bits, which are known from the MAC address. For bridges of deleted networks.
-    pub fn bridge_of_somebody(&self) -> Option<Uid> {
+    pub fn bridge_network(&self) -> Option<Uid> {
         let tail = || {
             self.mac.map(|Mac(mac)| Uid::from_u128(mac[1..].iter().fold(0, |bits, byte| bits << 8 | u128::from(*byte))))
         };
@@ -113,7 +113,7 @@ const MTU_MIN: u32 = 68;
 
 /// All data that the driver has read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Observed {
+pub struct ObservedState {
     /// All links of the network namespace.
     pub links: Vec<ObservedLink>,
     /// All routes.
@@ -130,7 +130,7 @@ pub struct Observed {
     pub vlans: BTreeMap<u32, (u32, u32)>,
 }
 
-impl Observed {
+impl ObservedState {
     /// Returns the link with this name.
     pub fn link(&self, name: &str) -> Option<&ObservedLink> {
         self.links.iter().find(|link| link.name == name)
@@ -157,9 +157,9 @@ impl Observed {
     }
 
     /// Returns the DHCP options for guests behind NAT.
-    pub fn way_out(&self) -> WayOut {
+    pub fn way_out(&self) -> UplinkOptions {
         let mtu = self.uplink().map(|link| link.mtu).filter(|mtu| (MTU_MIN..MTU).contains(mtu));
-        WayOut { name_servers: self.name_servers.clone().unwrap_or_default(), mtu, ..WayOut::default() }
+        UplinkOptions { name_servers: self.name_servers.clone().unwrap_or_default(), mtu, ..UplinkOptions::default() }
     }
 
     /// Returns a route over a foreign link that overlaps with `cidr`. Default routes are ignored, including the pairs
@@ -180,6 +180,6 @@ impl Observed {
     }
 
     pub(crate) fn foreign(&self) -> impl Iterator<Item = &ObservedLink> {
-        self.links.iter().filter(|link| !link.is_ours() && link.bridge_of_somebody().is_none())
+        self.links.iter().filter(|link| !link.is_ours() && link.bridge_network().is_none())
     }
 }

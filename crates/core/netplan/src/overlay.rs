@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 
 use crate::{
     MTU, Mac,
-    desired::{Desired, DesiredBridge},
+    desired::{DesiredBridge, DesiredState},
     diff::{Plan, Problem},
     expressions::{any_of, equals, hook, matches, meta, payload, rule, subnet, verdict},
     link::{bridge_mac, overlay_link, vlan_link},
-    observed::{LinkKind, Observed, ObservedLink},
+    observed::{LinkKind, ObservedLink, ObservedState},
     step::Step,
     vlan,
 };
@@ -76,7 +76,7 @@ pub struct ObservedOverlay {
 
 /// Addresses at which nodes reach each other, by node ID; `None` if they are not known yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ways {
+pub struct PeerAddresses {
     /// The nodes' own addresses.
     pub plain: Option<BTreeMap<Uid, IpAddr>>,
     /// Addresses in the encrypted tunnel. If this node is missing, it has no tunnel.
@@ -85,7 +85,7 @@ pub struct Ways {
 
 impl ObservedLink {
     /// Whether this is the overlay or VLAN link of `network`, even if it was just created and has no alias yet.
-    pub fn is_way_of(&self, network: Uid) -> bool {
+    pub fn is_transport_of(&self, network: Uid) -> bool {
         let is_marked = self.alias == Some(crate::Alias(network).to_string());
         let is_newborn = self.alias.is_none() && self.mac == Some(overlay_mac(network));
         let name = match &self.kind {
@@ -97,13 +97,13 @@ impl ObservedLink {
     }
 
     /// Returns the network of an overlay or VLAN link, even if the network was deleted.
-    pub fn way_of(&self) -> Option<Uid> {
+    pub fn transport_network(&self) -> Option<Uid> {
         let marked = || Some(crate::Alias::parse(self.alias.as_deref()?)?.0);
         let tail = || {
             let Mac(mac) = self.mac?;
             Some(Uid::from_u128(mac[1..].iter().fold(0, |bits, byte| bits << 8 | u128::from(*byte))))
         };
-        marked().or_else(tail).filter(|network| self.is_way_of(*network))
+        marked().or_else(tail).filter(|network| self.is_transport_of(*network))
     }
 }
 
@@ -114,10 +114,16 @@ pub fn overlay_mac(network: Uid) -> Mac {
     Mac(bytes)
 }
 
-impl Desired {
+impl DesiredState {
     /// Sets the addresses of all overlays, and the MTU for their guests. `own` is the ID of this node, if it is known;
     /// `nodes` contains the IDs of nodes by name.
-    pub fn lead_overlays(&mut self, own: Option<Uid>, nodes: &BTreeMap<Name, Uid>, ways: &Ways, observed: &Observed) {
+    pub fn lead_overlays(
+        &mut self,
+        own: Option<Uid>,
+        nodes: &BTreeMap<Name, Uid>,
+        ways: &PeerAddresses,
+        observed: &ObservedState,
+    ) {
         let none = BTreeMap::new();
         for bridge in self.bridges.values_mut() {
             let Some(overlay) = &mut bridge.overlay else { continue };
@@ -151,8 +157,9 @@ impl Desired {
 }
 
 /// Returns the existing overlay link from before a restart of the service, if its encryption matches the spec.
-fn standing<'a>(network: Uid, wanted: &DesiredOverlay, observed: &'a Observed) -> Option<&'a ObservedOverlay> {
-    let link = observed.links.iter().find(|link| link.name == overlay_link(network) && link.is_way_of(network))?;
+fn standing<'a>(network: Uid, wanted: &DesiredOverlay, observed: &'a ObservedState) -> Option<&'a ObservedOverlay> {
+    let link =
+        observed.links.iter().find(|link| link.name == overlay_link(network) && link.is_transport_of(network))?;
     let found = observed.overlays.get(&link.index)?;
     (found.vni == wanted.vni && is_inside(found.local?) == wanted.encrypt).then_some(found)
 }
@@ -163,9 +170,9 @@ fn is_inside(address: IpAddr) -> bool {
 }
 
 /// Adds the steps for overlays and VLANs to the plan.
-pub(crate) fn extend(plan: &mut Plan, desired: &Desired, observed: &Observed) {
+pub(crate) fn extend(plan: &mut Plan, desired: &DesiredState, observed: &ObservedState) {
     for link in &observed.links {
-        let Some(network) = link.way_of() else { continue };
+        let Some(network) = link.transport_network() else { continue };
         let bridge = desired.bridges.get(&network);
         if let Some(found) = observed.vlans.get(&link.index) {
             if bridge.and_then(|bridge| vlan::wanted(bridge, desired, observed)) != Some(*found) {
@@ -188,7 +195,7 @@ pub(crate) fn extend(plan: &mut Plan, desired: &Desired, observed: &Observed) {
     }
 }
 
-fn stand(plan: &mut Plan, bridge: &DesiredBridge, overlay: &DesiredOverlay, observed: &Observed) {
+fn stand(plan: &mut Plan, bridge: &DesiredBridge, overlay: &DesiredOverlay, observed: &ObservedState) {
     let (network, link) = (bridge.uid, || overlay_link(bridge.uid));
     let Some(local) = overlay.local else {
         if overlay.is_cut {
@@ -197,7 +204,7 @@ fn stand(plan: &mut Plan, bridge: &DesiredBridge, overlay: &DesiredOverlay, obse
         return;
     };
     let there = observed.link(&link());
-    if let Some(foreign) = there.filter(|there| !there.is_way_of(network)) {
+    if let Some(foreign) = there.filter(|there| !there.is_transport_of(network)) {
         let found = format!("a link of index {}", foreign.index);
         plan.problems.push(Problem::Clash { network, link: link(), found });
         return;
@@ -217,7 +224,7 @@ fn stand(plan: &mut Plan, bridge: &DesiredBridge, overlay: &DesiredOverlay, obse
 }
 
 /// Returns rules for the table `bridge acp` that prevent a gateway from sending frames to guests on other nodes.
-pub(crate) fn gateways(family: &str, desired: &Desired) -> Vec<Value> {
+pub(crate) fn gateways(family: &str, desired: &DesiredState) -> Vec<Value> {
     let overlays: Vec<_> = desired.bridges.values().filter(|bridge| bridge.overlay.is_some()).collect();
     let drop = |bridge: &&DesiredBridge| {
         let is_gateway = equals(payload("ether", "saddr"), json!(bridge_mac(bridge.uid).to_string()));
@@ -232,7 +239,7 @@ pub(crate) fn gateways(family: &str, desired: &Desired) -> Vec<Value> {
 
 /// Returns rules for the table `inet acp` that protect overlays: only other nodes can send frames into an overlay, not
 /// even their guests behind NAT; and packets for the tunnel are dropped if the tunnel does not exist.
-pub(crate) fn senders(family: &str, desired: &Desired) -> Vec<Value> {
+pub(crate) fn senders(family: &str, desired: &DesiredState) -> Vec<Value> {
     let overlays = || desired.bridges.values().filter_map(|bridge| bridge.overlay.as_ref());
     if overlays().next().is_none() {
         return Vec::new();

@@ -6,29 +6,29 @@
 use serde_json::{Value, json};
 
 use crate::{
-    desired::{Desired, DesiredBridge},
+    desired::{DesiredBridge, DesiredState},
     diff::Plan,
     expressions::{any_of, equals, matches, meta, payload, rule, verdict},
     link::vlan_link,
-    observed::Observed,
+    observed::ObservedState,
     step::Step,
 };
 
 /// Returns the desired lower link (by index) and the tag of a network's VLAN link.
-pub(crate) fn wanted(bridge: &DesiredBridge, desired: &Desired, observed: &Observed) -> Option<(u32, u32)> {
+pub(crate) fn wanted(bridge: &DesiredBridge, desired: &DesiredState, observed: &ObservedState) -> Option<(u32, u32)> {
     let (trunk, tag) = bridge.vlan.as_ref()?;
     Some((observed.link(&trunk_of(desired, trunk)?.link)?.index, *tag))
 }
 
-fn trunk_of<'a>(desired: &'a Desired, name: &acp_base::Name) -> Option<&'a DesiredBridge> {
+fn trunk_of<'a>(desired: &'a DesiredState, name: &acp_base::Name) -> Option<&'a DesiredBridge> {
     desired.bridges.values().find(|bridge| bridge.name == *name)
 }
 
 /// Plans the creation or repair of a network's VLAN link.
-pub(crate) fn stand(plan: &mut Plan, bridge: &DesiredBridge, desired: &Desired, observed: &Observed) {
+pub(crate) fn stand(plan: &mut Plan, bridge: &DesiredBridge, desired: &DesiredState, observed: &ObservedState) {
     let Some((name, tag)) = &bridge.vlan else { return };
     let Some(trunk) = trunk_of(desired, name) else { return };
-    let there = observed.link(&vlan_link(bridge.uid)).filter(|there| there.is_way_of(bridge.uid));
+    let there = observed.link(&vlan_link(bridge.uid)).filter(|there| there.is_transport_of(bridge.uid));
     let master = observed.link(&bridge.link).map(|bridge| bridge.index);
     let is_whole = there.is_some_and(|there| {
         let found = observed.vlans.get(&there.index).copied();
@@ -46,7 +46,7 @@ pub(crate) fn stand(plan: &mut Plan, bridge: &DesiredBridge, desired: &Desired, 
 }
 
 /// Returns a rule that drops tagged frames to guests in the trunk network that may not use tags.
-pub(crate) fn untagged(family: &str, chain: &str, desired: &Desired) -> Option<Value> {
+pub(crate) fn untagged(family: &str, chain: &str, desired: &DesiredState) -> Option<Value> {
     desired.bridges.values().find(|bridge| bridge.vlan.is_some())?;
     let trusted: Vec<String> = desired.taps.values().filter(|tap| tap.is_trusted).map(|tap| tap.link.clone()).collect();
     let mut conditions = vec![equals(meta("oifname"), json!("acpt*")), equals(payload("ether", "type"), json!("vlan"))];

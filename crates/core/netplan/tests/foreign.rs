@@ -2,7 +2,7 @@
 //! applying the suggested commands.
 
 use acp_base::Uid;
-use acp_core_netplan::{BRIDGE_FILTER_SYSCTL, Desired, ForeignFilters, NetworkInput, Observed};
+use acp_core_netplan::{BRIDGE_FILTER_SYSCTL, DesiredState, ForeignFilters, NetworkInput, ObservedState};
 use acp_wire_model::network::NetworkSpec;
 use serde_json::{Value, json};
 
@@ -28,9 +28,9 @@ impl Rules {
     /// Returns the problems of a network on a host with `br_netfilter`, without and with an additional rule.
     fn problems(self, spec: NetworkSpec, advised: Value) -> [Vec<String>; 2] {
         let network = NetworkInput { uid: Uid::from_u128(1), name: "lan".parse().expect("a name"), version: 1, spec };
-        let desired = Desired::from_specs(&[], &[network], &[]);
+        let desired = DesiredState::from_specs(&[], &[network], &[]);
         let sysctls = [(BRIDGE_FILTER_SYSCTL.to_owned(), "1".to_owned())].into();
-        let observed = Observed { sysctls, ..Observed::default() };
+        let observed = ObservedState { sysctls, ..ObservedState::default() };
         let problems = |rules: &Self| {
             let filters = ForeignFilters::of_listing(&json!({ "nftables": rules.objects }));
             filters.problems(&desired, &observed).iter().map(ToString::to_string).collect()

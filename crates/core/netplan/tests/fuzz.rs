@@ -1,16 +1,16 @@
 //! Fuzz tests with arbitrary nft listings and addresses: parsing the formatted result returns the same value.
 
 use acp_base::Uid;
-use acp_core_netplan::{Alias, Cidr, Desired, ForeignFilters, Mac, NetworkInput, Observed, TableContent};
+use acp_core_netplan::{Alias, Cidr, DesiredState, ForeignFilters, Mac, NetworkInput, ObservedState, TableContent};
 use acp_dev_fuzz::{check, peak_bytes};
 use serde_json::Value;
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 
-fn a_network() -> Desired {
+fn a_network() -> DesiredState {
     let spec = serde_json::from_str(r#"{"address": "10.77.0.1/24"}"#).expect("a good spec");
     let name = "lan".parse().expect("a good name");
-    Desired::from_specs(&[], &[NetworkInput { uid: Uid::from_u128(1), name, version: 1, spec }], &[])
+    DesiredState::from_specs(&[], &[NetworkInput { uid: Uid::from_u128(1), name, version: 1, spec }], &[])
 }
 
 #[test]
@@ -22,7 +22,7 @@ fn listings_of_any_shape_are_compared() {
         assert!(content.has_shape_of(&content));
         let written: Value = serde_json::from_str(&listing.to_string()).expect("it was written from a value");
         assert_eq!(TableContent::of_listing(&written), content);
-        drop(ForeignFilters::of_listing(&listing).problems(&a_network(), &Observed::default()));
+        drop(ForeignFilters::of_listing(&listing).problems(&a_network(), &ObservedState::default()));
     });
 }
 

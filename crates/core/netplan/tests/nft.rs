@@ -3,7 +3,7 @@
 
 use acp_base::{Name, Uid};
 use acp_core_netplan::{
-    Desired, FirewallInput, NetworkInput, Observed, SystemInput, TableContent, bridge_document, nft_document,
+    DesiredState, FirewallInput, NetworkInput, ObservedState, SystemInput, TableContent, bridge_document, nft_document,
 };
 use acp_wire_model::{
     network::NetworkSpec,
@@ -16,7 +16,7 @@ fn network(uid: u128, name: &str, address: &str, nat: bool) -> NetworkInput {
 }
 
 fn document(networks: &[NetworkInput]) -> serde_json::Value {
-    nft_document(&Desired::from_specs(&[], networks, &[]))
+    nft_document(&DesiredState::from_specs(&[], networks, &[]))
 }
 
 fn golden(text: &str) -> serde_json::Value {
@@ -73,9 +73,9 @@ fn a_port_leads_to_a_guest_unless_somebody_listens_there() {
     let nic = NicSpec { slot, network: Some(name("lan")), address, forwards, ..NicSpec::default() };
     let spec = SystemSpec { nics: [(name("lan"), nic)].into_iter().collect(), ..SystemSpec::on(name("here")) };
     let system = SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, spec };
-    let mut desired = Desired::from_specs(&[], &[network(1, "lan", "10.77.0.1/24", true)], &[system]);
-    let observed = Observed { listening: [(true, 53), (false, 53)].into(), ..Observed::default() };
-    let problems: Vec<String> = desired.give_way(&observed).iter().map(ToString::to_string).collect();
+    let mut desired = DesiredState::from_specs(&[], &[network(1, "lan", "10.77.0.1/24", true)], &[system]);
+    let observed = ObservedState { listening: [(true, 53), (false, 53)].into(), ..ObservedState::default() };
+    let problems: Vec<String> = desired.remove_unusable_forwards(&observed).iter().map(ToString::to_string).collect();
     let taken = "port 53/udp is not forwarded to system demo: a program on this node uses this port: choose another \
                  port, or stop the program";
     assert_eq!(problems, [taken]);
@@ -100,7 +100,7 @@ fn a_firewall_is_for_packets_from_elsewhere() {
     let spec = SystemSpec { nics: [(name("lan"), nic)].into_iter().collect(), ..SystemSpec::on(name("here")) };
     let system = SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, spec };
     let document =
-        nft_document(&Desired::from_specs(&[firewall], &[network(1, "lan", "10.77.0.1/24", true)], &[system]));
+        nft_document(&DesiredState::from_specs(&[firewall], &[network(1, "lan", "10.77.0.1/24", true)], &[system]));
     let rules = document["nftables"].as_array().expect("a list").iter().map(|command| &command["add"]["rule"]["expr"]);
     let jumps: Vec<_> = rules.filter(|rule| rule.to_string().contains("jump")).collect();
     let elsewhere =
@@ -123,7 +123,7 @@ fn firewalls_stand_where_the_kernel_can_keep_them() {
     let nic = NicSpec { slot: SlotNumber::new(1), network: Some(name("lan")), address, mac, ..NicSpec::default() };
     let spec = SystemSpec { nics: [(name("lan"), nic)].into_iter().collect(), ..SystemSpec::on(name("here")) };
     let system = SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, spec };
-    let mut desired = Desired::from_specs(&[firewall], &[lan], &[system]);
+    let mut desired = DesiredState::from_specs(&[firewall], &[lan], &[system]);
     let jumps = |document: serde_json::Value| document.to_string().matches(r#""jump":{"target":"#).count();
     // In the `inet` table: one jump to and one from the guest for each IP version. In the `bridge` table: one to the
     // rules of the tap.

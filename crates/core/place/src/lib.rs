@@ -9,14 +9,14 @@
 //! exceeds the memory that the node has for systems.
 
 mod rank;
+mod reject_reason;
 mod view;
 mod what_if;
-mod why;
 
 #[cfg(test)]
 mod tests;
 
-pub use rank::{Ranked, best, rank, refusals, turn};
-pub use view::{Host, Node, System, Thing, View};
-pub use what_if::{Change, Outcome, Stay, what_if};
-pub use why::{Share, Why};
+pub use rank::{RankedNode, best, rank, refusals, turn};
+pub use reject_reason::{RejectReason, Share};
+pub use view::{Host, Node, Prerequisite, System, View};
+pub use what_if::{Change, Outcome, StrandedSystem, what_if};

@@ -10,12 +10,12 @@ use acp_core_system::command_line::Accelerator;
 use acp_wire_model::{Kind, entry::NodeStanding, system::SystemSpec};
 
 use crate::{
+    reject_reason::{RejectReason, Share},
     view::{Host, Load, Node, System, View},
-    why::{Share, Why},
 };
 
 /// A node with its usage after placing the system, or with the reason why it is not suitable.
-pub type Ranked = (Name, Result<Share, Why>);
+pub type RankedNode = (Name, Result<Share, RejectReason>);
 
 /// Maximum number of nodes listed when no node is suitable.
 const REFUSALS_MAX: usize = 16;
@@ -23,7 +23,7 @@ const REFUSALS_MAX: usize = 16;
 /// Returns all nodes, starting with the best one for the system; unsuitable nodes are last. Nodes are compared by the
 /// number of systems with the same anti-affinity group, then KVM before emulation, then the lowest usage of memory or
 /// processors, then the name. If the system is already on a node, its resources are only counted once.
-pub fn rank(view: &View, system: &System) -> Vec<Ranked> {
+pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     let (needs, together) = (system.needs(), together(view, system));
     let there = view.system(&system.name);
     // Disks cannot be copied from a node that is offline.
@@ -37,12 +37,12 @@ pub fn rank(view: &View, system: &System) -> Vec<Ranked> {
         let brings_disks = own.is_none() && there.is_none_or(|there| !there.spec.floating);
         let needs = (&needs, brings_disks);
         let share = match stranded {
-            Some(home) if home != name => Err(Why::Disks(home.clone())),
+            Some(home) if home != name => Err(RejectReason::Disks(home.clone())),
             _ => judge(view, system, needs, (name, node, load)).map(|share| Share { together, ..share }),
         };
         (name.clone(), share)
     });
-    let mut ranked: Vec<Ranked> = judged.collect();
+    let mut ranked: Vec<RankedNode> = judged.collect();
     ranked.sort_by_cached_key(|(name, share)| {
         let place = share.as_ref().ok().map(|share| (share.together, share.is_emulated, share.fullness()));
         (place.is_none(), place, name.clone())
@@ -57,13 +57,13 @@ pub fn turn(spec: &SystemSpec) -> (u32, Reverse<ByteSize>) {
 }
 
 /// Returns the first node of a ranking, if it is suitable.
-pub fn best(ranked: &[Ranked]) -> Option<(&Name, &Share)> {
+pub fn best(ranked: &[RankedNode]) -> Option<(&Name, &Share)> {
     ranked.first().and_then(|(name, share)| Some((name, share.as_ref().ok()?)))
 }
 
 /// Returns a sentence for each reason why nodes are not suitable, with the names of these nodes.
-pub fn refusals(ranked: &[Ranked]) -> Vec<String> {
-    let refused: Vec<(&Name, &Why)> =
+pub fn refusals(ranked: &[RankedNode]) -> Vec<String> {
+    let refused: Vec<(&Name, &RejectReason)> =
         ranked.iter().filter_map(|(name, share)| Some((name, share.as_ref().err()?))).collect();
     let reasons = by_reason(refused.iter().take(REFUSALS_MAX).copied()).into_iter().map(|(names, why)| {
         let each = if names.len() > 1 { "each of " } else { "" };
@@ -88,42 +88,42 @@ fn judge(
     system: &System,
     (needs, brings_disks): (&BTreeSet<(Kind, Name)>, bool),
     (name, node, load): (&Name, &Node, Load),
-) -> Result<Share, Why> {
+) -> Result<Share, RejectReason> {
     match node {
-        Node { standing, .. } if *standing != NodeStanding::Online => return Err(Why::Away(*standing)),
-        Node { parked: true, .. } => return Err(Why::Parked(name.clone())),
-        Node { drained: true, .. } => return Err(Why::Drained(name.clone())),
+        Node { standing, .. } if *standing != NodeStanding::Online => return Err(RejectReason::Away(*standing)),
+        Node { parked: true, .. } => return Err(RejectReason::Parked(name.clone())),
+        Node { drained: true, .. } => return Err(RejectReason::Drained(name.clone())),
         _ => {}
     }
     for needed in needs {
         let Some(thing) = view.thing(needed) else { continue };
         let (kind, of) = needed.clone();
         if thing.nodes.as_ref().is_some_and(|nodes| !nodes.contains(name)) {
-            return Err(Why::Lacks(kind, of));
+            return Err(RejectReason::Lacks(kind, of));
         }
         let full = thing.full.get(name).filter(|_| brings_disks);
         if let Some(why) = thing.broken.get(name).or(full) {
-            return Err(Why::Broken(kind, of, why.clone()));
+            return Err(RejectReason::Broken(kind, of, why.clone()));
         }
     }
-    fits(system, node.host.ok_or(Why::Silent)?, load)
+    fits(system, node.host.ok_or(RejectReason::Silent)?, load)
 }
 
 /// Checks whether the node supports the machine type, and has enough processors and free memory.
-fn fits(system: &System, host: Host, load: Load) -> Result<Share, Why> {
+fn fits(system: &System, host: Host, load: Load) -> Result<Share, RejectReason> {
     if let Some((machine, [oldest, newest])) = system.spec.machine.zip(host.machines)
         && !(oldest..=newest).contains(&machine)
     {
-        return Err(Why::Machine(machine));
+        return Err(RejectReason::Machine(machine));
     }
     let wants = system.spec.cpus.get();
     if wants > host.cpus {
-        return Err(Why::Processors { has: host.cpus, wants });
+        return Err(RejectReason::Processors { has: host.cpus, wants });
     }
     let (running, with) = (load.running(host), load.plus(system));
     if system.is_on && with.running(host) > host.memory {
         let free = ByteSize(host.memory.0.saturating_sub(running.0));
-        return Err(Why::Memory { free, takes: ByteSize(with.running(host).0 - running.0) });
+        return Err(RejectReason::Memory { free, takes: ByteSize(with.running(host).0 - running.0) });
     }
     let is_emulated = host.accelerator == Accelerator::Tcg && !system.spec.is_container();
     let (memory, memory_most, cpus, cpus_most) = (with.asked, host.memory, with.cpus, host.cpus);

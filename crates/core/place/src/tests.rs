@@ -8,11 +8,11 @@ use acp_core_system::command_line::Accelerator;
 use acp_wire_model::{
     Kind,
     entry::NodeStanding,
-    resource::Within,
+    resource::BoundedU32,
     system::{SystemSpec, SystemType},
 };
 
-use crate::{Change, Host, Node, System, Thing, View, Why, best, rank, refusals, what_if};
+use crate::{Change, Host, Node, Prerequisite, RejectReason, System, View, best, rank, refusals, what_if};
 
 fn name(text: &str) -> Name {
     text.parse().expect("a name")
@@ -64,7 +64,11 @@ fn each_node_says_why_it_cannot() {
     view.node_mut(&name("new")).expect("it is there").host = None;
     let nodes = ["away", "broken", "drained", "full", "new", "parked"].map(name);
     let broken = BTreeMap::from([(name("broken"), "its directory is gone".to_owned())]);
-    view.set_thing(Kind::Pool, name("fast"), Thing { nodes: Some(nodes.into()), broken, ..Thing::default() });
+    view.set_thing(
+        Kind::Pool,
+        name("fast"),
+        Prerequisite { nodes: Some(nodes.into()), broken, ..Prerequisite::default() },
+    );
     view.put(system("old", "full", 2));
     let new = with(system("web", "n1", 2), |spec| {
         let disk = acp_wire_model::system::DiskSpec { pool: Some(name("fast")), ..Default::default() };
@@ -90,7 +94,7 @@ fn each_node_says_why_it_cannot() {
 fn a_full_pool_is_in_the_way_of_new_disks_alone() {
     let mut view = view(&[("n1", 8), ("n2", 8)]);
     let full = ["n1", "n2"].map(|node| (name(node), "it is full".to_owned())).into();
-    view.set_thing(Kind::Pool, name("nas"), Thing { full, ..Thing::default() });
+    view.set_thing(Kind::Pool, name("nas"), Prerequisite { full, ..Prerequisite::default() });
     let on_nas = |called: &str, floating| {
         with(system(called, "n1", 1), |spec| {
             let disk = acp_wire_model::system::DiskSpec { pool: Some(name("nas")), ..Default::default() };
@@ -170,8 +174,8 @@ fn a_system_is_not_in_its_own_way() {
     let mut view = view(&[("n1", 4)]);
     view.put(system("web", "n1", 3));
     assert!(best(&rank(&view, &system("web", "n1", 3))).is_some());
-    let other = rank(&view, &with(system("db", "n1", 3), |spec| spec.cpus = Within::new(2).expect("within")));
-    assert!(matches!(&other[0].1, Err(Why::Memory { .. })), "{other:?}");
+    let other = rank(&view, &with(system("db", "n1", 3), |spec| spec.cpus = BoundedU32::new(2).expect("within")));
+    assert!(matches!(&other[0].1, Err(RejectReason::Memory { .. })), "{other:?}");
 }
 
 #[test]

@@ -7,7 +7,9 @@ use std::{
 
 use acp_base::{ByteSize, Name};
 use acp_core_system::{command_line::Accelerator, limits::memory_limit};
-use acp_wire_model::{Kind, entry::NodeStanding, machine::MachineType, resource::Resource as _, system::SystemSpec};
+use acp_wire_model::{
+    Kind, entry::NodeStanding, machine_type::MachineType, resource::Resource as _, system::SystemSpec,
+};
 
 /// Resources of a node for systems, as reported by its hypervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +41,7 @@ pub struct Node {
 
 /// A pool, a network or another object that a system needs on its node.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Thing {
+pub struct Prerequisite {
     /// Nodes that have the object; `None` for every node.
     pub nodes: Option<BTreeSet<Name>>,
     /// Nodes on which the object does not work, with the reason.
@@ -131,7 +133,7 @@ impl Load {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
     nodes: BTreeMap<Name, (Node, Load)>,
-    things: BTreeMap<(Kind, Name), Thing>,
+    things: BTreeMap<(Kind, Name), Prerequisite>,
     systems: BTreeMap<Name, System>,
 }
 
@@ -143,7 +145,7 @@ impl View {
     }
 
     /// Adds or replaces an object that systems refer to. Unknown objects count as present on every node.
-    pub fn set_thing(&mut self, kind: Kind, name: Name, thing: Thing) {
+    pub fn set_thing(&mut self, kind: Kind, name: Name, thing: Prerequisite) {
         self.things.insert((kind, name), thing);
     }
 
@@ -210,7 +212,7 @@ impl View {
         self.nodes.iter().map(|(name, (node, load))| (name, node, *load))
     }
 
-    pub(crate) fn thing(&self, needed: &(Kind, Name)) -> Option<&Thing> {
+    pub(crate) fn thing(&self, needed: &(Kind, Name)) -> Option<&Prerequisite> {
         self.things.get(needed)
     }
 }

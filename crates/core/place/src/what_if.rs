@@ -1,4 +1,4 @@
-//! What-if questions: the effect on systems if a node is lost or drained, or if systems are created. Uses the normal
+//! Simulates the effect on systems if a node is lost or drained, or if systems are created. Uses the normal
 //! ranking with a changed copy of the view.
 
 use std::{fmt, str::FromStr, sync::Arc};
@@ -65,7 +65,7 @@ impl fmt::Display for Change {
 
 /// A system that would not run, or could not leave its node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stay {
+pub struct StrandedSystem {
     /// Name of the system.
     pub system: Name,
     /// Reason, as a sentence.
@@ -82,7 +82,7 @@ pub struct Outcome {
     /// Systems with their new nodes.
     pub goes: Vec<(Name, Name)>,
     /// Systems without a new node.
-    pub stays: Vec<Stay>,
+    pub stays: Vec<StrandedSystem>,
 }
 
 /// Returns the effect of a change. For `lose any`, there is one result for each online node.
@@ -108,8 +108,8 @@ fn lose(mut view: View, name: &Name) -> Result<Outcome, String> {
     let (floating, pinned): (Vec<System>, Vec<System>) = running.partition(|system| system.spec.floating);
     let change = Change::Lose(name.clone());
     let mut outcome =
-        if has_majority(&view) { place(view, change, floating) } else { stand_still(&view, change, name) };
-    outcome.stays.extend(pinned.into_iter().map(|system| Stay {
+        if has_majority(&view) { place(view, change, floating) } else { outcome_without_quorum(&view, change, name) };
+    outcome.stays.extend(pinned.into_iter().map(|system| StrandedSystem {
         why: format!("pinned to {name}, available again when {name} is back"),
         system: system.name,
         is_pinned: true,
@@ -125,9 +125,9 @@ fn has_majority(view: &View) -> bool {
 }
 
 /// Returns the result without a majority: all floating systems stop, on all nodes.
-fn stand_still(view: &View, change: Change, lost: &Name) -> Outcome {
+fn outcome_without_quorum(view: &View, change: Change, lost: &Name) -> Outcome {
     let floating = view.systems().filter(|system| system.is_on && system.spec.floating);
-    let stays = floating.map(|system| Stay {
+    let stays = floating.map(|system| StrandedSystem {
         system: system.name.clone(),
         why: format!(
             "without {lost} the control plane has no majority, and floating systems do not run until it has one"
@@ -143,7 +143,9 @@ fn drain(mut view: View, name: &Name) -> Result<Outcome, String> {
     let (mut leaving, mut staying) = (Vec::new(), Vec::new());
     for system in view.systems_on(name) {
         match tied(system) {
-            Some(why) => staying.push(Stay { system: system.name.clone(), why: why.to_owned(), is_pinned: false }),
+            Some(why) => {
+                staying.push(StrandedSystem { system: system.name.clone(), why: why.to_owned(), is_pinned: false })
+            }
             None => leaving.push(system.clone()),
         }
     }
@@ -186,7 +188,9 @@ fn place(mut view: View, change: Change, mut systems: Vec<System>) -> Outcome {
                 view.put_on(&system, node);
                 goes.push((system.name, node.clone()));
             }
-            None => stays.push(Stay { system: system.name, why: refusals(&ranked).join("; "), is_pinned: false }),
+            None => {
+                stays.push(StrandedSystem { system: system.name, why: refusals(&ranked).join("; "), is_pinned: false })
+            }
         }
     }
     Outcome { change, goes, stays }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use acp_base::ByteSize;
 use acp_wire_model::image::DiskFormat;
 
-use crate::Place;
+use crate::PoolFile;
 
 /// Maximum length of a chain, in files. Each layer costs a lookup per cluster read and a file descriptor per start.
 pub const CHAIN_LAYERS_MAX: usize = 16;
@@ -18,44 +18,44 @@ pub const fn has_room(files: usize, bases: usize, free: usize) -> bool {
 
 /// Properties of a file in a pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct FileProperties {
     /// Format, from the file's name.
     pub format: DiskFormat,
     /// Size of the disk in bytes.
     pub virtual_size: ByteSize,
     /// Backing file, if any.
-    pub backing: Option<(Place, DiskFormat)>,
+    pub backing: Option<(PoolFile, DiskFormat)>,
     /// Reason why the file cannot be used; empty if it can be used.
     pub problem: String,
 }
 
 /// The files of a pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Inventory(BTreeMap<Place, Facts>);
+pub struct Inventory(BTreeMap<PoolFile, FileProperties>);
 
 /// A volume and all its backing files, from the top down.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Chain(pub Vec<(Place, DiskFormat)>);
+pub struct Chain(pub Vec<(PoolFile, DiskFormat)>);
 
 /// Reason why a file cannot be used or changed. Nothing has changed. A retry helps only after the pool's files have changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
     /// The file does not exist.
     #[error("there is no {0} in this pool")]
-    Missing(Place),
+    Missing(PoolFile),
     /// A backing file does not exist.
     #[error("{above} cannot be used: the {below} it is based on is missing")]
     BackingMissing {
         /// The file with the reference.
-        above: Place,
+        above: PoolFile,
         /// The backing file.
-        below: Place,
+        below: PoolFile,
     },
     /// A file of the chain cannot be used.
     #[error("{place} cannot be used: {problem}")]
     Unusable {
         /// The file.
-        place: Place,
+        place: PoolFile,
         /// Reason.
         problem: String,
     },
@@ -63,45 +63,45 @@ pub enum ChainError {
     #[error("{above} cannot be used: the {below} it is based on has another format than its header says")]
     BackingFormat {
         /// The file with the reference.
-        above: Place,
+        above: PoolFile,
         /// The backing file.
-        below: Place,
+        below: PoolFile,
     },
     /// The chain contains a loop.
     #[error("{0} is based on itself")]
-    Loop(Place),
+    Loop(PoolFile),
     /// The chain is too long.
     #[error("the chain of linked clones below {0} is longer than {CHAIN_LAYERS_MAX} files: make a full clone instead")]
-    TooLong(Place),
+    TooLong(PoolFile),
     /// The file is a container image, not a disk.
     #[error("{0} is a container's image and no disk: create the system with --type container")]
-    Container(Place),
+    Container(PoolFile),
     /// Unreadable files may depend on this file.
     #[error(
         "it is not known whether {unread} is based on {place}, since it cannot be read: mend or delete {unread} first"
     )]
     Unknown {
         /// The file.
-        place: Place,
+        place: PoolFile,
         /// The file that cannot be read.
-        unread: Place,
+        unread: PoolFile,
     },
     /// Other files depend on this file.
     #[error("{place} is the base of {}: delete {} first", list(above), them(above))]
     HasClones {
         /// The file.
-        place: Place,
+        place: PoolFile,
         /// The files directly above it.
-        above: Vec<Place>,
+        above: Vec<PoolFile>,
     },
 }
 
-fn list(places: &[Place]) -> String {
+fn list(places: &[PoolFile]) -> String {
     let names: Vec<_> = places.iter().map(ToString::to_string).collect();
     names.join(", ")
 }
 
-fn them(places: &[Place]) -> &'static str {
+fn them(places: &[PoolFile]) -> &'static str {
     if places.len() == 1 { "it" } else { "them" }
 }
 
@@ -112,38 +112,38 @@ impl Inventory {
     }
 
     /// Adds a file, and returns the previous entry for the same place.
-    pub fn insert(&mut self, place: Place, facts: Facts) -> Option<Facts> {
+    pub fn insert(&mut self, place: PoolFile, facts: FileProperties) -> Option<FileProperties> {
         self.0.insert(place, facts)
     }
 
     /// Returns the properties of a file.
-    pub fn get(&self, place: &Place) -> Option<&Facts> {
+    pub fn get(&self, place: &PoolFile) -> Option<&FileProperties> {
         self.0.get(place)
     }
 
     /// Iterates over all files, ordered by place.
-    pub fn iter(&self) -> impl Iterator<Item = (&Place, &Facts)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&PoolFile, &FileProperties)> {
         self.0.iter()
     }
 
     /// Returns the files whose direct backing file is this one.
-    pub fn above(&self, place: &Place) -> Vec<Place> {
-        let backed = |facts: &Facts| facts.backing.as_ref().is_some_and(|(below, _)| below == place);
+    pub fn above(&self, place: &PoolFile) -> Vec<PoolFile> {
+        let backed = |facts: &FileProperties| facts.backing.as_ref().is_some_and(|(below, _)| below == place);
         self.0.iter().filter(|(_, facts)| backed(facts)).map(|(above, _)| above.clone()).collect()
     }
 
     /// Lists the files with unreadable headers. Each may depend on any other file, so nothing that it may need can be deleted.
-    pub fn unread(&self) -> impl Iterator<Item = &Place> {
+    pub fn unread(&self) -> impl Iterator<Item = &PoolFile> {
         // Images have no backing file, and neither have raw disks.
-        let is_unread = |(place, facts): &(&Place, &Facts)| {
-            let can_stand = !matches!(place, Place::Image(_)) && facts.format == DiskFormat::Qcow2;
+        let is_unread = |(place, facts): &(&PoolFile, &FileProperties)| {
+            let can_stand = !matches!(place, PoolFile::Image(_)) && facts.format == DiskFormat::Qcow2;
             can_stand && facts.backing.is_none() && !facts.problem.is_empty()
         };
         self.0.iter().filter(is_unread).map(|(place, _)| place)
     }
 
     /// Returns the chain from this file down, if all its files are usable.
-    pub fn chain(&self, top: &Place) -> Result<Chain, ChainError> {
+    pub fn chain(&self, top: &PoolFile) -> Result<Chain, ChainError> {
         let mut facts = self.usable(top)?;
         let mut place = top;
         let mut seen = BTreeSet::from([top]);
@@ -163,26 +163,26 @@ impl Inventory {
     }
 
     /// Checks that the file may be written to or changed. No file may depend on it, because that would corrupt the clones.
-    pub fn check_write(&self, place: &Place) -> Result<Chain, ChainError> {
+    pub fn check_write(&self, place: &PoolFile) -> Result<Chain, ChainError> {
         self.check_remove(place)?;
         self.chain(place)
     }
 
     /// Checks that the file may be removed. It does not have to be usable, but no file may depend on it.
-    pub fn check_remove(&self, place: &Place) -> Result<(), ChainError> {
+    pub fn check_remove(&self, place: &PoolFile) -> Result<(), ChainError> {
         let above = self.above(place);
         if !above.is_empty() {
             return Err(ChainError::HasClones { place: place.clone(), above });
         }
         // Unreadable files block only the removal of images: nearly every disk is based on an image, and hardly any on a volume.
-        match self.unread().next().filter(|_| matches!(place, Place::Image(_))) {
+        match self.unread().next().filter(|_| matches!(place, PoolFile::Image(_))) {
             Some(unread) => Err(ChainError::Unknown { place: place.clone(), unread: unread.clone() }),
             None => Ok(()),
         }
     }
 
     /// Checks that a new layer may use this file as its backing file.
-    pub fn check_layer_above(&self, place: &Place) -> Result<&Facts, ChainError> {
+    pub fn check_layer_above(&self, place: &PoolFile) -> Result<&FileProperties, ChainError> {
         let chain = self.chain(place)?;
         if chain.0.len() >= CHAIN_LAYERS_MAX {
             return Err(ChainError::TooLong(place.clone()));
@@ -193,7 +193,7 @@ impl Inventory {
         }
     }
 
-    fn usable(&self, place: &Place) -> Result<&Facts, ChainError> {
+    fn usable(&self, place: &PoolFile) -> Result<&FileProperties, ChainError> {
         let facts = self.0.get(place).ok_or_else(|| ChainError::Missing(place.clone()))?;
         if facts.problem.is_empty() {
             return Ok(facts);
@@ -201,7 +201,7 @@ impl Inventory {
         Err(ChainError::Unusable { place: place.clone(), problem: facts.problem.clone() })
     }
 
-    fn below(&self, above: &Place, below: &Place, format: DiskFormat) -> Result<&Facts, ChainError> {
+    fn below(&self, above: &PoolFile, below: &PoolFile, format: DiskFormat) -> Result<&FileProperties, ChainError> {
         match self.usable(below) {
             Ok(facts) if facts.format == format => Ok(facts),
             Ok(_other) => Err(ChainError::BackingFormat { above: above.clone(), below: below.clone() }),
@@ -217,13 +217,13 @@ impl Inventory {
 mod tests {
     use super::*;
 
-    fn volume(name: &str) -> Place {
-        Place::Volume(name.parse().expect("a name"))
+    fn volume(name: &str) -> PoolFile {
+        PoolFile::Volume(name.parse().expect("a name"))
     }
 
-    fn facts(backing: Option<&str>) -> Facts {
+    fn facts(backing: Option<&str>) -> FileProperties {
         let backing = backing.map(|name| (volume(name), DiskFormat::Qcow2));
-        Facts { format: DiskFormat::Qcow2, virtual_size: ByteSize::mib(1), backing, problem: String::new() }
+        FileProperties { format: DiskFormat::Qcow2, virtual_size: ByteSize::mib(1), backing, problem: String::new() }
     }
 
     fn inventory(files: &[(&str, Option<&str>)]) -> Inventory {
@@ -259,10 +259,10 @@ mod tests {
         assert_eq!(files.chain(&volume("a")), Err(missing));
         assert_eq!(files.chain(&volume("x")), Err(ChainError::Loop(volume("x"))));
         assert_eq!(files.chain(&volume("none")), Err(ChainError::Missing(volume("none"))));
-        files.insert(volume("gone"), Facts { format: DiskFormat::Raw, ..facts(None) });
+        files.insert(volume("gone"), FileProperties { format: DiskFormat::Raw, ..facts(None) });
         let format = ChainError::BackingFormat { above: volume("b"), below: volume("gone") };
         assert_eq!(files.chain(&volume("a")), Err(format));
-        files.insert(volume("gone"), Facts { problem: "it is cut off".into(), ..facts(None) });
+        files.insert(volume("gone"), FileProperties { problem: "it is cut off".into(), ..facts(None) });
         let unusable = ChainError::Unusable { place: volume("gone"), problem: "it is cut off".into() };
         assert_eq!(files.chain(&volume("a")), Err(unusable));
     }
@@ -270,14 +270,15 @@ mod tests {
     #[test]
     fn no_image_is_removed_while_a_disk_cannot_be_read_that_may_stand_on_it() {
         let mut files = inventory(&[("a", None)]);
-        let (image, unread) = (Place::Image(acp_base::Uid::from_u128(1)), volume("a"));
+        let (image, unread) = (PoolFile::Image(acp_base::Uid::from_u128(1)), volume("a"));
         files.insert(image.clone(), facts(None));
         assert_eq!(files.check_remove(&image), Ok(()));
-        files.insert(unread.clone(), Facts { problem: "it cannot be read".into(), ..facts(None) });
+        files.insert(unread.clone(), FileProperties { problem: "it cannot be read".into(), ..facts(None) });
         let refused = ChainError::Unknown { place: image.clone(), unread: unread.clone() };
         assert_eq!(files.check_remove(&image), Err(refused));
         assert_eq!(files.check_remove(&unread), Ok(()), "it can be deleted itself");
-        files.insert(unread, Facts { problem: "it is cut off".into(), format: DiskFormat::Raw, ..facts(None) });
+        files
+            .insert(unread, FileProperties { problem: "it is cut off".into(), format: DiskFormat::Raw, ..facts(None) });
         assert_eq!(files.check_remove(&image), Ok(()), "a raw disk stands on nothing");
     }
 

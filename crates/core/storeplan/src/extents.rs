@@ -90,12 +90,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::Place;
+    use crate::PoolFile;
 
     #[test]
     fn two_chains_differ_above_the_first_file_that_both_have() {
         let chain = |names: &[&str]| {
-            let place = |name: &&str| (Place::of_volume(name).expect("a name"), DiskFormat::Qcow2);
+            let place = |name: &&str| (PoolFile::of_volume(name).expect("a name"), DiskFormat::Qcow2);
             Chain(names.iter().map(place).collect())
         };
         let newest = chain(&["a@00000003", "a@00000002", "a@00000001", "base"]);

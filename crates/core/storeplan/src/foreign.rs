@@ -1,7 +1,7 @@
 //! Recognises files that are not disk images, so that the error message can say what they are.
 
 /// Signature of a file type that cannot be imported, with advice for the user.
-struct Foreign {
+struct ForeignFormat {
     offset: usize,
     magic: &'static [u8],
     what: &'static str,
@@ -12,12 +12,12 @@ const CONVERT: &str = "convert it with qemu-img convert -O qcow2";
 const UNPACK: &str = "unpack it first";
 const OTHER: &str = "choose the disk image itself";
 
-const fn foreign(offset: usize, magic: &'static [u8], what: &'static str, cure: &'static str) -> Foreign {
-    Foreign { offset, magic, what, cure }
+const fn foreign(offset: usize, magic: &'static [u8], what: &'static str, cure: &'static str) -> ForeignFormat {
+    ForeignFormat { offset, magic, what, cure }
 }
 
 /// Signatures, more specific ones first: a Linux kernel also begins like a Windows program, and its first sector ends like a boot sector.
-const FOREIGN: [Foreign; 36] = [
+const FOREIGN: [ForeignFormat; 36] = [
     foreign(0, b"KDMV", "a VMDK image", CONVERT),
     foreign(0, b"COWD", "a VMDK image", CONVERT),
     foreign(0, b"# Disk DescriptorFile", "the descriptor of a VMDK image", CONVERT),

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use acp_base::ByteSize;
-use acp_core_storeplan::{Facts, Inventory, LayerId, Place, Tidy, has_room, spare_bases, tidy, tidy_open};
+use acp_core_storeplan::{
+    CleanupStep, FileProperties, Inventory, LayerId, PoolFile, has_room, spare_bases, tidy, tidy_open,
+};
 use acp_wire_model::image::DiskFormat;
 use proptest::prelude::*;
 
@@ -12,7 +14,7 @@ use proptest::prelude::*;
 const BLOCKS: u8 = 4;
 
 #[derive(Clone, Debug)]
-enum Deed {
+enum Operation {
     Write(usize, u8, u32),
     Freeze(usize, Option<Use>),
     /// Makes a volume a clone of one of the labelled layers.
@@ -36,33 +38,33 @@ enum Use {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct File {
     own: BTreeMap<u8, u32>,
-    below: Option<Place>,
+    below: Option<PoolFile>,
 }
 
 #[derive(Debug, Default)]
 struct Pool {
-    files: BTreeMap<Place, File>,
-    kept: BTreeMap<Place, Use>,
+    files: BTreeMap<PoolFile, File>,
+    kept: BTreeMap<PoolFile, Use>,
     /// Files of the chain that is being read. They must not change.
-    read: BTreeMap<Place, File>,
+    read: BTreeMap<PoolFile, File>,
     layers: u32,
 }
 
 impl Pool {
     /// Lists the files of a chain, from the top down.
-    fn chain(&self, place: &Place) -> Vec<Place> {
+    fn chain(&self, place: &PoolFile) -> Vec<PoolFile> {
         std::iter::successors(Some(place.clone()), |place| self.files[place].below.clone()).collect()
     }
 
-    fn read(&self, place: &Place) -> Vec<u32> {
+    fn read(&self, place: &PoolFile) -> Vec<u32> {
         let chain = self.chain(place);
         let block = |block| chain.iter().find_map(|place| self.files[place].own.get(&block)).copied().unwrap_or(0);
         (0..BLOCKS).map(block).collect()
     }
 
-    fn freeze(&mut self, volume: &Place, kept: Option<Use>) -> Place {
+    fn freeze(&mut self, volume: &PoolFile, kept: Option<Use>) -> PoolFile {
         self.layers += 1;
-        let layer = Place::Layer(volume.volume_name().expect("a volume").clone(), LayerId(self.layers));
+        let layer = PoolFile::Layer(volume.volume_name().expect("a volume").clone(), LayerId(self.layers));
         let present = self.files.remove(volume).expect("there");
         self.files.insert(layer.clone(), present);
         self.files.insert(volume.clone(), File { own: BTreeMap::new(), below: Some(layer.clone()) });
@@ -79,13 +81,13 @@ impl Pool {
             let size = ByteSize::mib(1);
             inventory.insert(
                 place.clone(),
-                Facts { format: DiskFormat::Qcow2, virtual_size: size, backing, problem: String::new() },
+                FileProperties { format: DiskFormat::Qcow2, virtual_size: size, backing, problem: String::new() },
             );
         }
         inventory
     }
 
-    fn is_kept(&self, place: &Place) -> bool {
+    fn is_kept(&self, place: &PoolFile) -> bool {
         self.kept.contains_key(place) || self.read.contains_key(place)
     }
 
@@ -95,8 +97,8 @@ impl Pool {
             return false;
         }
         match steps.remove(chosen % steps.len()) {
-            Tidy::Remove(place) => drop(self.files.remove(&place)),
-            Tidy::Merge { upper, lower } => {
+            CleanupStep::Remove(place) => drop(self.files.remove(&place)),
+            CleanupStep::Merge { upper, lower } => {
                 let mut merged = self.files.remove(&lower).expect("there");
                 merged.own.extend(self.files.remove(&upper).expect("there").own);
                 self.files.insert(upper, merged);
@@ -106,27 +108,27 @@ impl Pool {
     }
 
     /// Returns the bases that are given up.
-    fn spare(&self, is_full: bool) -> Vec<Place> {
-        let is_base = |place: &Place| self.kept.get(place) == Some(&Use::Base) && !self.read.contains_key(place);
+    fn spare(&self, is_full: bool) -> Vec<PoolFile> {
+        let is_base = |place: &PoolFile| self.kept.get(place) == Some(&Use::Base) && !self.read.contains_key(place);
         spare_bases(&self.inventory(), |place| self.is_kept(place), is_base, is_full)
     }
 
     /// Returns the labelled layer with this number.
-    fn chosen(&self, layer: usize) -> Option<Place> {
+    fn chosen(&self, layer: usize) -> Option<PoolFile> {
         self.kept.keys().nth(layer % self.kept.len().max(1)).cloned()
     }
 }
 
-fn deeds() -> impl Strategy<Value = Vec<Deed>> {
+fn deeds() -> impl Strategy<Value = Vec<Operation>> {
     let kept = prop_oneof![Just(None), Just(Some(Use::Snapshot)), Just(Some(Use::Base))];
     let deed = prop_oneof![
-        4 => (0..2_usize, 0..BLOCKS, 1..1000_u32).prop_map(|(volume, block, value)| Deed::Write(volume, block, value)),
-        6 => (0..2_usize, kept).prop_map(|(volume, kept)| Deed::Freeze(volume, kept)),
-        1 => (0..2_usize, any::<usize>()).prop_map(|(volume, layer)| Deed::Stand(volume, layer)),
-        1 => any::<usize>().prop_map(Deed::Read),
-        1 => any::<usize>().prop_map(Deed::Forget),
-        2 => any::<usize>().prop_map(Deed::Tidy),
-        1 => any::<bool>().prop_map(Deed::Spare),
+        4 => (0..2_usize, 0..BLOCKS, 1..1000_u32).prop_map(|(volume, block, value)| Operation::Write(volume, block, value)),
+        6 => (0..2_usize, kept).prop_map(|(volume, kept)| Operation::Freeze(volume, kept)),
+        1 => (0..2_usize, any::<usize>()).prop_map(|(volume, layer)| Operation::Stand(volume, layer)),
+        1 => any::<usize>().prop_map(Operation::Read),
+        1 => any::<usize>().prop_map(Operation::Forget),
+        2 => any::<usize>().prop_map(Operation::Tidy),
+        1 => any::<bool>().prop_map(Operation::Spare),
     ];
     proptest::collection::vec(deed, 1..120)
 }
@@ -134,41 +136,41 @@ fn deeds() -> impl Strategy<Value = Vec<Deed>> {
 proptest! {
     #[test]
     fn every_volume_and_every_kept_layer_reads_as_it_did(deeds in deeds()) {
-        let volumes = ["a", "b"].map(|name| Place::Volume(name.parse().expect("a name")));
+        let volumes = ["a", "b"].map(|name| PoolFile::Volume(name.parse().expect("a name")));
         let mut pool = Pool::default();
         pool.files.extend(volumes.iter().map(|volume| (volume.clone(), File::default())));
-        let mut expected: BTreeMap<Place, Vec<u32>> = volumes.iter().map(|place| (place.clone(), pool.read(place))).collect();
+        let mut expected: BTreeMap<PoolFile, Vec<u32>> = volumes.iter().map(|place| (place.clone(), pool.read(place))).collect();
         for deed in deeds {
             match deed {
-                Deed::Write(volume, block, value) => {
+                Operation::Write(volume, block, value) => {
                     pool.files.get_mut(&volumes[volume]).expect("there").own.insert(block, value);
                     expected.get_mut(&volumes[volume]).expect("known")[usize::from(block)] = value;
                 }
-                Deed::Freeze(volume, kept) => {
+                Operation::Freeze(volume, kept) => {
                     if !has_room(pool.chain(&volumes[volume]).len(), 0, 0) { continue }
                     let layer = pool.freeze(&volumes[volume], kept);
                     if kept.is_some() {
                         expected.insert(layer, expected[&volumes[volume]].clone());
                     }
                 }
-                Deed::Stand(volume, layer) => {
+                Operation::Stand(volume, layer) => {
                     let Some(layer) = pool.chosen(layer) else { continue };
                     if !has_room(pool.chain(&layer).len(), 0, 0) { continue }
                     pool.freeze(&volumes[volume], None);
                     pool.files.get_mut(&volumes[volume]).expect("there").below = Some(layer.clone());
                     expected.insert(volumes[volume].clone(), expected[&layer].clone());
                 }
-                Deed::Read(layer) => {
+                Operation::Read(layer) => {
                     let Some(layer) = pool.chosen(layer) else { continue };
                     pool.read = pool.chain(&layer).into_iter().map(|place| (place.clone(), pool.files[&place].clone())).collect();
                 }
-                Deed::Forget(layer) => {
+                Operation::Forget(layer) => {
                     let Some(layer) = pool.chosen(layer) else { continue };
                     pool.kept.remove(&layer);
                     expected.remove(&layer);
                 }
-                Deed::Tidy(chosen) => drop(pool.tidy(chosen)),
-                Deed::Spare(is_full) => for base in pool.spare(is_full) {
+                Operation::Tidy(chosen) => drop(pool.tidy(chosen)),
+                Operation::Spare(is_full) => for base in pool.spare(is_full) {
                     prop_assert_eq!(pool.kept.remove(&base), Some(Use::Base), "{} is a user's", base);
                     expected.remove(&base);
                 }
@@ -186,9 +188,9 @@ proptest! {
             prop_assert_eq!(&pool.read(place), blocks, "{} in the end", place);
         }
         // At most one unused layer remains below each volume, or below a layer on which several files depend.
-        for place in pool.files.keys().filter(|place| matches!(place, Place::Layer(..)) && !pool.kept.contains_key(place)) {
+        for place in pool.files.keys().filter(|place| matches!(place, PoolFile::Layer(..)) && !pool.kept.contains_key(place)) {
             let above = pool.inventory().above(place);
-            prop_assert!(above.len() > 1 || matches!(above[..], [Place::Volume(_)]), "{place} is left");
+            prop_assert!(above.len() > 1 || matches!(above[..], [PoolFile::Volume(_)]), "{place} is left");
         }
         // Bases are given up until each volume has room for another layer, or has no base.
         while let spare @ [_, ..] = pool.spare(false).as_slice() {

@@ -16,13 +16,13 @@
 //! `services/framework` owns one [`Machine`] for each unit, executes the outputs in order, and calls [`Machine::step`]
 //! with [`Input::Tick`] at [`Machine::next_deadline`].
 
-mod machine;
 mod order;
 mod policy;
+mod unit_machine;
 
-pub use machine::{Input, Machine, Output, Past};
 pub use order::{OrderError, start_order};
 pub use policy::{
     ENDS_MAX, ENDS_WINDOW, KILL_REPEAT, PAUSE_MAX, PAUSE_MIN, Policy, READY_RESETS, Readiness, Restart, Verdict,
     describe, judge,
 };
+pub use unit_machine::{Input, Machine, Output, UnitHistory};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::BootInstant;
-use acp_core_supervise::{ENDS_MAX, Input, Machine, Output, PAUSE_MIN, Past, Policy, Readiness, Restart};
+use acp_core_supervise::{ENDS_MAX, Input, Machine, Output, PAUSE_MIN, Policy, Readiness, Restart, UnitHistory};
 use acp_wire_model::unit::{UnitExit, UnitState};
 
 const DAEMON: Policy = Policy {
@@ -187,7 +187,7 @@ fn a_lost_shim_is_told_and_the_unit_goes_on() {
 fn an_adopted_unit_is_what_it_was() {
     for (ready, state) in [(true, UnitState::Ready), (false, UnitState::Starting)] {
         let mut unit = Unit {
-            machine: Machine::with_past(DAEMON, Past { restarts: 3, ..Past::default() }),
+            machine: Machine::with_past(DAEMON, UnitHistory { restarts: 3, ..UnitHistory::default() }),
             now: BootInstant::from_millis(1),
         };
         unit.feed(Input::Adopted { ready });
@@ -209,7 +209,7 @@ fn a_start_while_it_stops_starts_it_again() {
 
 #[test]
 fn a_failed_unit_stays_failed_over_a_change_of_supervisor() {
-    let past = Past { failed: Some("was ended by signal 9".into()), ..Past::default() };
+    let past = UnitHistory { failed: Some("was ended by signal 9".into()), ..UnitHistory::default() };
     let mut unit = Unit { machine: Machine::with_past(DAEMON, past), now: BootInstant::from_millis(1) };
     assert_eq!((unit.machine.state(), unit.machine.reason()), (UnitState::Failed, "was ended by signal 9"));
     unit.feed(Input::Start);

@@ -104,7 +104,7 @@ pub(crate) fn gossip(
 /// Adds the news to a message that its receiver is under suspicion, so that it can refute this even if the gossip about
 /// it has already ended (the buddy system of Lifeguard). Does nothing if there is no room or the message already
 /// contains the news.
-pub(crate) fn tell_suspect(written: &mut Vec<u8>, suspect: &Member<Identity>, bytes_max: usize) {
+pub(crate) fn append_suspicion(written: &mut Vec<u8>, suspect: &Member<Identity>, bytes_max: usize) {
     let mut rest = &written[..];
     let Ok(header) = Codec.decode_header(&mut rest) else { return };
     let at = written.len() - rest.len();
@@ -241,13 +241,13 @@ mod tests {
         let alone = bytes.clone();
         bytes.put_u16(0);
         let mut full = bytes.clone();
-        tell_suspect(&mut full, &suspect, bytes.len() + MEMBER_BYTES - 1);
+        append_suspicion(&mut full, &suspect, bytes.len() + MEMBER_BYTES - 1);
         assert_eq!(full, bytes, "no room");
-        tell_suspect(&mut bytes, &suspect, 1_000);
+        append_suspicion(&mut bytes, &suspect, 1_000);
         let mut rest = &bytes[alone.len()..];
         assert_eq!((rest.get_u16(), Codec.decode_member(&mut rest), rest), (1, Ok(suspect.clone()), &[][..]));
         let told = bytes.clone();
-        tell_suspect(&mut bytes, &suspect, 1_000);
+        append_suspicion(&mut bytes, &suspect, 1_000);
         assert_eq!(bytes, told);
     }
 

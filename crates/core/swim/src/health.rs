@@ -30,7 +30,7 @@ impl Health {
     }
 
     /// Records that this node was frozen: its timers were late by this time.
-    pub(crate) fn stood_still(&mut self, late: Duration) {
+    pub(crate) fn record_stall(&mut self, late: Duration) {
         let periods = late.as_nanos() / PROBE_PERIOD.as_nanos();
         self.raise(u8::try_from(periods).unwrap_or(SCORE_MAX).saturating_add(1));
     }
@@ -63,7 +63,7 @@ mod tests {
     fn a_standstill_counts_by_its_length() {
         for (millis, score) in [(150, 1), (400, 2), (2_000, 6), (60_000, SCORE_MAX)] {
             let mut health = Health::default();
-            health.stood_still(Duration::from_millis(millis));
+            health.record_stall(Duration::from_millis(millis));
             assert_eq!(health.score(), score, "{millis} ms");
             assert_eq!(health.suspicion(), SUSPICION * (1 + u32::from(score)));
         }

@@ -42,7 +42,7 @@ mod timers;
 
 pub use output::{Evidence, MembersError, Output, RefusedError, Source};
 use peer::Peer;
-use runtime::{Asked, config};
+use runtime::{FocaRequests, config};
 use timers::{Set, Timers};
 
 const FORMAT: u8 = 1;
@@ -227,15 +227,17 @@ impl Ring {
     fn notice_standstill(&mut self, now: BootInstant) {
         let late = self.timers.first().map_or(Duration::ZERO, |first| now.since(first));
         if late > STANDSTILL {
-            self.health.stood_still(late);
-            self.timers.put_off(late + PROBE_RTT);
+            self.health.record_stall(late);
+            self.timers.postpone(late + PROBE_RTT);
         }
     }
 
     fn fire(&mut self, now: BootInstant, set: Set, out: &mut Vec<Output>) {
         match set.event {
-            Timer::ChangeSuspectToDown { member_id, .. } if now < self.condemns_at(member_id.node, set.since) => {
-                let at = self.condemns_at(member_id.node, set.since).min(now + PROBE_PERIOD);
+            Timer::ChangeSuspectToDown { member_id, .. }
+                if now < self.suspicion_deadline(member_id.node, set.since) =>
+            {
+                let at = self.suspicion_deadline(member_id.node, set.since).min(now + PROBE_PERIOD);
                 self.timers.set(at, set);
                 return;
             }
@@ -269,7 +271,7 @@ impl Ring {
 
     /// Returns when this node declares a suspect dead: after the suspicion time, which depends on its own health, since
     /// the last sign of life.
-    fn condemns_at(&self, suspect: Uid, since: BootInstant) -> BootInstant {
+    fn suspicion_deadline(&self, suspect: Uid, since: BootInstant) -> BootInstant {
         let heard = self.peers.get(&suspect).and_then(|peer| peer.heard);
         since.max(heard.unwrap_or(since)) + self.health.suspicion()
     }
@@ -325,9 +327,12 @@ impl Ring {
         now: BootInstant,
         from: Option<Uid>,
         out: &mut Vec<Output>,
-        act: impl FnOnce(&mut Foca<Identity, Codec, SmallRng, NoCustomBroadcast>, &mut Asked) -> Result<(), foca::Error>,
+        act: impl FnOnce(
+            &mut Foca<Identity, Codec, SmallRng, NoCustomBroadcast>,
+            &mut FocaRequests,
+        ) -> Result<(), foca::Error>,
     ) {
-        let mut asked = Asked::default();
+        let mut asked = FocaRequests::default();
         self.faults += u64::from(act(&mut self.foca, &mut asked).is_err());
         for (event, after) in asked.timers {
             self.timers.set(now + after, Set { event, since: now });
@@ -335,7 +340,7 @@ impl Ring {
         for (to, mut bytes) in asked.sends {
             let is_receiver = |member: &&Member<Identity>| member.id().node == to && member.state() == State::Suspect;
             if let Some(suspect) = self.foca.iter_members().find(is_receiver) {
-                codec::tell_suspect(&mut bytes, suspect, DATAGRAM_BYTES_MAX - ENVELOPE_BYTES);
+                codec::append_suspicion(&mut bytes, suspect, DATAGRAM_BYTES_MAX - ENVELOPE_BYTES);
             }
             self.send(to, &bytes, out);
         }

@@ -17,7 +17,7 @@ pub struct RingId(pub u64);
 
 /// A ring with its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Assigned {
+pub struct RingAssignment {
     /// ID of the ring within the domain.
     pub id: RingId,
     /// Members, sorted by ID.
@@ -25,7 +25,7 @@ pub struct Assigned {
 }
 
 /// Assigns the nodes of `domain`, which must be distinct, to rings. The result is sorted by ring ID.
-pub fn assign(domain: &str, nodes: &[Uid]) -> Vec<Assigned> {
+pub fn assign(domain: &str, nodes: &[Uid]) -> Vec<RingAssignment> {
     let seed = seed(domain);
     let mut order: Vec<(u64, Uid)> = nodes.iter().map(|node| (hash(seed, *node), *node)).collect();
     order.sort_unstable();
@@ -40,14 +40,14 @@ pub(crate) fn seed(domain: &str) -> u64 {
     domain.bytes().fold(0, |seed, byte| mix(seed ^ u64::from(byte)))
 }
 
-fn cut(part: &[(u64, Uid)], id: RingId, bit: u32, rings: &mut Vec<Assigned>) {
+fn cut(part: &[(u64, Uid)], id: RingId, bit: u32, rings: &mut Vec<RingAssignment>) {
     if part.is_empty() {
         return;
     }
     if part.len() <= RING_MEMBERS_MAX {
         let mut members: Vec<Uid> = part.iter().map(|(_hash, node)| *node).collect();
         members.sort_unstable();
-        rings.push(Assigned { id, members });
+        rings.push(RingAssignment { id, members });
         return;
     }
     let (low, high) = part.split_at(border(part, bit));

@@ -21,7 +21,7 @@ pub enum Verdict {
     /// The hub cannot decide: it has no quorum, or no member that would see the node is reachable.
     Unknown {
         /// The last verdict; `None` if there was none.
-        last: Option<Standing>,
+        last: Option<DefiniteVerdict>,
         /// Age of the last verdict, or the time since the node is known if there was none.
         age: Duration,
     },
@@ -29,7 +29,7 @@ pub enum Verdict {
 
 /// A definite verdict, which can be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum DefiniteVerdict {
     /// Corresponds to [`Verdict::Online`].
     Online,
     /// Corresponds to [`Verdict::Isolated`].
@@ -97,7 +97,7 @@ pub struct Facts {
     /// Whether this hub leads a majority.
     pub quorum: bool,
     /// The last verdict.
-    pub last: Option<Standing>,
+    pub last: Option<DefiniteVerdict>,
     /// Time since the last verdict was confirmed, or since the node is known if there was none.
     pub age: Duration,
 }
@@ -148,18 +148,18 @@ pub(crate) const fn wants_confirmation(facts: &Facts) -> bool {
 
 impl Verdict {
     /// Returns the verdict in a form that can be stored, if it is definite.
-    pub const fn standing(&self) -> Option<Standing> {
+    pub const fn standing(&self) -> Option<DefiniteVerdict> {
         match self {
-            Self::Online => Some(Standing::Online),
-            Self::Isolated => Some(Standing::Isolated),
-            Self::Unmanaged => Some(Standing::Unmanaged),
-            Self::Down => Some(Standing::Down),
+            Self::Online => Some(DefiniteVerdict::Online),
+            Self::Isolated => Some(DefiniteVerdict::Isolated),
+            Self::Unmanaged => Some(DefiniteVerdict::Unmanaged),
+            Self::Down => Some(DefiniteVerdict::Down),
             Self::Unknown { .. } => None,
         }
     }
 }
 
-impl fmt::Display for Standing {
+impl fmt::Display for DefiniteVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Online => "online",

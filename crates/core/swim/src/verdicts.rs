@@ -17,9 +17,9 @@ use crate::{
     verdict::{Facts, Swim, Verdict, judge, wants_confirmation},
 };
 
-mod known;
+mod node_facts;
 
-use known::Known;
+use node_facts::NodeFacts;
 
 /// Action for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub enum Effect {
 /// The hub's verdicts on all nodes.
 #[derive(Debug)]
 pub struct Verdicts {
-    nodes: BTreeMap<Uid, Known>,
+    nodes: BTreeMap<Uid, NodeFacts>,
     /// Nodes with a pending confirmation request, and nodes that should be asked.
     asked: BTreeSet<Uid>,
     wanted: BTreeSet<Uid>,
@@ -67,7 +67,7 @@ impl Verdicts {
         let mut before = std::mem::take(&mut self.nodes);
         for ring in rings {
             for node in ring.iter().take(NODES_MAX.saturating_sub(self.nodes.len())) {
-                let mut known = before.remove(node).unwrap_or_else(|| Known::new(now));
+                let mut known = before.remove(node).unwrap_or_else(|| NodeFacts::new(now));
                 known.ring = ring.iter().copied().filter(|other| other != node).collect();
                 known.reports.retain(|by, _state| known.ring.contains(by));
                 self.nodes.insert(*node, known);
@@ -83,7 +83,7 @@ impl Verdicts {
         if let Some(known) = self.nodes.get_mut(&node).filter(|known| known.connected != connected) {
             (known.connected, known.connected_since, known.keeps_alive) = (connected, now, false);
             if connected {
-                known.hear(now, now);
+                known.record_message(now, now);
             }
             // Reports from nodes without a session do not count, so verdicts on other nodes may change.
             self.settle(now, effects);
@@ -93,10 +93,10 @@ impl Verdicts {
     /// Records a message over the node's session, which arrived at `at`. Keep-alives are sent twice per second, so a
     /// pause of 2 s does not look like a death. A session without any such call never becomes mute.
     pub fn heard(&mut self, now: BootInstant, node: Uid, at: BootInstant, effects: &mut Vec<Effect>) {
-        let is_news = |known: &&mut Known| known.connected && (!known.keeps_alive || known.heard < at);
+        let is_news = |known: &&mut NodeFacts| known.connected && (!known.keeps_alive || known.heard < at);
         if let Some(known) = self.nodes.get_mut(&node).filter(is_news) {
             known.keeps_alive = true;
-            known.hear(now, at);
+            known.record_message(now, at);
             self.settle_one(now, node, effects);
             self.ask(now, effects);
         }
@@ -163,7 +163,7 @@ impl Verdicts {
         Some((judge(&facts), facts))
     }
 
-    fn facts(&self, now: BootInstant, known: &Known) -> Facts {
+    fn facts(&self, now: BootInstant, known: &NodeFacts) -> Facts {
         let (session, since) = known.session(now);
         Facts {
             session,
@@ -211,7 +211,7 @@ impl Verdicts {
     }
 
     /// Summarises the reports of the node's ring. Only members with a session of their own count.
-    fn opinion(&self, known: &Known) -> Swim {
+    fn opinion(&self, known: &NodeFacts) -> Swim {
         if known.ring.is_empty() {
             return Swim::Alone;
         }

@@ -1,6 +1,6 @@
 //! Counters for metrics: rejected messages by reason, and repairs.
 
-use crate::{sync::Refused, wire::DecodeError};
+use crate::{sync::ReceiveError, wire::DecodeError};
 
 /// Counters since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,14 +35,14 @@ pub struct Counters {
 }
 
 impl Counters {
-    pub(crate) const fn refuse(&mut self, refused: &Refused) {
+    pub(crate) const fn refuse(&mut self, refused: &ReceiveError) {
         let count = match refused {
-            Refused::Decode(DecodeError::Level(_)) => &mut self.feature_level,
-            Refused::Decode(_) => &mut self.unreadable,
-            Refused::Epoch { .. } => &mut self.epoch,
-            Refused::Forgotten(_) => &mut self.forgotten,
-            Refused::NotItsOwn { .. } => &mut self.not_its_own,
-            Refused::Astray(_) => &mut self.astray,
+            ReceiveError::Decode(DecodeError::Level(_)) => &mut self.feature_level,
+            ReceiveError::Decode(_) => &mut self.unreadable,
+            ReceiveError::Epoch { .. } => &mut self.epoch,
+            ReceiveError::Forgotten(_) => &mut self.forgotten,
+            ReceiveError::NotItsOwn { .. } => &mut self.not_its_own,
+            ReceiveError::Astray(_) => &mut self.astray,
         };
         *count += 1;
     }

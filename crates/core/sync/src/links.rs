@@ -16,7 +16,7 @@ use crate::{
     limits::LINKS_MAX,
     ranges::{Range, Ranges},
     slot::Origin,
-    wire::Known,
+    wire::OriginPosition,
 };
 
 /// ID of a link, assigned by the driver.
@@ -47,11 +47,11 @@ pub(crate) struct Links(BTreeMap<LinkId, Link>);
 impl Links {
     /// Adds a link to a relay that already has the sequences in `known`. All `origins` become due. Returns false if
     /// there are too many links.
-    pub(crate) fn open(&mut self, id: LinkId, known: &[Known], origins: impl Iterator<Item = Uid>) -> bool {
+    pub(crate) fn open(&mut self, id: LinkId, known: &[OriginPosition], origins: impl Iterator<Item = Uid>) -> bool {
         if self.0.len() >= LINKS_MAX {
             return false;
         }
-        let told = |known: &Known| {
+        let told = |known: &OriginPosition| {
             let ranges = Ranges::up_to(known.contiguous);
             (known.origin.node, FollowerState { origin: known.origin, ranges, owes_digest: true })
         };
@@ -86,7 +86,7 @@ impl Links {
     }
 
     /// Marks a sequence as not sent, because it now refers to a different slot or value.
-    pub(crate) fn untell(&mut self, node: Uid, sequence: u64) {
+    pub(crate) fn mark_unsent(&mut self, node: Uid, sequence: u64) {
         for told in self.0.values_mut().filter_map(|link| link.told.get_mut(&node)) {
             // If this would need too many ranges, everything from this sequence on is sent again.
             if told.ranges.contains(sequence) && !told.ranges.remove(Range(sequence, sequence)) {

@@ -9,7 +9,7 @@ use acp_wire_model::object::Facet;
 use crate::{
     limits::MTU_BYTES,
     ranges::{Range, Ranges},
-    wire::{Body, Delta, Header, Item, Message, Origin, Said, encode},
+    wire::{Body, Delta, Header, Item, ItemContent, Message, Origin, encode},
 };
 
 /// Maximum size of a delta without items. A test checks it.
@@ -26,7 +26,7 @@ pub(crate) struct Frame {
 }
 
 /// Encoded messages, and the remainder of the requested range.
-pub(crate) type Packed = (Vec<Arc<[u8]>>, Option<Range>);
+pub(crate) type PackedMessages = (Vec<Arc<[u8]>>, Option<Range>);
 
 impl Frame {
     /// Encodes one delta.
@@ -38,7 +38,7 @@ impl Frame {
 
     /// Packs the items of a range, in order, into at most `most` deltas. Also returns the remainder of the range, if
     /// any.
-    pub(crate) fn deltas(&self, range: Range, items: impl Iterator<Item = Item>, most: usize) -> Packed {
+    pub(crate) fn deltas(&self, range: Range, items: impl Iterator<Item = Item>, most: usize) -> PackedMessages {
         let (mut made, mut batch, mut first) = (Vec::new(), Batch::default(), range.0);
         for item in items {
             if !batch.has_room(&item) {
@@ -89,9 +89,9 @@ pub(crate) fn item_bytes(item: &Item) -> usize {
     // Sizes in MessagePack: a map has one byte before its fields, a field name has two bytes, an ID 18.
     const NAME: usize = 2;
     let said = match &item.said {
-        Said::Value(value) => 1 + NAME + blob_bytes(value.0.len()),
-        Said::Large(_, length) => 1 + NAME + 1 + 34 + number_bytes(u64::from(*length)),
-        Said::Gone => NAME,
+        ItemContent::Value(value) => 1 + NAME + blob_bytes(value.0.len()),
+        ItemContent::Large(_, length) => 1 + NAME + 1 + 34 + number_bytes(u64::from(*length)),
+        ItemContent::Gone => NAME,
     };
     let reporter = item.key.reporter.len();
     let facet = if item.key.facet == Facet::Status { 4 } else { 5 };
@@ -148,14 +148,14 @@ mod tests {
         Frame { header, origin, relayed: true, newest: NUMBER_MAX, horizon: NUMBER_MAX }
     }
 
-    fn item(sequence: u64, said: Said) -> Item {
+    fn item(sequence: u64, said: ItemContent) -> Item {
         let reporter = Arc::from("r".repeat(REPORTER_BYTES_MAX));
         let key = SlotKey { kind: Kind::Network, uid: MAX, reporter, facet: Facet::Stats };
         Item { sequence, age_ms: u64::MAX, key, said }
     }
 
-    fn value(bytes: usize) -> Said {
-        Said::Value(Blob(Arc::from(vec![7; bytes])))
+    fn value(bytes: usize) -> ItemContent {
+        ItemContent::Value(Blob(Arc::from(vec![7; bytes])))
     }
 
     #[test]
@@ -163,8 +163,10 @@ mod tests {
         let empty = frame().delta(Range(NUMBER_MAX, NUMBER_MAX), Vec::new()).len();
         // The length of a list with more than 15 items takes two more bytes.
         assert!(empty + 2 <= DELTA_BYTES, "{empty}");
-        let large = [200_u32, 60_000, u32::MAX].map(|length| Said::Large(Hash([1; 32]), length));
-        for said in [value(INLINE_BYTES_MAX), value(0), value(255), value(256), Said::Gone].into_iter().chain(large) {
+        let large = [200_u32, 60_000, u32::MAX].map(|length| ItemContent::Large(Hash([1; 32]), length));
+        for said in
+            [value(INLINE_BYTES_MAX), value(0), value(255), value(256), ItemContent::Gone].into_iter().chain(large)
+        {
             for number in [1, 127, 128, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, NUMBER_MAX] {
                 let mut item = item(number, said.clone());
                 item.age_ms = number;

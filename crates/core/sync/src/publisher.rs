@@ -18,8 +18,8 @@ use crate::{
         TOMBSTONES_MAX, VALUE_BYTES_MAX,
     },
     pack::{Batch, Frame, item_bytes},
-    slot::{Origin, Rolling, SlotKey, Value},
-    wire::{Blob, Digest, Header, Item, Range, Said, Stand, Status},
+    slot::{Origin, RollingHash, SlotKey, Value},
+    wire::{Blob, Digest, Header, Item, ItemContent, Range, ReporterHeartbeat, Status},
 };
 use lanes::Lanes;
 
@@ -47,7 +47,7 @@ pub enum PublishError {
 
 /// A slot as it was last sent; a tombstone if it has no value.
 #[derive(Debug)]
-struct Sent {
+struct SentSlot {
     sequence: u64,
     value: Option<Value>,
     said: BootInstant,
@@ -55,19 +55,19 @@ struct Sent {
 
 /// A slot that waits to be sent.
 #[derive(Debug)]
-struct Queued {
+struct QueuedSlot {
     ticket: u64,
     value: Option<Value>,
     said: BootInstant,
 }
 
 #[derive(Debug, Default)]
-struct Own {
-    sent: Option<Sent>,
-    queued: Option<Queued>,
+struct LocalSlot {
+    sent: Option<SentSlot>,
+    queued: Option<QueuedSlot>,
 }
 
-impl Own {
+impl LocalSlot {
     /// Returns the current value, whether it was sent or not.
     fn value(&self) -> Option<&Value> {
         self.queued.as_ref().map_or_else(|| self.sent.as_ref()?.value.as_ref(), |queued| queued.value.as_ref())
@@ -81,10 +81,10 @@ pub(crate) struct Publisher {
     config: Config,
     newest: u64,
     horizon: u64,
-    slots: BTreeMap<SlotKey, Own>,
+    slots: BTreeMap<SlotKey, LocalSlot>,
     order: BTreeMap<u64, SlotKey>,
     tombstones: BTreeMap<u64, BootInstant>,
-    rolling: Rolling,
+    rolling: RollingHash,
     status: Status,
     /// Number of slots with a value, and the size of their values.
     count: usize,
@@ -106,7 +106,7 @@ impl Publisher {
             slots: BTreeMap::new(),
             order: BTreeMap::new(),
             tombstones: BTreeMap::new(),
-            rolling: Rolling::default(),
+            rolling: RollingHash::default(),
             status: Status::default(),
             count: 0,
             bytes: 0,
@@ -168,7 +168,7 @@ impl Publisher {
         if !self.reporters.contains_key(&key.reporter) && self.reporters.len() >= REPORTERS_MAX {
             return Err(PublishError::Reporters);
         }
-        let old = self.slots.get(key).and_then(Own::value).map(Value::size);
+        let old = self.slots.get(key).and_then(LocalSlot::value).map(Value::size);
         let slots = self.count + usize::from(old.is_none());
         if slots > self.config.own_slots_max || self.bytes + length - old.unwrap_or(0) > self.config.own_bytes_max {
             return Err(PublishError::Full { slots: self.count, bytes: self.bytes });
@@ -185,7 +185,7 @@ impl Publisher {
             Some(queued) => queued.ticket,
             None => self.lanes.push(now, key, &self.config),
         };
-        own.queued = Some(Queued { ticket, value, said: now });
+        own.queued = Some(QueuedSlot { ticket, value, said: now });
         self.count = self.count + usize::from(new.is_some()) - usize::from(old.is_some());
         self.bytes = self.bytes + new.unwrap_or(0) - old.unwrap_or(0);
         // The first change after a pause is sent immediately, together with others that the driver has passed at the
@@ -260,7 +260,7 @@ impl Publisher {
         let Some(queued) = own.queued.take() else { return };
         self.lanes.sent(key, queued.ticket, bytes);
         self.newest += 1;
-        let new = Sent { sequence: self.newest, value: queued.value, said: queued.said };
+        let new = SentSlot { sequence: self.newest, value: queued.value, said: queued.said };
         self.order.insert(new.sequence, key.clone());
         let is_value = new.value.is_some();
         if !is_value {
@@ -331,7 +331,7 @@ impl Publisher {
 
     pub(crate) fn digest(&mut self, now: BootInstant) -> Digest {
         self.drop_tombstones(now);
-        let stand = |(name, at): (&Arc<str>, &BootInstant)| Stand {
+        let stand = |(name, at): (&Arc<str>, &BootInstant)| ReporterHeartbeat {
             reporter: Arc::clone(name),
             age_ms: millis(now.since(*at)),
         };
@@ -348,7 +348,7 @@ impl Publisher {
     /// Starts a new incarnation, because other nodes know a higher one than this node. All slots get new sequences.
     pub(crate) fn begin_again(&mut self, incarnation: u64) {
         self.origin.incarnation = incarnation;
-        (self.newest, self.horizon, self.rolling, self.status) = (0, 0, Rolling::default(), Status::default());
+        (self.newest, self.horizon, self.rolling, self.status) = (0, 0, RollingHash::default(), Status::default());
         self.tombstones.clear();
         for key in std::mem::take(&mut self.order).into_values() {
             let Some(own) = self.slots.get_mut(&key) else { continue };
@@ -367,14 +367,14 @@ impl Publisher {
 }
 
 pub(crate) fn item(now: BootInstant, key: &SlotKey, sequence: u64, value: Option<&Value>, said: BootInstant) -> Item {
-    Item { sequence, age_ms: millis(now.since(said)), key: key.clone(), said: as_said(value) }
+    Item { sequence, age_ms: millis(now.since(said)), key: key.clone(), said: item_content(value) }
 }
 
-pub(crate) fn as_said(value: Option<&Value>) -> Said {
+pub(crate) fn item_content(value: Option<&Value>) -> ItemContent {
     match value {
-        Some(Value::Inline(bytes)) => Said::Value(Blob(Arc::clone(bytes))),
-        Some(Value::Large { hash, length, .. }) => Said::Large(*hash, *length),
-        None => Said::Gone,
+        Some(Value::Inline(bytes)) => ItemContent::Value(Blob(Arc::clone(bytes))),
+        Some(Value::Large { hash, length, .. }) => ItemContent::Large(*hash, *length),
+        None => ItemContent::Gone,
     }
 }
 

@@ -13,13 +13,13 @@ use acp_base::{BootInstant, Uid};
 use crate::{
     limits::{HAND_ON_DELAY, SPOKEN_FOR, STAND_BY_DELAY},
     ranges::{Range, Ranges},
-    slot::{Origin, Rolling},
+    slot::{Origin, RollingHash},
     wire::Digest,
 };
 
 /// Pending data of one origin.
 #[derive(Debug)]
-pub(crate) struct Note {
+pub(crate) struct PendingForward {
     at: BootInstant,
     pub(crate) ranges: Ranges,
     pub(crate) digest: Option<(BootInstant, Digest)>,
@@ -27,9 +27,9 @@ pub(crate) struct Note {
 
 /// Position of an origin, as forwarded by another relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stand(Origin, u64, Rolling);
+struct RelayedPosition(Origin, u64, RollingHash);
 
-impl Stand {
+impl RelayedPosition {
     const fn of(digest: &Digest) -> Self {
         Self(digest.origin, digest.newest, digest.slots)
     }
@@ -37,14 +37,14 @@ impl Stand {
 
 /// Pending data of a relay.
 #[derive(Debug, Default)]
-pub(crate) struct Relaying {
+pub(crate) struct RelayQueue {
     rank: Option<u8>,
-    notes: BTreeMap<Uid, Note>,
-    spoken: BTreeMap<Uid, (BootInstant, Stand)>,
+    notes: BTreeMap<Uid, PendingForward>,
+    spoken: BTreeMap<Uid, (BootInstant, RelayedPosition)>,
     wake_at: Option<BootInstant>,
 }
 
-impl Relaying {
+impl RelayQueue {
     /// Sets how many relays come before this one. `None` if this node is not a relay.
     pub(crate) fn set_rank(&mut self, rank: Option<u8>) {
         if std::mem::replace(&mut self.rank, rank) != rank && rank.is_none() {
@@ -66,7 +66,7 @@ impl Relaying {
     }
 
     /// Queues sequences of an origin for forwarding.
-    pub(crate) fn hand_on(&mut self, now: BootInstant, node: Uid, ranges: impl Iterator<Item = Range>) {
+    pub(crate) fn forward(&mut self, now: BootInstant, node: Uid, ranges: impl Iterator<Item = Range>) {
         let Some(note) = self.note(now, node) else { return };
         for range in ranges {
             // Other nodes notice the rest by the digest, and request it.
@@ -77,9 +77,9 @@ impl Relaying {
     }
 
     /// Queues the digest of an origin for forwarding.
-    pub(crate) fn hand_on_digest(&mut self, now: BootInstant, digest: &Digest) {
-        let stand = Stand::of(digest);
-        let is_spoken = |(at, spoken): &(BootInstant, Stand)| *spoken == stand && now.since(*at) < SPOKEN_FOR;
+    pub(crate) fn forward_digest(&mut self, now: BootInstant, digest: &Digest) {
+        let stand = RelayedPosition::of(digest);
+        let is_spoken = |(at, spoken): &(BootInstant, RelayedPosition)| *spoken == stand && now.since(*at) < SPOKEN_FOR;
         if self.spoken.get(&digest.origin.node).is_some_and(is_spoken) {
             return;
         }
@@ -88,10 +88,10 @@ impl Relaying {
         }
     }
 
-    fn note(&mut self, now: BootInstant, node: Uid) -> Option<&mut Note> {
+    fn note(&mut self, now: BootInstant, node: Uid) -> Option<&mut PendingForward> {
         let at = now + wait(self.rank?);
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
-        Some(self.notes.entry(node).or_insert_with(|| Note { at, ranges: Ranges::default(), digest: None }))
+        Some(self.notes.entry(node).or_insert_with(|| PendingForward { at, ranges: Ranges::default(), digest: None }))
     }
 
     /// Removes sequences that another relay has forwarded.
@@ -107,17 +107,17 @@ impl Relaying {
         if self.rank.is_none() {
             return;
         }
-        let stand = Stand::of(digest);
+        let stand = RelayedPosition::of(digest);
         self.spoken.insert(digest.origin.node, (now, stand));
         if let Some(note) = self.notes.get_mut(&digest.origin.node)
-            && note.digest.as_ref().is_some_and(|(_, waits)| Stand::of(waits) == stand)
+            && note.digest.as_ref().is_some_and(|(_, waits)| RelayedPosition::of(waits) == stand)
         {
             note.digest = None;
         }
     }
 
     /// Returns the data that are due.
-    pub(crate) fn wake(&mut self, now: BootInstant) -> Vec<(Uid, Note)> {
+    pub(crate) fn wake(&mut self, now: BootInstant) -> Vec<(Uid, PendingForward)> {
         let due: Vec<Uid> = self.notes.iter().filter(|(_, note)| note.at <= now).map(|(node, _)| *node).collect();
         let due = due.into_iter().filter_map(|node| Some((node, self.notes.remove(&node)?))).collect();
         self.wake_at = self.notes.values().map(|note| note.at).min();

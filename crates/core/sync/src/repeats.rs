@@ -15,7 +15,7 @@ use crate::{
 
 /// Receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum To {
+pub enum Recipient {
     /// All nodes that multicast reaches.
     Group,
     /// One node.
@@ -23,12 +23,12 @@ pub enum To {
 }
 
 /// Receiver and origin.
-type Asked = (To, Uid);
+type RepeatKey = (Recipient, Uid);
 
 /// Pending requests.
 #[derive(Debug, Default)]
 pub(crate) struct Repeats {
-    asked: BTreeMap<Asked, Ranges>,
+    asked: BTreeMap<RepeatKey, Ranges>,
     wake_at: Option<BootInstant>,
     /// Sequences that were recently sent to the group, by origin, with the time.
     held: BTreeMap<Uid, (BootInstant, Ranges)>,
@@ -36,7 +36,7 @@ pub(crate) struct Repeats {
 
 impl Repeats {
     /// Adds a request for sequences of an origin. If there is no room, the receiver has to ask again.
-    pub(crate) fn ask(&mut self, now: BootInstant, to: To, of: Uid, ranges: impl Iterator<Item = Range>) {
+    pub(crate) fn ask(&mut self, now: BootInstant, to: Recipient, of: Uid, ranges: impl Iterator<Item = Range>) {
         if self.asked.len() >= ASKED_MAX && !self.asked.contains_key(&(to, of)) {
             return;
         }
@@ -47,7 +47,7 @@ impl Repeats {
                 break;
             }
         }
-        if to == To::Group {
+        if to == Recipient::Group {
             self.subtract_held(now, of, &mut wanted);
         }
         if !wanted.is_empty() {
@@ -79,7 +79,7 @@ impl Repeats {
 
     /// Drops all requests for slots of a node, and all requests from it.
     pub(crate) fn forget(&mut self, node: Uid) {
-        self.asked.retain(|(to, of), _| *to != To::Node(node) && *of != node);
+        self.asked.retain(|(to, of), _| *to != Recipient::Node(node) && *of != node);
     }
 
     /// Returns the messages to send now. `source` returns the slots of an origin in a range.
@@ -87,7 +87,7 @@ impl Repeats {
         &mut self,
         now: BootInstant,
         source: impl Fn(Uid, Range) -> Option<(Frame, I)> + 'a,
-    ) -> Vec<(To, Arc<[u8]>)> {
+    ) -> Vec<(Recipient, Arc<[u8]>)> {
         let mut sent = Vec::new();
         while sent.len() < DATAGRAMS_PER_WAKE
             && let Some(((to, of), mut wanted)) = self.asked.pop_first()
@@ -97,7 +97,7 @@ impl Repeats {
                 let (made, left) = frame.deltas(range, items, DATAGRAMS_PER_WAKE - sent.len());
                 sent.extend(made.into_iter().map(|bytes| (to, bytes)));
                 let done = Range(range.0, left.map_or(range.1, |left| left.0 - 1));
-                if to == To::Group {
+                if to == Recipient::Group {
                     self.hold(now, of, done);
                 }
                 if wanted.remove(done) && !wanted.is_empty() {
@@ -116,7 +116,7 @@ mod tests {
     use acp_wire_model::{Kind, object::Facet};
 
     use super::*;
-    use crate::wire::{Body, Header, Origin, Said, SlotKey, decode};
+    use crate::wire::{Body, Header, ItemContent, Origin, SlotKey, decode};
 
     const NODE: Uid = Uid::from_u128(1);
 
@@ -129,12 +129,13 @@ mod tests {
             reporter: "r".into(),
             facet: Facet::Status,
         };
-        let items: Vec<Item> =
-            (range.0..=range.1).map(|n| Item { sequence: n, age_ms: 0, key: key(n), said: Said::Gone }).collect();
+        let items: Vec<Item> = (range.0..=range.1)
+            .map(|n| Item { sequence: n, age_ms: 0, key: key(n), said: ItemContent::Gone })
+            .collect();
         Some((Frame { header, origin, relayed: false, newest: 10_000, horizon: 0 }, items.into_iter()))
     }
 
-    fn ranges(sent: &[(To, Arc<[u8]>)]) -> Vec<(To, u64, u64)> {
+    fn ranges(sent: &[(Recipient, Arc<[u8]>)]) -> Vec<(Recipient, u64, u64)> {
         let read = sent.iter().map(|(to, bytes)| (*to, decode(bytes).expect("our own").body));
         read.filter_map(|(to, body)| match body {
             Body::Delta(delta) => Some((to, delta.first, delta.last)),
@@ -147,23 +148,23 @@ mod tests {
     fn many_who_ask_get_one_answer() {
         let (mut repeats, now) = (Repeats::default(), BootInstant::from_millis(1));
         for _ in 0..50 {
-            repeats.ask(now, To::Group, NODE, [Range(3, 4), Range(7, 7)].into_iter());
+            repeats.ask(now, Recipient::Group, NODE, [Range(3, 4), Range(7, 7)].into_iter());
         }
         assert_eq!(repeats.wake_at(), Some(now + REPEAT_DELAY));
         let sent = repeats.wake(now + REPEAT_DELAY, source);
-        assert_eq!(ranges(&sent), [(To::Group, 3, 4), (To::Group, 7, 7)]);
-        repeats.ask(now + REPEAT_HOLD, To::Group, NODE, [Range(3, 4)].into_iter());
+        assert_eq!(ranges(&sent), [(Recipient::Group, 3, 4), (Recipient::Group, 7, 7)]);
+        repeats.ask(now + REPEAT_HOLD, Recipient::Group, NODE, [Range(3, 4)].into_iter());
         assert_eq!(repeats.wake_at(), None, "its NACK was on its way");
-        repeats.ask(now + REPEAT_HOLD, To::Node(NODE), NODE, [Range(3, 4)].into_iter());
+        repeats.ask(now + REPEAT_HOLD, Recipient::Node(NODE), NODE, [Range(3, 4)].into_iter());
         assert!(repeats.wake_at().is_some(), "who is not reached by the group has got nothing");
-        repeats.ask(now + REPEAT_DELAY + REPEAT_HOLD, To::Group, NODE, [Range(3, 4)].into_iter());
+        repeats.ask(now + REPEAT_DELAY + REPEAT_HOLD, Recipient::Group, NODE, [Range(3, 4)].into_iter());
         assert_eq!(repeats.wake(now + REPEAT_HOLD * 2, source).len(), 2);
     }
 
     #[test]
     fn a_long_answer_is_paced() {
         let (mut repeats, mut now) = (Repeats::default(), BootInstant::from_millis(1));
-        repeats.ask(now, To::Node(NODE), NODE, [Range(1, 4_000)].into_iter());
+        repeats.ask(now, Recipient::Node(NODE), NODE, [Range(1, 4_000)].into_iter());
         let (mut next, mut wakes) = (1, 0);
         while let Some(at) = repeats.wake_at() {
             now = at;

@@ -7,11 +7,11 @@
 //! **Invariant**: the numbers of origins, slots and bytes stay below the limits in [`Config`], and slots of a lower
 //! incarnation are never accepted.
 
-mod abroad;
 mod fetches;
-mod followed;
+mod inter_domain;
 mod nacks;
 mod neighbours;
+mod origin_replica;
 mod room;
 
 use std::{
@@ -29,9 +29,9 @@ use crate::{
     slot::{Hash, Origin, SlotKey, Value},
     wire::{Delta, Digest},
 };
-pub(crate) use abroad::Stance;
-pub(crate) use fetches::{Ask, Fetches, Taken, lowest};
-use followed::{Changes, Followed, Held};
+pub(crate) use fetches::{Fetches, PartOutcome, PartRequest, lowest};
+pub(crate) use inter_domain::ExportPosition;
+use origin_replica::{Changes, OriginReplica, ReplicaSlot};
 use room::Room;
 
 /// A slot of another node.
@@ -79,7 +79,7 @@ pub(crate) enum Change {
 #[derive(Debug)]
 pub(crate) struct Replica {
     config: Config,
-    origins: BTreeMap<Uid, Followed>,
+    origins: BTreeMap<Uid, OriginReplica>,
     timers: BTreeSet<(BootInstant, Uid)>,
     room: Room,
     /// Nodes in other domains, with their domain.
@@ -177,7 +177,7 @@ impl Replica {
             Some(known) if origin.incarnation > known => changes.extend(self.drop_origin(origin.node)),
             None | Some(_) => {}
         }
-        let followed = self.origins.entry(origin.node).or_insert_with(|| Followed::new(origin));
+        let followed = self.origins.entry(origin.node).or_insert_with(|| OriginReplica::new(origin));
         if !relayed {
             followed.heard = Some(now);
         }
@@ -224,7 +224,7 @@ impl Replica {
     }
 
     /// Returns the requests for large values that are due.
-    pub(crate) fn asks(&mut self, now: BootInstant, random: &mut Random) -> Vec<Ask> {
+    pub(crate) fn asks(&mut self, now: BootInstant, random: &mut Random) -> Vec<PartRequest> {
         let mut fetches = std::mem::replace(&mut self.fetches, Fetches::new());
         let asks = fetches.wake(now, random, |node, key| self.to_fetch(node, key));
         self.fetches = fetches;
@@ -308,7 +308,7 @@ impl Replica {
     }
 }
 
-fn shown(now: BootInstant, held: &Held) -> Option<Slot> {
+fn shown(now: BootInstant, held: &ReplicaSlot) -> Option<Slot> {
     let value = Arc::clone(held.value.as_ref()?.bytes()?);
     Some(Slot { value, sequence: held.sequence, age: held.age(now), relayed: held.relayed })
 }

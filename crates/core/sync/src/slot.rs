@@ -107,7 +107,7 @@ impl Value {
 /// Number and hash of an origin's slots, updated incrementally. Comparing them tells whether two nodes hold the same
 /// slots, at the same cost for any number of slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rolling {
+pub struct RollingHash {
     /// Number of slots with a value.
     #[serde(rename = "c")]
     pub count: u64,
@@ -116,7 +116,7 @@ pub struct Rolling {
     pub hash: u64,
 }
 
-impl Rolling {
+impl RollingHash {
     pub(crate) fn add(&mut self, key: &SlotKey, sequence: u64) {
         self.count += 1;
         self.hash = self.hash.wrapping_add(weight(key, sequence));

@@ -1,8 +1,8 @@
 //! Slot replication of one node: its own slots, copies of the others, and outgoing messages.
 
-mod abroad;
+mod effect;
+mod inter_domain;
 mod receive;
-mod said;
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -19,13 +19,13 @@ use crate::{
     links::Links,
     publisher::{PublishError, Publisher},
     random::Random,
-    relaying::Relaying,
-    repeats::{Repeats, To},
-    replica::{Ask, Change, OriginState, Replica, Slot},
+    relaying::RelayQueue,
+    repeats::{Recipient, Repeats},
+    replica::{Change, OriginState, PartRequest, Replica, Slot},
     slot::{Origin, SlotKey},
     wire::{Body, FEATURE_LEVEL, Header, Message, encode},
 };
-pub use said::{Effect, Mode, Refused};
+pub use effect::{Effect, Mode, ReceiveError};
 
 /// Slot replication of one node. The driver passes received messages to it, calls [`Sync::wake`] at
 /// [`Sync::next_deadline`], and executes its [`Sync::effects`].
@@ -35,7 +35,7 @@ pub struct Sync {
     replica: Replica,
     repeats: Repeats,
     links: Links,
-    relaying: Relaying,
+    relaying: RelayQueue,
     /// Domains with a relay that this node can ask.
     linked: BTreeSet<Arc<str>>,
     random: Random,
@@ -64,7 +64,7 @@ impl Sync {
             replica: Replica::new(config),
             repeats: Repeats::default(),
             links: Links::default(),
-            relaying: Relaying::default(),
+            relaying: RelayQueue::default(),
             linked: BTreeSet::new(),
             epoch,
             unicast: BTreeSet::new(),
@@ -149,7 +149,7 @@ impl Sync {
             self.flush(now);
         }
         if self.relaying.wake_at().is_some_and(|at| at <= now) {
-            self.hand_on(now);
+            self.forward(now);
         }
         if self.repeats.wake_at().is_some_and(|at| at <= now) {
             self.repeat(now);
@@ -174,7 +174,7 @@ impl Sync {
     ///
     /// # Errors
     /// If the message is rejected. This is also counted.
-    pub fn receive(&mut self, now: BootInstant, from: Uid, bytes: &[u8]) -> Result<(), Refused> {
+    pub fn receive(&mut self, now: BootInstant, from: Uid, bytes: &[u8]) -> Result<(), ReceiveError> {
         let taken = self.read(from, bytes).map(|body| self.take(now, from, body));
         taken.inspect_err(|refused| self.counters.refuse(refused))
     }
@@ -257,13 +257,13 @@ impl Sync {
             let asked: u64 = nack.ranges.iter().map(|range| range.count()).sum();
             self.send_towards(nack.origin.node, Body::Nack(nack), asked > GROUP_REPEAT_MAX);
         }
-        for Ask { fetch, tries } in self.replica.asks(now, &mut self.random) {
+        for PartRequest { fetch, tries } in self.replica.asks(now, &mut self.random) {
             let origin = fetch.origin.node;
             let is_gone = self.replica.is_silent(now, origin);
             match self.any_heard(now).filter(|_| is_gone || tries % 2 == 1) {
-                Some(other) => self.send(To::Node(other), Body::Fetch(fetch)),
+                Some(other) => self.send(Recipient::Node(other), Body::Fetch(fetch)),
                 None if self.replica.domain(origin).is_some() => self.send_towards(origin, Body::Fetch(fetch), true),
-                None => self.send(To::Node(origin), Body::Fetch(fetch)),
+                None => self.send(Recipient::Node(origin), Body::Fetch(fetch)),
             }
         }
     }
@@ -275,7 +275,7 @@ impl Sync {
         let Some(other) = self.any_heard(now) else { return };
         let summary = self.replica.summary(now, self.page, joining);
         self.page = Some(summary.last).filter(|last| last.as_u128() != u128::MAX);
-        self.send(To::Node(other), Body::Summary(summary));
+        self.send(Recipient::Node(other), Body::Summary(summary));
     }
 
     fn any_heard(&mut self, now: BootInstant) -> Option<Uid> {
@@ -292,7 +292,7 @@ impl Sync {
         encode(&Message { header: self.header(), body }).into()
     }
 
-    fn send(&mut self, to: To, body: Body) {
+    fn send(&mut self, to: Recipient, body: Body) {
         let bytes = self.encode(body);
         self.effects.push_back(Effect::Send { to, bytes });
     }
@@ -300,9 +300,9 @@ impl Sync {
     /// Sends a message to the group, and to each node that multicast does not reach.
     fn broadcast(&mut self, bytes: Arc<[u8]>) {
         for node in &self.unicast {
-            self.effects.push_back(Effect::Send { to: To::Node(*node), bytes: Arc::clone(&bytes) });
+            self.effects.push_back(Effect::Send { to: Recipient::Node(*node), bytes: Arc::clone(&bytes) });
         }
-        self.effects.push_back(Effect::Send { to: To::Group, bytes });
+        self.effects.push_back(Effect::Send { to: Recipient::Group, bytes });
     }
 
     fn say_all(&mut self, now: BootInstant, changes: impl IntoIterator<Item = Change>) {
@@ -316,7 +316,7 @@ impl Sync {
             Change::Slot(origin, key) => {
                 let slot = self.replica.get(now, origin.node, &key);
                 if let Some(slot) = slot.as_ref().filter(|_| !self.links.is_empty()) {
-                    self.links.untell(origin.node, slot.sequence);
+                    self.links.mark_unsent(origin.node, slot.sequence);
                 }
                 (origin, key, slot)
             }

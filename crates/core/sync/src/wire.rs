@@ -20,7 +20,7 @@ use crate::{
 };
 pub use crate::{
     ranges::Range,
-    slot::{Hash, Origin, Rolling, SlotKey},
+    slot::{Hash, Origin, RollingHash, SlotKey},
 };
 pub use blob::Blob;
 
@@ -118,12 +118,12 @@ pub struct Item {
     pub key: SlotKey,
     /// Content of the slot.
     #[serde(rename = "v")]
-    pub said: Said,
+    pub said: ItemContent,
 }
 
 /// Content of an item.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Said {
+pub enum ItemContent {
     /// The value.
     #[serde(rename = "v")]
     Value(Blob),
@@ -150,10 +150,10 @@ pub struct Digest {
     pub horizon: u64,
     /// Number and hash of the slots.
     #[serde(rename = "w")]
-    pub slots: Rolling,
+    pub slots: RollingHash,
     /// Reporters, and the time since their last heartbeats.
     #[serde(rename = "r", deserialize_with = "blob::few")]
-    pub reporters: Vec<Stand>,
+    pub reporters: Vec<ReporterHeartbeat>,
     /// Position of the status slots alone, for other domains. Absent in messages of older versions and of relays.
     #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
     pub status: Option<Status>,
@@ -167,7 +167,7 @@ impl Digest {
     }
 
     /// Adds the time that has passed since the digest was sent.
-    pub(crate) fn grow_old(&mut self, by: Duration) {
+    pub(crate) fn add_age(&mut self, by: Duration) {
         for stand in &mut self.reporters {
             stand.age_ms = stand.age_ms.saturating_add(crate::publisher::millis(by));
         }
@@ -182,12 +182,12 @@ pub struct Status {
     pub newest: u64,
     /// Number and hash of the status slots.
     #[serde(rename = "w")]
-    pub slots: Rolling,
+    pub slots: RollingHash,
 }
 
 /// Last heartbeat of a reporter, which confirmed its status slots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stand {
+pub struct ReporterHeartbeat {
     /// Short name of the reporter.
     #[serde(rename = "r", serialize_with = "reporter::write", deserialize_with = "reporter::read")]
     pub reporter: Arc<str>,
@@ -221,12 +221,12 @@ pub struct Summary {
     pub last: Uid,
     /// Known origins in the range, in order.
     #[serde(rename = "k", deserialize_with = "blob::few")]
-    pub known: Vec<Known>,
+    pub known: Vec<OriginPosition>,
 }
 
 /// Position of a node for one origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct OriginPosition {
     /// The origin.
     #[serde(rename = "o")]
     pub origin: Origin,
@@ -239,7 +239,7 @@ pub struct Known {
     /// Number of received sequences.
     #[serde(rename = "n")]
     pub count: u64,
-    /// Hash of the held slots, [`Rolling::hash`]. `None` if values may be missing for lack of room.
+    /// Hash of the held slots, [`RollingHash::hash`]. `None` if values may be missing for lack of room.
     #[serde(rename = "w")]
     pub hash: Option<u64>,
     /// Whether the node does not hear the origin.

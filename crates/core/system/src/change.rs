@@ -66,7 +66,7 @@ pub fn changes(spec: &SystemSpec, has: &Hardware) -> Vec<Change> {
     }
     let mut nics_kept = Vec::new();
     for (name, nic) in &spec.nics.0 {
-        let Some(slot) = nic.slot.map(acp_wire_model::resource::Within::get) else { continue };
+        let Some(slot) = nic.slot.map(acp_wire_model::resource::BoundedU32::get) else { continue };
         let is_there = |device: &acp_wire_api::vmm::Device| {
             device.id == nic_id(slot)
                 && device.mac.as_deref().map(str::to_lowercase) == nic.mac.as_deref().map(str::to_lowercase)

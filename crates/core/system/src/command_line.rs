@@ -97,7 +97,7 @@ impl Accelerator {
     }
 
     /// Describes the program that runs in addition to the guest and needs memory.
-    pub(crate) const fn company(self) -> &'static str {
+    pub(crate) const fn companion_program(self) -> &'static str {
         match self {
             Self::Kvm => "QEMU under kvm",
             Self::Tcg => "QEMU under tcg",

@@ -2,7 +2,7 @@
 
 use acp_wire_model::{system::ExitReason, unit::UnitExit};
 
-use crate::{Guest, Off};
+use crate::{Guest, OffReason};
 
 /// Signals with which people and programs end a process: HUP, INT, KILL, TERM (signal(7)). Every other fatal signal
 /// means that the process has crashed.
@@ -15,8 +15,12 @@ const SIGNALS_FROM_OUTSIDE: [i32; 4] = [1, 2, 9, 15];
 /// Without a report, QEMU was most likely ended together with its monitor, for example when a whole node is stopped.
 pub fn classify(exit: &UnitExit, last: Option<Guest>) -> ExitReason {
     let by_itself = match last {
-        Some(Guest::Off { why: Off::ByGuest } | Guest::Gone { why: Off::ByGuest }) => Some(ExitReason::GuestPoweroff),
-        Some(Guest::Off { why: Off::Reset } | Guest::Gone { why: Off::Reset }) => Some(ExitReason::GuestReset),
+        Some(Guest::Off { why: OffReason::ByGuest } | Guest::Gone { why: OffReason::ByGuest }) => {
+            Some(ExitReason::GuestPoweroff)
+        }
+        Some(Guest::Off { why: OffReason::Reset } | Guest::Gone { why: OffReason::Reset }) => {
+            Some(ExitReason::GuestReset)
+        }
         _ => None,
     };
     if exit.out_of_memory {
@@ -31,7 +35,7 @@ pub fn classify(exit: &UnitExit, last: Option<Guest>) -> ExitReason {
 }
 
 /// Returns whether the last report of the machine monitor can still change the result of [`classify`].
-pub fn needs_last_word(exit: &UnitExit, last: Option<Guest>) -> bool {
+pub fn needs_final_report(exit: &UnitExit, last: Option<Guest>) -> bool {
     exit.signal.is_none() && !exit.out_of_memory && exit.status.unwrap_or(0) == 0 && !last.is_some_and(Guest::is_over)
 }
 
@@ -69,12 +73,12 @@ mod tests {
 
     #[test]
     fn every_exit_reason_is_distinguished() {
-        let guest = Some(Guest::Off { why: Off::ByGuest });
-        let host = Some(Guest::Gone { why: Off::ByHost });
+        let guest = Some(Guest::Off { why: OffReason::ByGuest });
+        let host = Some(Guest::Gone { why: OffReason::ByHost });
         let cases = [
             (exit(Some(0), None), guest, ExitReason::GuestPoweroff),
-            (exit(Some(0), None), Some(Guest::Gone { why: Off::ByGuest }), ExitReason::GuestPoweroff),
-            (exit(Some(0), None), Some(Guest::Gone { why: Off::Reset }), ExitReason::GuestReset),
+            (exit(Some(0), None), Some(Guest::Gone { why: OffReason::ByGuest }), ExitReason::GuestPoweroff),
+            (exit(Some(0), None), Some(Guest::Gone { why: OffReason::Reset }), ExitReason::GuestReset),
             (exit(Some(0), None), host, ExitReason::Killed),
             (exit(Some(0), None), Some(Guest::Running), ExitReason::Killed),
             (exit(Some(0), None), None, ExitReason::Killed),
@@ -94,10 +98,10 @@ mod tests {
 
     #[test]
     fn the_final_confirmation_is_awaited_only_when_needed() {
-        assert!(needs_last_word(&exit(Some(0), None), Some(Guest::Running)));
-        assert!(needs_last_word(&exit(None, None), None));
-        assert!(!needs_last_word(&exit(Some(0), None), Some(Guest::Gone { why: Off::ByHost })));
-        assert!(!needs_last_word(&exit(Some(1), None), Some(Guest::Running)));
-        assert!(!needs_last_word(&exit(None, Some(9)), None));
+        assert!(needs_final_report(&exit(Some(0), None), Some(Guest::Running)));
+        assert!(needs_final_report(&exit(None, None), None));
+        assert!(!needs_final_report(&exit(Some(0), None), Some(Guest::Gone { why: OffReason::ByHost })));
+        assert!(!needs_final_report(&exit(Some(1), None), Some(Guest::Running)));
+        assert!(!needs_final_report(&exit(None, Some(9)), None));
     }
 }

@@ -27,9 +27,9 @@ pub enum Input {
     /// framework again before it trusts an event that a unit is gone.
     Units {
         /// Unit of QEMU.
-        qemu: Sight,
+        qemu: UnitObservation,
         /// Unit of the machine monitor.
-        vmm: Sight,
+        vmm: UnitObservation,
     },
     /// State of the guest according to the machine monitor.
     Machine(Guest),
@@ -50,7 +50,7 @@ pub enum Input {
 
 /// Observed state of a unit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Sight {
+pub enum UnitObservation {
     /// The unit does not exist.
     #[default]
     Absent,
@@ -76,18 +76,18 @@ pub enum Guest {
     /// The machine is off, and its process is about to end.
     Off {
         /// The reason.
-        why: Off,
+        why: OffReason,
     },
     /// The connection to QEMU is closed.
     Gone {
         /// Reason why the machine was off before, if it was.
-        why: Off,
+        why: OffReason,
     },
 }
 
 /// Reason why a machine is off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Off {
+pub enum OffReason {
     /// The guest has powered it off.
     ByGuest,
     /// The guest or an operator has reset it, and it must start again.

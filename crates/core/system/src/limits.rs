@@ -27,7 +27,7 @@ pub fn memory_limit(memory: ByteSize, accelerator: Accelerator) -> ByteSize {
 
 /// Memory limit and current usage of a system that runs or is about to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Promise {
+pub struct MemoryReservation {
     /// Memory limit of its cgroup.
     pub limit: ByteSize,
     /// Current memory usage of its cgroup.
@@ -49,7 +49,7 @@ pub struct HostMemory {
     "it needs {needed} ({memory} for the guest, the rest for {}), but the host has only {free} free: {available} \
      available, less {promised} that running systems may still use, less {reserve} reserved for the host; stop \
      another system or give this one less memory",
-    accelerator.company()
+    accelerator.companion_program()
 )]
 pub struct Shortage {
     /// Memory limit that the cgroup would have.
@@ -69,7 +69,12 @@ pub struct Shortage {
 }
 
 /// Checks whether a guest with this memory fits in addition to the running systems.
-pub fn check(memory: ByteSize, accelerator: Accelerator, host: HostMemory, others: &[Promise]) -> Result<(), Shortage> {
+pub fn check(
+    memory: ByteSize,
+    accelerator: Accelerator,
+    host: HostMemory,
+    others: &[MemoryReservation],
+) -> Result<(), Shortage> {
     let promised = others.iter().fold(0_u64, |sum, one| sum.saturating_add(one.limit.0.saturating_sub(one.used.0)));
     let free = host.available.0.saturating_sub(promised).saturating_sub(host.reserve.0);
     let needed = memory_limit(memory, accelerator);
@@ -95,7 +100,7 @@ mod tests {
 
     #[test]
     fn counts_promised_but_unused_memory() {
-        let idle = Promise { limit: ByteSize::mib(1024), used: ByteSize::mib(24) };
+        let idle = MemoryReservation { limit: ByteSize::mib(1024), used: ByteSize::mib(24) };
         assert_eq!(check(ByteSize::mib(256), Accelerator::Tcg, HOST, &[idle]), Ok(()));
         let shortage = check(ByteSize::mib(512), Accelerator::Tcg, HOST, &[idle]).expect_err("862 MiB do not fit");
         assert_eq!(shortage.free, ByteSize::mib(2048 - 1000 - 256));
@@ -104,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_system_above_its_limit_has_no_unused_memory() {
-        let over = Promise { limit: ByteSize::mib(100), used: ByteSize::gib(9) };
+        let over = MemoryReservation { limit: ByteSize::mib(100), used: ByteSize::gib(9) };
         assert_eq!(check(ByteSize::mib(256), Accelerator::Kvm, HOST, &[over]), Ok(()));
     }
 
@@ -114,7 +119,7 @@ mod tests {
             memory in 0_u64..1 << 36, available in 0_u64..1 << 36, reserve in 0_u64..1 << 36, limit in 0_u64..1 << 36, used in 0_u64..1 << 36,
         ) {
             let host = HostMemory { available: ByteSize(available), reserve: ByteSize(reserve) };
-            let other = Promise { limit: ByteSize(limit), used: ByteSize(used) };
+            let other = MemoryReservation { limit: ByteSize(limit), used: ByteSize(used) };
             if check(ByteSize(memory), Accelerator::Tcg, host, &[other]).is_ok() {
                 let total = memory_limit(ByteSize(memory), Accelerator::Tcg).0 + reserve + limit.saturating_sub(used);
                 proptest::prop_assert!(total <= available);

@@ -1,7 +1,7 @@
 //! Tests a system that repeatedly loses its lease.
 
 use acp_base::{BootInstant, Uid};
-use acp_core_system::{Durable, Effect, Guest, Input, Origin, Sight, Step, System};
+use acp_core_system::{Durable, Effect, Guest, Input, Origin, Step, System, UnitObservation};
 use acp_wire_model::{system::PowerIntent, unit::UnitExit};
 
 /// Number of lost leases. It exceeds the number of restarts that are allowed within five minutes.
@@ -40,7 +40,7 @@ impl World {
             let attempt = (0..).find(|attempt| self.system.awaits(Step::TakeLease, *attempt)).expect("one");
             self.take(Input::Done { step: Step::TakeLease, attempt, result: Ok(()) });
         }
-        self.take(Input::Units { qemu: Sight::Alive, vmm: Sight::Alive });
+        self.take(Input::Units { qemu: UnitObservation::Alive, vmm: UnitObservation::Alive });
         // A system that is found running has completed its start earlier.
         if self.system.phase_name() != "adopting" {
             self.take(Input::Machine(Guest::Prelaunch));
@@ -51,7 +51,7 @@ impl World {
 
     fn is_killed(&mut self) {
         let exit = UnitExit { status: None, signal: Some(9), out_of_memory: false, lost: false };
-        self.take(Input::Units { qemu: Sight::Ended(exit), vmm: Sight::Alive });
+        self.take(Input::Units { qemu: UnitObservation::Ended(exit), vmm: UnitObservation::Alive });
     }
 }
 

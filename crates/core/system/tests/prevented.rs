@@ -1,7 +1,7 @@
 //! Tests that a start is retried without limit if it fails for external reasons, like a pool that is not mounted yet.
 
 use acp_base::{BootInstant, Code, Failure, Uid};
-use acp_core_system::{Durable, Effect, Guest, Input, Origin, Sight, Step, System, policy};
+use acp_core_system::{Durable, Effect, Guest, Input, Origin, Step, System, UnitObservation, policy};
 use acp_wire_model::system::PowerIntent;
 
 /// Number of failed starts. It far exceeds the number of restarts that are allowed.
@@ -19,7 +19,7 @@ impl World {
         let origin = Origin { durable, task: None, same_boot: false };
         let system = System::new("guest".parse().expect("a name"), Uid::from_u128(1), origin);
         let mut world = Self { system, now: BootInstant::from_millis(0) };
-        world.take(Input::Units { qemu: Sight::Absent, vmm: Sight::Absent }, disks);
+        world.take(Input::Units { qemu: UnitObservation::Absent, vmm: UnitObservation::Absent }, disks);
         world.take(Input::Turn, disks);
         world
     }
@@ -62,7 +62,7 @@ fn a_blocked_start_is_retried_until_it_succeeds() {
     );
     assert_eq!(pauses.last(), Some(&policy::retry_pause(TIMES)), "{pauses:?}");
     world.wait(&Ok(()));
-    world.take(Input::Units { qemu: Sight::Alive, vmm: Sight::Alive }, &Ok(()));
+    world.take(Input::Units { qemu: UnitObservation::Alive, vmm: UnitObservation::Alive }, &Ok(()));
     world.take(Input::Machine(Guest::Prelaunch), &Ok(()));
     world.take(Input::Machine(Guest::Running), &Ok(()));
     assert_eq!(world.system.phase_name(), "running");

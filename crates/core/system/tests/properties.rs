@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use acp_base::{BootInstant, Code, Failure, Uid};
-use acp_core_system::{Durable, Effect, Guest, Input, Off, Origin, Report, Sight, Step, System, Task, Verdict};
+use acp_core_system::{
+    Durable, Effect, Guest, Input, OffReason, Origin, Report, Step, System, Task, UnitObservation, Verdict,
+};
 use acp_wire_model::{
     system::{PowerIntent, SystemState},
     unit::UnitExit,
@@ -168,16 +170,16 @@ impl World {
             return;
         }
         let qemu = match &self.qemu {
-            None => Sight::Absent,
-            Some(Qemu { end: None, .. }) => Sight::Alive,
-            Some(Qemu { end: Some((exit, _)), .. }) => Sight::Ended(exit.clone()),
+            None => UnitObservation::Absent,
+            Some(Qemu { end: None, .. }) => UnitObservation::Alive,
+            Some(Qemu { end: Some((exit, _)), .. }) => UnitObservation::Ended(exit.clone()),
         };
-        let vmm = if self.vmm { Sight::Alive } else { Sight::Absent };
+        let vmm = if self.vmm { UnitObservation::Alive } else { UnitObservation::Absent };
         if self.watched && self.vmm {
             let guest = match &self.qemu {
                 None => Guest::Connecting,
                 Some(Qemu { end: Some((_, by_guest)), .. }) => {
-                    Guest::Gone { why: if *by_guest { Off::ByGuest } else { Off::ByHost } }
+                    Guest::Gone { why: if *by_guest { OffReason::ByGuest } else { OffReason::ByHost } }
                 }
                 Some(Qemu { ran: true, .. }) => Guest::Running,
                 Some(_) => Guest::Prelaunch,

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use acp_base::{BootInstant, Uid};
 use acp_core_system::{
-    Durable, Guest, Input, Origin, Sight, System,
+    Durable, Guest, Input, Origin, System, UnitObservation,
     work::{ActiveWork, Admission, Work},
 };
 use acp_wire_model::system::PowerIntent;
@@ -17,7 +17,7 @@ fn system(asked: Work) -> System {
     let durable = Durable { power, ..Durable::declared() };
     let origin = Origin { durable, task: None, same_boot: true };
     let mut system = System::new("demo".parse().expect("a name"), Uid::from_u128(7), origin);
-    let sight = || if runs { Sight::Alive } else { Sight::Absent };
+    let sight = || if runs { UnitObservation::Alive } else { UnitObservation::Absent };
     let guest = runs.then_some(Input::Machine(Guest::Running));
     for input in [Some(Input::Units { qemu: sight(), vmm: sight() }), guest].into_iter().flatten() {
         system.step(BootInstant::from_millis(1), input, &mut Vec::new());

@@ -34,12 +34,12 @@ const OVER_MAX: Duration = Duration::from_secs(600);
 const HOOK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8_099);
 
 /// Requests that the webhooks received, with their time.
-type Told = Arc<Mutex<Vec<(Instant, Value)>>>;
+type WebhookRequests = Arc<Mutex<Vec<(Instant, Value)>>>;
 
 /// Runs the benchmark.
 pub fn run(setup: &Setup) -> Result<Report> {
     let mut cluster = Cluster::start(&setup.bin, NODES)?;
-    let told = Told::default();
+    let told = WebhookRequests::default();
     for number in 1..=NODES {
         let hook = cluster.member(number)?.layout.namespace().run(|| Ok(TcpListener::bind(HOOK)?))?;
         let told = Arc::clone(&told);
@@ -85,7 +85,7 @@ fn primary(cluster: &Cluster, asked: usize) -> Result<usize> {
 }
 
 /// Waits until a webhook is told that the alarm for a node's absence is in this state.
-fn wait_told(told: &Told, node: usize, state: &str, since: Instant, limit: Duration) -> Result<Instant> {
+fn wait_told(told: &WebhookRequests, node: usize, state: &str, since: Instant, limit: Duration) -> Result<Instant> {
     wait_for(&format!("a webhook to know that n{node}'s absence has {state}"), limit, || {
         let told = told.lock();
         let is_it =
@@ -96,7 +96,7 @@ fn wait_told(told: &Told, node: usize, state: &str, since: Instant, limit: Durat
 }
 
 /// Receives one request. Closes the connection if it is not valid HTTP.
-fn take(mut caller: TcpStream, told: &Told) {
+fn take(mut caller: TcpStream, told: &WebhookRequests) {
     let Ok(messages) = read(&mut caller) else { return };
     let now = Instant::now();
     let mut told = told.lock();

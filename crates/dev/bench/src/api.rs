@@ -13,7 +13,7 @@ use crate::{
     API, Setup, block_on,
     cluster::Cluster,
     figure::{Figure, Report, micros, percentile},
-    http::{Place, Question},
+    http::{HttpRequest, ServerAddress},
 };
 
 /// Path of the object.
@@ -31,7 +31,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
     cluster.run(1, &["network", "create", "default", "--address", "10.77.0.1/24"])?;
     let namespace = cluster.member(1)?.layout.namespace();
     let authorization = format!("Authorization: Bearer {}\r\n", cluster.root_key(1)?);
-    let ours = Question::get(Place::Tcp(API), PATH, &authorization);
+    let ours = HttpRequest::get(ServerAddress::Tcp(API), PATH, &authorization);
     let answer = namespace.run(|| block_on(ours.ask()))?;
     let etcd = peers::Etcd::start(setup.peers()?, &namespace, &cluster.dir().join("etcd"), answer.len())?;
     let lxd = peers::Lxd::start(setup.peers()?, &namespace, &cluster.dir().join("lxd"))?;
@@ -56,7 +56,7 @@ struct Speed {
 }
 
 /// Measures all servers. The first round warms up and does not count.
-async fn measure(sides: &[Question; 3]) -> Result<[Speed; 3]> {
+async fn measure(sides: &[HttpRequest; 3]) -> Result<[Speed; 3]> {
     let mut times: [Vec<f64>; 3] = Default::default();
     for round in 0..=ROUNDS {
         for (side, times) in sides.iter().zip(&mut times) {
@@ -74,7 +74,7 @@ async fn measure(sides: &[Question; 3]) -> Result<[Speed; 3]> {
 }
 
 /// Sends requests from many clients for one round. Returns the microseconds of every answer.
-async fn ask_for_a_while(question: &Question) -> Result<Vec<f64>> {
+async fn ask_for_a_while(question: &HttpRequest) -> Result<Vec<f64>> {
     let clients = (0..CLIENTS).map(|_| async {
         let mut asking = question.connect().await?;
         let (begun, mut times) = (Instant::now(), Vec::new());

@@ -25,7 +25,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
 use crate::{
     block_on,
-    programs::{Running, own},
+    programs::{ChildProcess, own},
 };
 
 /// Name of the hidden role that runs the server.
@@ -109,7 +109,7 @@ impl Certificates {
 
 /// The server process in a namespace.
 pub(crate) struct Server {
-    pub(crate) process: Running,
+    pub(crate) process: ChildProcess,
     address: SocketAddr,
     connector: TlsConnector,
 }
@@ -119,7 +119,7 @@ impl Server {
         let [address_name, certificates_name] = ENVIRONMENT;
         let mut command = own(ROLE)?;
         command.env(address_name, address.to_string()).env(certificates_name, &certificates.0);
-        let process = namespace.run(|| Running::start(&mut command))?;
+        let process = namespace.run(|| ChildProcess::start(&mut command))?;
         wait_for("the bare TLS server", LISTEN_LIMIT, || {
             namespace.run(|| std::net::TcpStream::connect(address).map(drop).context("it does not listen"))
         })?;
@@ -142,7 +142,7 @@ impl Server {
 
     /// Connects a local connection with the socket at [`Certificates::beside`] on the server's side, until either side
     /// closes.
-    pub(crate) async fn lead_on(&self, mut from: UnixStream) -> Result<()> {
+    pub(crate) async fn forward_connection(&self, mut from: UnixStream) -> Result<()> {
         let mut stream = self.connect().await?;
         Order { request: LEADS_ON, reply: 0 }.send(&mut stream).await?;
         // The benchmark kills one side when it has finished.

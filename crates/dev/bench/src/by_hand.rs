@@ -20,7 +20,7 @@ use anyhow::{Context as _, Result, bail};
 use rustix::io::{FdFlags, fcntl_setfd};
 use serde_json::{Value, json};
 
-use crate::{figure::millis, programs::Running};
+use crate::{figure::millis, programs::ChildProcess};
 
 /// The access mode in the flags of an open file, and the other flags that affect reading and writing.
 const ACCESS_MODE: i32 = 0o3;
@@ -36,7 +36,7 @@ const TAP: &str = "acp-by-hand";
 
 /// Type of a descriptor in the running QEMU.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Opened {
+enum DescriptorKind {
     Tap,
     Listener,
     File { path: PathBuf, flags: i32 },
@@ -47,19 +47,19 @@ enum Opened {
 pub(crate) struct ByHand {
     directory: PathBuf,
     words: Vec<String>,
-    descriptors: BTreeMap<i32, Opened>,
+    descriptors: BTreeMap<i32, DescriptorKind>,
 }
 
 /// A started QEMU. Dropping it kills the process.
 #[derive(Debug)]
-pub(crate) struct Started {
+pub(crate) struct QemuProcess {
     /// Connection to its monitor (QMP)
     pub(crate) monitor: Monitor,
-    _process: Running,
+    _process: ChildProcess,
     sockets: Vec<PathBuf>,
 }
 
-impl Drop for Started {
+impl Drop for QemuProcess {
     fn drop(&mut self) {
         for socket in &self.sockets {
             drop(fs::remove_file(socket));
@@ -82,7 +82,7 @@ impl ByHand {
                     Some((_, purpose)) => copy_for(pid, purpose)?,
                     None => number,
                 };
-                descriptors.insert(number, Opened::of(pid, at, directory)?);
+                descriptors.insert(number, DescriptorKind::of(pid, at, directory)?);
             }
         }
         Ok(Self { directory: directory.to_owned(), words, descriptors })
@@ -97,8 +97,8 @@ impl ByHand {
     /// Returns the file with the guest's console output.
     pub(crate) fn console(&self) -> Option<&Path> {
         self.descriptors.values().find_map(|what| match what {
-            Opened::File { path, .. } if path.ends_with("console.log") => Some(path.as_path()),
-            Opened::File { .. } | Opened::Tap | Opened::Listener => None,
+            DescriptorKind::File { path, .. } if path.ends_with("console.log") => Some(path.as_path()),
+            DescriptorKind::File { .. } | DescriptorKind::Tap | DescriptorKind::Listener => None,
         })
     }
 
@@ -111,7 +111,7 @@ impl ByHand {
     }
 
     /// Starts QEMU with additional arguments. The machine does not run yet.
-    pub(crate) fn spawn(&self, more: &[&str]) -> Result<Started> {
+    pub(crate) fn spawn(&self, more: &[&str]) -> Result<QemuProcess> {
         let mut sockets = Vec::new();
         let mut opened: Vec<OwnedFd> = Vec::new();
         let mut renamed = BTreeMap::new();
@@ -124,13 +124,13 @@ impl ByHand {
         let words: Vec<String> = self.words.iter().map(|word| rename(word, &renamed)).collect();
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).args(more).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::inherit());
-        let process = Running::start(&mut command)?;
+        let process = ChildProcess::start(&mut command)?;
         drop(opened);
-        Ok(Started { monitor: Monitor::among(&sockets)?, _process: process, sockets })
+        Ok(QemuProcess { monitor: Monitor::among(&sockets)?, _process: process, sockets })
     }
 }
 
-impl Opened {
+impl DescriptorKind {
     /// Copies in-memory files into `directory`.
     fn of(pid: i32, number: i32, directory: &Path) -> Result<Self> {
         let file = format!("/proc/{pid}/fd/{number}");

@@ -15,7 +15,7 @@ use crate::{
     Setup,
     cluster::Cluster,
     figure::{Figure, Report, millis, percentile},
-    programs::{Peers, Running},
+    programs::{ChildProcess, Peers},
 };
 
 const NODES: usize = 5;
@@ -100,7 +100,7 @@ fn cluster_is(cluster: &Cluster, leader: usize, node: usize, wanted: &str, limit
 struct Serf<'a> {
     peers: &'a Peers,
     dir: PathBuf,
-    agents: Vec<Option<Running>>,
+    agents: Vec<Option<ChildProcess>>,
 }
 
 impl<'a> Serf<'a> {
@@ -127,7 +127,7 @@ impl<'a> Serf<'a> {
         }
         let log = File::options().create(true).append(true).open(self.dir.join(&name))?;
         command.stdout(log.try_clone()?).stderr(log);
-        let agent = cluster.member(node)?.layout.namespace().run(|| Running::start(&mut command))?;
+        let agent = cluster.member(node)?.layout.namespace().run(|| ChildProcess::start(&mut command))?;
         self.agents[node - 1] = Some(agent);
         Ok(())
     }

@@ -25,8 +25,8 @@ use tokio::net::TcpStream;
 use crate::{
     block_on,
     cluster::Cluster,
-    http::{Place, Question},
-    programs::{Peers, Running},
+    http::{HttpRequest, ServerAddress},
+    programs::{ChildProcess, Peers},
 };
 
 /// Number of members, the same as our voters.
@@ -41,7 +41,7 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 pub(crate) struct Etcd<'a> {
     peers: &'a Peers,
     cluster: &'a Cluster,
-    members: Vec<Option<Running>>,
+    members: Vec<Option<ChildProcess>>,
 }
 
 impl<'a> Etcd<'a> {
@@ -55,7 +55,7 @@ impl<'a> Etcd<'a> {
         Ok(etcd)
     }
 
-    fn run(&self, number: usize) -> Result<Running> {
+    fn run(&self, number: usize) -> Result<ChildProcess> {
         let dir = self.dir(number);
         std::fs::create_dir_all(&dir)?;
         let url =
@@ -75,7 +75,7 @@ impl<'a> Etcd<'a> {
         command.args(["--initial-advertise-peer-urls", &url(number, OTHERS)?, "--initial-cluster", &all?.join(",")]);
         let log = File::options().create(true).append(true).open(dir.join("log"))?;
         command.stdout(log.try_clone()?).stderr(log);
-        self.cluster.member(number)?.layout.namespace().run(|| Running::start(&mut command))
+        self.cluster.member(number)?.layout.namespace().run(|| ChildProcess::start(&mut command))
     }
 
     fn dir(&self, number: usize) -> PathBuf {
@@ -97,7 +97,7 @@ impl<'a> Etcd<'a> {
     }
 
     fn leads(&self, number: usize) -> Result<bool> {
-        let question = Question::post(Place::Tcp(self.address(number)?), "/v3/maintenance/status", "{}");
+        let question = HttpRequest::post(ServerAddress::Tcp(self.address(number)?), "/v3/maintenance/status", "{}");
         let answer = self.cluster.member(1)?.layout.namespace().run(|| block_on(question.ask()))?;
         let body = answer.split_once("\r\n\r\n").context("an answer has a body")?.1;
         let json = body.get(body.find('{').context("JSON")?..=body.rfind('}').context("JSON")?).context("JSON")?;

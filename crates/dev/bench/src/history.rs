@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use crate::{
     API, Setup, block_on,
     figure::{Figure, Report, megabytes, millis, percentile},
-    http::{Place, Question},
+    http::{HttpRequest, ServerAddress},
     node,
     watch::Publisher,
 };
@@ -55,7 +55,8 @@ pub fn run(setup: &Setup) -> Result<Report> {
     fill(&node.layout().state().join("monitor/series.sqlite"), &systems)?;
     node.run(&["service", "start", "monitor"])?;
     let secret = node.run(&["key", "create", "scraper", "--scope", "read"])?;
-    let scrape = Question::get(Place::Tcp(API), "/metrics", &format!("Authorization: Bearer {}\r\n", secret.trim()));
+    let scrape =
+        HttpRequest::get(ServerAddress::Tcp(API), "/metrics", &format!("Authorization: Bearer {}\r\n", secret.trim()));
     let looked = node.layout().namespace().run(|| block_on(look(&client(), &systems, &scrape)));
     let [mut charts, mut scrapes] = looked?;
     let memory = process::pss_bytes(node.unit_process("monitor")?.pid)?;
@@ -100,7 +101,7 @@ fn fill(file: &Path, systems: &[Uid]) -> Result<()> {
 }
 
 /// Measures charts and scrapes, in milliseconds, while new measurements arrive.
-async fn look(client: &Client, systems: &[Uid], scrape: &Question) -> Result<[Vec<f64>; 2]> {
+async fn look(client: &Client, systems: &[Uid], scrape: &HttpRequest) -> Result<[Vec<f64>; 2]> {
     let mut publisher = Publisher::new(client.clone())?;
     for period in 0..PERIODS {
         measure(&mut publisher, systems, period).await?;

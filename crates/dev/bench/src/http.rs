@@ -13,45 +13,45 @@ const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 /// Address of a server.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ServerAddress {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
 
 /// A request to a server.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
-    place: Place,
+pub(crate) struct HttpRequest {
+    place: ServerAddress,
     request: Vec<u8>,
 }
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
-impl Question {
+impl HttpRequest {
     /// Creates a GET request for `path`, with additional header lines that end in CR LF.
-    pub(crate) fn get(place: Place, path: &str, headers: &str) -> Self {
+    pub(crate) fn get(place: ServerAddress, path: &str, headers: &str) -> Self {
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").into_bytes();
         Self { place, request }
     }
 
     /// Creates a POST request with JSON.
-    pub(crate) fn post(place: Place, path: &str, body: &str) -> Self {
+    pub(crate) fn post(place: ServerAddress, path: &str, body: &str) -> Self {
         let length = body.len();
         let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n");
         Self { place, request: format!("{head}Content-Length: {length}\r\n\r\n{body}").into_bytes() }
     }
 
-    pub(crate) async fn connect(&self) -> Result<Asking> {
+    pub(crate) async fn connect(&self) -> Result<HttpConnection> {
         let stream: Box<dyn Stream> = match &self.place {
-            Place::Tcp(address) => {
+            ServerAddress::Tcp(address) => {
                 let stream = TcpStream::connect(address).await.with_context(|| format!("no way to {address}"))?;
                 stream.set_nodelay(true)?;
                 Box::new(stream)
             }
-            Place::Unix(path) => Box::new(UnixStream::connect(path).await.context("no way to the socket")?),
+            ServerAddress::Unix(path) => Box::new(UnixStream::connect(path).await.context("no way to the socket")?),
         };
-        Ok(Asking { stream, request: self.request.clone(), buffer: Vec::new() })
+        Ok(HttpConnection { stream, request: self.request.clone(), buffer: Vec::new() })
     }
 
     /// Sends the request once, on a new connection.
@@ -63,14 +63,14 @@ impl Question {
 }
 
 /// An open connection for a repeated request.
-pub(crate) struct Asking {
+pub(crate) struct HttpConnection {
     stream: Box<dyn Stream>,
     request: Vec<u8>,
     /// The last answer
     buffer: Vec<u8>,
 }
 
-impl Asking {
+impl HttpConnection {
     /// Sends the request and reads the whole answer, whose status must be 200.
     pub(crate) async fn ask(&mut self) -> Result<()> {
         self.stream.write_all(&self.request).await?;

@@ -8,13 +8,13 @@ use crate::figure::{micros, percentile};
 
 /// Results of a measurement.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct LoadResult {
     /// Duration of every call in microseconds
     times: Vec<f64>,
     seconds: f64,
 }
 
-impl Done {
+impl LoadResult {
     /// Adds the results of another round.
     pub(crate) fn add(&mut self, other: Self) {
         self.times.extend(other.times);
@@ -37,7 +37,7 @@ pub(crate) async fn run<C>(
     clients: &mut [C],
     time: Duration,
     call: impl AsyncFn(&mut C) -> Result<()>,
-) -> Result<Done> {
+) -> Result<LoadResult> {
     let begun = Instant::now();
     let each = clients.iter_mut().map(async |client| {
         let mut times = Vec::new();
@@ -49,5 +49,5 @@ pub(crate) async fn run<C>(
         Ok::<_, anyhow::Error>(times)
     });
     let times = futures_util::future::try_join_all(each).await?.concat();
-    Ok(Done { times, seconds: begun.elapsed().as_secs_f64() })
+    Ok(LoadResult { times, seconds: begun.elapsed().as_secs_f64() })
 }

@@ -23,7 +23,7 @@ use crate::{
     Setup, block_on,
     figure::{Figure, Report, micros, percentile},
     node,
-    programs::{Running, own},
+    programs::{ChildProcess, own},
 };
 
 /// Promised ratio to the plain exchange, at the median.
@@ -181,7 +181,7 @@ async fn read_message(stream: &mut UnixStream) -> Result<Vec<u8>> {
 
 /// A server process that answers each request with a fixed number of bytes.
 struct RawServer {
-    process: Running,
+    process: ChildProcess,
     socket: PathBuf,
     request: usize,
     reply: usize,
@@ -192,7 +192,7 @@ impl RawServer {
         let [socket_name, request_name, reply_name] = RAW_ENVIRONMENT;
         let mut command = own("raw-server")?;
         command.env(socket_name, socket).env(request_name, request.to_string()).env(reply_name, reply.to_string());
-        let process = Running::start(&mut command)?;
+        let process = ChildProcess::start(&mut command)?;
         let server = Self { process, socket: socket.to_owned(), request, reply };
         wait_for("the raw server's socket", Duration::from_secs(10), || {
             if socket.exists() { Ok(()) } else { Err("it is not there") }

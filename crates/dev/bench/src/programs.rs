@@ -9,9 +9,9 @@ use anyhow::{Context as _, Result, ensure};
 
 /// A process that ends with the benchmark.
 #[derive(Debug)]
-pub(crate) struct Running(Child);
+pub(crate) struct ChildProcess(Child);
 
-impl Running {
+impl ChildProcess {
     /// Starts the process.
     pub(crate) fn start(command: &mut Command) -> Result<Self> {
         command.spawn().map(Self).with_context(|| format!("cannot start {command:?}"))
@@ -23,7 +23,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         drop(self.0.kill());
         drop(self.0.wait());

@@ -9,7 +9,7 @@ use crate::{
     cluster::Cluster,
     etcd::{Client, Etcd, MEMBERS, within},
     figure::{Figure, Report},
-    load::{self, Done},
+    load::{self, LoadResult},
     registers::{Caller, Registers},
 };
 
@@ -53,7 +53,7 @@ fn measure(setup: &Setup, is_linearizable: bool) -> Result<Vec<Figure>> {
             // A linearizable read makes sure that the node has received the objects.
             caller.read(true).await?;
         }
-        let (mut our_sum, mut their_sum) = (Done::default(), Done::default());
+        let (mut our_sum, mut their_sum) = (LoadResult::default(), LoadResult::default());
         for round in 0..=ROUNDS {
             let done = load::run(&mut ours, ROUND_TIME, async |caller| caller.read(is_linearizable).await).await?;
             let range =

@@ -10,7 +10,7 @@ use crate::{
     cluster::Cluster,
     etcd::{Client, Etcd, MEMBERS, within},
     figure::{Figure, Report},
-    load::{self, Done},
+    load::{self, LoadResult},
     registers::{Caller, Registers},
 };
 
@@ -47,7 +47,12 @@ pub fn run(setup: &Setup) -> Result<Report> {
     Ok(Report { bench: "spec-write", figures })
 }
 
-async fn measure(cluster: &Cluster, etcd: &Etcd<'_>, registers: &Registers, writers: usize) -> Result<(Done, Done)> {
+async fn measure(
+    cluster: &Cluster,
+    etcd: &Etcd<'_>,
+    registers: &Registers,
+    writers: usize,
+) -> Result<(LoadResult, LoadResult)> {
     let mut ours: Vec<Caller> =
         (0..writers).map(|number| registers.caller(cluster, number, MEMBERS)).collect::<Result<_>>()?;
     let mut theirs = Vec::new();
@@ -56,7 +61,7 @@ async fn measure(cluster: &Cluster, etcd: &Etcd<'_>, registers: &Registers, writ
         theirs.push((Client::connect(etcd.address(number % MEMBERS + 1)?).await?, key));
     }
     let value = String::from_utf8_lossy(VALUE).into_owned();
-    let (mut our_sum, mut their_sum) = (Done::default(), Done::default());
+    let (mut our_sum, mut their_sum) = (LoadResult::default(), LoadResult::default());
     for round in 0..=ROUNDS {
         let done = load::run(&mut ours, ROUND_TIME, async |caller| caller.write(&value).await.map(drop)).await?;
         let peers = load::run(&mut theirs, ROUND_TIME, async |(client, key)| client.put(key.as_bytes(), VALUE).await);

@@ -5,9 +5,9 @@
 //!
 //! **Invariant**: the same seed always gives the same simulation.
 
+mod invariants;
 pub mod network;
 pub mod node;
 pub mod relays;
 pub mod scale;
-mod told;
 pub mod world;

@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{BootInstant, EpochId, Uid};
 use acp_core_sync::{Config, Origin, Slot, SlotKey, Sync};
 
-use crate::told;
+use crate::invariants;
 
 /// Last known state of a slot of another node.
 #[derive(Clone, Copy, Debug)]
-pub struct Told {
+pub struct SlotVersion {
     /// Incarnation of the sender.
     pub incarnation: u64,
     /// Number in the slot.
@@ -18,7 +18,7 @@ pub struct Told {
 
 /// Statistics of sent messages.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Sent {
+pub struct SendStatistics {
     /// Total size in bytes. A multicast message counts once.
     pub bytes: u64,
     /// Number of messages.
@@ -42,12 +42,12 @@ pub struct Node {
     /// Time at which the node last stopped.
     pub(crate) down_us: u64,
     /// Statistics of sent messages.
-    pub sent: Sent,
+    pub sent: SendStatistics,
     /// Number of notifications about deleted slots.
     pub gone: u64,
     /// Number of slots that were received through a relay.
     pub relayed: u64,
-    told: BTreeMap<(Uid, SlotKey), Told>,
+    told: BTreeMap<(Uid, SlotKey), SlotVersion>,
     incarnations: BTreeMap<Uid, u64>,
 }
 
@@ -63,7 +63,7 @@ impl Node {
             offset_us,
             deadline_us: None,
             down_us: 0,
-            sent: Sent::default(),
+            sent: SendStatistics::default(),
             gone: 0,
             relayed: 0,
             told: BTreeMap::new(),
@@ -96,7 +96,7 @@ impl Node {
 
     /// Processes a notification about a slot. Returns the violated invariant, if there is one. `said_us` contains the
     /// time at which each number was published.
-    pub(crate) fn hear(
+    pub(crate) fn on_slot_change(
         &mut self,
         now_us: u64,
         origin: Origin,
@@ -105,7 +105,7 @@ impl Node {
         said_us: &[u64],
     ) -> Result<(), (&'static str, String)> {
         let newest = self.incarnations.entry(origin.node).or_default();
-        told::incarnation(*newest, origin.incarnation).map_err(|what| ("incarnation", what))?;
+        invariants::incarnation(*newest, origin.incarnation).map_err(|what| ("incarnation", what))?;
         *newest = origin.incarnation;
         let before = self.told.get(&(origin.node, key.clone())).copied();
         let Some(slot) = slot else {
@@ -113,11 +113,11 @@ impl Node {
             return Ok(());
         };
         let number = number(&slot.value);
-        told::not_deleted(before, origin.incarnation, number).map_err(|what| ("deleted", what))?;
-        self.told.insert((origin.node, key), Told { incarnation: origin.incarnation, number });
+        invariants::not_deleted(before, origin.incarnation, number).map_err(|what| ("deleted", what))?;
+        self.told.insert((origin.node, key), SlotVersion { incarnation: origin.incarnation, number });
         self.relayed += u64::from(slot.relayed);
         let said_us = said_us[usize::try_from(number).expect("small")];
-        told::age(Duration::from_micros(now_us - said_us), slot.age).map_err(|what| ("age", what))
+        invariants::age(Duration::from_micros(now_us - said_us), slot.age).map_err(|what| ("age", what))
     }
 }
 

@@ -146,19 +146,19 @@ impl World {
                 if let Some(link) = self.links.open.get_mut(&id) {
                     link.in_flight += 1;
                 }
-                self.tell(id, bytes);
+                self.send_on_link(id, bytes);
             }
         }
     }
 
     /// Sends a message on a link. It arrives after all earlier ones.
-    pub(crate) fn tell(&mut self, id: LinkId, bytes: Arc<[u8]>) {
+    pub(crate) fn send_on_link(&mut self, id: LinkId, bytes: Arc<[u8]>) {
         let way = 100 + self.random.below(800);
         self.links.bytes += bytes.len() as u64;
         let Some(link) = self.links.open.get_mut(&id) else { return };
         link.arrives_us = link.arrives_us.max(self.now_us + way);
         let at = link.arrives_us;
-        self.on_its_way(at, crate::world::Carried::Word { id, bytes });
+        self.on_its_way(at, crate::world::InFlightMessage::Word { id, bytes });
     }
 
     /// Runs the simulation until all replicas are equal, in steps of 10 ms, and returns the elapsed time.

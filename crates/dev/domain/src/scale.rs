@@ -8,7 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::{
     network::Loss,
-    world::{Received, World},
+    world::{ReceivedMessages, World},
 };
 
 /// Number of slots per node. Each node changes all of them every second.
@@ -44,7 +44,7 @@ pub struct Cost {
     /// CPU time of one node to decode and apply the datagrams of one second.
     pub receive: Duration,
     /// Datagrams that this node has received, each with its sender.
-    pub received: Received,
+    pub received: ReceivedMessages,
 }
 
 /// Creates a domain whose nodes know each other.

@@ -8,7 +8,7 @@ use std::{
 
 use acp_base::Uid;
 use acp_core_sync::{
-    Config, Effect, LinkId, Mode, SlotKey, To,
+    Config, Effect, LinkId, Mode, Recipient, SlotKey,
     wire::{Body, decode},
 };
 use acp_dev_dice::Random;
@@ -26,7 +26,7 @@ const OFFSET_US: u64 = 3_600_000_000;
 
 /// A message in transit.
 #[derive(Debug)]
-pub(crate) enum Carried {
+pub(crate) enum InFlightMessage {
     Datagram {
         to: usize,
         from: Uid,
@@ -76,7 +76,7 @@ pub struct World {
     pub lives: u64,
     /// Number of rejected messages.
     pub refused: u64,
-    on_the_way: BTreeMap<(u64, u64), Carried>,
+    on_the_way: BTreeMap<(u64, u64), InFlightMessage>,
     deadlines: BTreeSet<(u64, usize)>,
     serial: u64,
     /// Time at which each number was published.
@@ -86,12 +86,12 @@ pub struct World {
 }
 
 /// Messages, each with its sender.
-pub type Received = Vec<(Uid, Arc<[u8]>)>;
+pub type ReceivedMessages = Vec<(Uid, Arc<[u8]>)>;
 
 #[derive(Debug)]
 struct Tap {
     node: usize,
-    received: Received,
+    received: ReceivedMessages,
     spent: Duration,
 }
 
@@ -238,8 +238,8 @@ impl World {
     fn deliver(&mut self) {
         let Some((_, carried)) = self.on_the_way.pop_first() else { return };
         match carried {
-            Carried::Datagram { to, from, bytes } => self.receive(to, from, &bytes),
-            Carried::Word { id, bytes } => {
+            InFlightMessage::Datagram { to, from, bytes } => self.receive(to, from, &bytes),
+            InFlightMessage::Word { id, bytes } => {
                 if let Some(link) = self.links.open.get_mut(&id) {
                     link.in_flight -= 1;
                     let teller = link.teller;
@@ -247,8 +247,8 @@ impl World {
                     self.feed(teller);
                 }
             }
-            Carried::Answer { id, bytes } => self.heard(id, &bytes),
-            Carried::Question { id, bytes } => self.asked(id, &bytes),
+            InFlightMessage::Answer { id, bytes } => self.heard(id, &bytes),
+            InFlightMessage::Question { id, bytes } => self.asked(id, &bytes),
         }
     }
 
@@ -272,7 +272,7 @@ impl World {
     }
 
     /// Returns the recorded datagrams, each with its sender, and the CPU time.
-    pub fn untap(&mut self) -> (Received, Duration) {
+    pub fn untap(&mut self) -> (ReceivedMessages, Duration) {
         self.tap.take().map(|tap| (tap.received, tap.spent)).unwrap_or_default()
     }
 
@@ -292,12 +292,12 @@ impl World {
         for bytes in answers.into_iter().flatten() {
             let at = self.now_us + 100 + self.random.below(800);
             self.links.bytes += bytes.len() as u64;
-            self.on_its_way(at, Carried::Answer { id, bytes });
+            self.on_its_way(at, InFlightMessage::Answer { id, bytes });
         }
         self.touched(teller);
     }
 
-    pub(crate) fn on_its_way(&mut self, at_us: u64, carried: Carried) {
+    pub(crate) fn on_its_way(&mut self, at_us: u64, carried: InFlightMessage) {
         self.serial += 1;
         self.on_the_way.insert((at_us, self.serial), carried);
     }
@@ -339,11 +339,11 @@ impl World {
                 let domain = (0..self.domains).find(|other| name(*other) == domain).expect("a domain of this world");
                 if let Some(id) = self.links.of(index, domain) {
                     let at = self.now_us + 100 + self.random.below(800);
-                    self.on_its_way(at, Carried::Question { id, bytes });
+                    self.on_its_way(at, InFlightMessage::Question { id, bytes });
                 }
             }
             Effect::Changed { origin, key, slot } => {
-                let heard = self.nodes[index].hear(self.now_us, origin, key, slot.as_ref(), &self.said_us);
+                let heard = self.nodes[index].on_slot_change(self.now_us, origin, key, slot.as_ref(), &self.said_us);
                 if let Err((invariant, what)) = heard {
                     let at = self.now_us;
                     self.wrong.entry(invariant).or_insert_with(|| format!("at {at} us node {index}: {what}"));
@@ -357,23 +357,24 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: usize, to: To, bytes: &Arc<[u8]>) {
+    fn send(&mut self, from: usize, to: Recipient, bytes: &Arc<[u8]>) {
         let sent = &mut self.nodes[from].sent;
         sent.bytes += bytes.len() as u64;
         sent.datagrams += 1;
         sent.longest = sent.longest.max(bytes.len());
-        let multicast = to == To::Group;
+        let multicast = to == Recipient::Group;
         if self.domains > 1 && matches!(decode(bytes).expect("our own").body, Body::Delta(_)) {
             self.deltas += 1;
         }
         for index in 0..self.nodes.len() {
-            let is_meant = to == To::Group || to == To::Node(self.nodes[index].uid);
+            let is_meant = to == Recipient::Group || to == Recipient::Node(self.nodes[index].uid);
             if !is_meant || index == from || self.domain(index) != self.domain(from) || self.nodes[index].sync.is_none()
             {
                 continue;
             }
             for delay in self.network.pass(&mut self.random, self.now_us, from, index, multicast) {
-                let datagram = Carried::Datagram { to: index, from: self.nodes[from].uid, bytes: Arc::clone(bytes) };
+                let datagram =
+                    InFlightMessage::Datagram { to: index, from: self.nodes[from].uid, bytes: Arc::clone(bytes) };
                 self.on_its_way(self.now_us + delay, datagram);
             }
         }

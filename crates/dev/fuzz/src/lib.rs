@@ -49,7 +49,7 @@ pub fn check(crate_dir: &str, target: &str, property: impl Fn(&[u8])) {
     let inputs: Vec<Vec<u8>> = corpus.into_iter().map(|(_, input)| input).collect();
     let mut runner = TestRunner::new_with_rng(config(), rng());
     let made = (any::<Index>(), vec(edit::strategy(), 1..=EDITS_MAX))
-        .prop_map(|(start, edits)| Made { bytes: apply(&edits, &inputs[start.index(inputs.len())], &inputs) });
+        .prop_map(|(start, edits)| FuzzInput { bytes: apply(&edits, &inputs[start.index(inputs.len())], &inputs) });
     let outcome = runner.run(&made, |made| {
         property(&made.bytes);
         Ok(())
@@ -69,11 +69,11 @@ pub fn check(crate_dir: &str, target: &str, property: impl Fn(&[u8])) {
 
 /// An input that is displayed as text.
 #[derive(Clone)]
-struct Made {
+struct FuzzInput {
     bytes: Vec<u8>,
 }
 
-impl std::fmt::Debug for Made {
+impl std::fmt::Debug for FuzzInput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "b\"{}\"", self.bytes.escape_ascii())
     }

@@ -115,7 +115,7 @@ struct Event {
 /// A call in the order, and the value of the register before it. A call that does not change the value is not a choice,
 /// because it can always be taken at the first position where it fits.
 #[derive(Clone, Copy, Debug)]
-struct Taken {
+struct LinearizedCall {
     call: usize,
     before: Option<u64>,
     is_choice: bool,
@@ -131,7 +131,7 @@ struct Search<'a> {
     /// Number of remaining calls that have read each value. The value cannot be overwritten before they are explained.
     finders: BTreeMap<u64, usize>,
     held: Option<u64>,
-    taken: Vec<Taken>,
+    taken: Vec<LinearizedCall>,
     /// Hash of the set of calls in the order.
     folded: u128,
     /// Visited configurations.
@@ -215,7 +215,7 @@ impl<'a> Search<'a> {
 
     fn take(&mut self, call: usize, is_choice: bool) {
         let action = self.calls[call].action;
-        self.taken.push(Taken { call, before: self.held, is_choice });
+        self.taken.push(LinearizedCall { call, before: self.held, is_choice });
         self.held = action.step(self.held).unwrap_or_default();
         self.folded ^= mark(call);
         if let Some(left) = action.found().and_then(|value| self.finders.get_mut(&value)) {
@@ -233,7 +233,7 @@ impl<'a> Search<'a> {
     /// Removes the last choice and all later calls from the order. Returns the call of this choice.
     fn take_back_a_choice(&mut self) -> Option<usize> {
         loop {
-            let Taken { call, before, is_choice } = self.taken.pop()?;
+            let LinearizedCall { call, before, is_choice } = self.taken.pop()?;
             self.put_back(call);
             self.held = before;
             if is_choice {

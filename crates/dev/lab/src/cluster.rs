@@ -18,7 +18,7 @@ const HEARD_MS_MAX: u64 = 5_000;
 
 /// Relation between a running node and its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ClusterRelation {
     /// The node is a member and hears the control plane.
     Member,
     /// The node is a member, but too few nodes are running for a control plane.
@@ -66,7 +66,7 @@ impl Lab {
     /// voters.
     pub fn is_united(&self) -> Result<bool> {
         for member in self.members() {
-            if !runs(member)? || !is_well(member)? || !hears(&status(member)?) {
+            if !runs(member)? || !is_healthy(member)? || !hears(&status(member)?) {
                 return Ok(false);
             }
         }
@@ -74,22 +74,22 @@ impl Lab {
     }
 
     /// Waits until a running node has returned to its cluster. Returns its relation to the cluster.
-    pub fn settle(&self, name: MemberName) -> Result<Standing> {
+    pub fn settle(&self, name: MemberName) -> Result<ClusterRelation> {
         let member = self.member(name)?;
         if !is_member(member)? {
-            return Ok(Standing::Alone);
+            return Ok(ClusterRelation::Alone);
         }
         let running = self.members().iter().map(runs).collect::<Result<Vec<bool>>>()?;
         if 2 * running.iter().filter(|runs| **runs).count() <= running.len() && running.len() > 2 {
-            return Ok(Standing::Orphan);
+            return Ok(ClusterRelation::Orphan);
         }
-        wait_heard(member).map(|()| Standing::Member)
+        wait_heard(member).map(|()| ClusterRelation::Member)
     }
 }
 
 /// Whether the node reports no problem. Failures that a test has caused count as repeated for some minutes, and are no
 /// problem here.
-fn is_well(member: &Member) -> Result<bool> {
+fn is_healthy(member: &Member) -> Result<bool> {
     let said = node::acpctl(&member.layout, &["-o", "json", "status"])?;
     let status: Value = serde_json::from_str(&said.stdout).unwrap_or_default();
     let is_repeated = |problem: &Value| {

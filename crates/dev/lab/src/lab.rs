@@ -21,8 +21,8 @@ use crate::{
     disk,
     disturbance::{Disturbances, Loss, parse_cut},
     fabric,
-    machine::{self, Machines},
     member::{DOMAINS_MAX, MEMBERS_MAX, Member, MemberName},
+    node_vm::{self, Machines},
 };
 
 /// Maximum number of voters in a cluster, which is also the default if there are enough nodes.
@@ -100,7 +100,7 @@ impl Lab {
         plan.check()?;
         fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
         if plan.machines.is_some() {
-            machine::make_key(dir)?;
+            node_vm::make_key(dir)?;
         }
         if let Some(present) = Self::find(dir)? {
             ensure!(
@@ -207,15 +207,15 @@ impl Lab {
             let options = Options { node: name.to_string(), host_network: false };
             return guard::ensure(&member.layout, &options).map(drop);
         };
-        machine::turn_on(machines, member)?;
-        machine::keep(machines, member, &["up"])
+        node_vm::turn_on(machines, member)?;
+        node_vm::keep(machines, member, &["up"])
     }
 
     /// Creates the objects that systems need on a running node, and imports the image from this file.
     pub fn equip(&self, member: &Member, image: &str) -> Result<()> {
         match self.machines() {
             None => objects::equip(&member.layout, image).map(drop),
-            Some(machines) => machine::keep(machines, member, &["equip", image]),
+            Some(machines) => node_vm::keep(machines, member, &["equip", image]),
         }
     }
 
@@ -228,7 +228,7 @@ impl Lab {
         let layout = &self.member(name)?.layout;
         match unit {
             None => node::kill_everything(layout),
-            Some(unit) if self.machines().is_some() => machine::kill_unit(layout, unit),
+            Some(unit) if self.machines().is_some() => node_vm::kill_unit(layout, unit),
             Some(unit) => node::unit_process(layout, unit)?.signal(Signal::KILL),
         }
     }
@@ -306,7 +306,7 @@ impl Lab {
         self.each(|member| {
             let mut found = Vec::new();
             if let Some(machines) = self.machines().filter(|_machines| line::answers(&member.layout)) {
-                found.extend(machine::keep(machines, member, &["down"]).err().map(|error| format!("{error:#}")));
+                found.extend(node_vm::keep(machines, member, &["down"]).err().map(|error| format!("{error:#}")));
             }
             found.extend(guard::take_down(&member.layout)?);
             disk::take_back(member)?;

@@ -16,13 +16,13 @@ mod disk;
 mod disturbance;
 mod fabric;
 mod lab;
-mod machine;
 mod member;
+mod node_vm;
 mod quorum;
 
-pub use cluster::Standing;
+pub use cluster::ClusterRelation;
 pub use disturbance::{Disturbances, Loss, parse_cut};
 pub use lab::{Lab, Plan};
-pub use machine::Machines;
 pub use member::{Member, MemberName};
+pub use node_vm::Machines;
 pub use quorum::{Quorum, quorum_of};

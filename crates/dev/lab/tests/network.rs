@@ -17,9 +17,9 @@ const PORT: u16 = 4_790;
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 192, 47, 90);
 
 /// A lab that is taken down when it is dropped, whatever the result of the test.
-struct Wired(Option<Lab>);
+struct LabGuard(Option<Lab>);
 
-impl Wired {
+impl LabGuard {
     fn new(dir: &Path, nodes: u8, domains: u8) -> Result<Self> {
         let lab = Lab::plan(
             dir,
@@ -39,7 +39,7 @@ impl Wired {
     }
 }
 
-impl Drop for Wired {
+impl Drop for LabGuard {
     fn drop(&mut self) {
         if let Some(lab) = self.0.take() {
             drop(lab.down(false));
@@ -109,7 +109,7 @@ fn cuts_losses_and_silence_do_what_they_say_and_heal() {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let mut wired = Wired::new(dir.path(), 3, 2).expect("wired");
+    let mut wired = LabGuard::new(dir.path(), 3, 2).expect("wired");
     let all = ["n1>n2", "n1>n3", "n2>n1", "n2>n3", "n3>n1", "n3>n2"];
     assert_eq!(heard(wired.lab()).expect("tried"), all, "domains are routed");
     wired.lab_mut().cut("n1|n2,n3").expect("cut");
@@ -135,7 +135,7 @@ fn a_domain_hears_its_own_multicast_alone() {
         return;
     }
     let dir = tempfile::tempdir().expect("a directory");
-    let wired = Wired::new(dir.path(), 3, 2).expect("wired");
+    let wired = LabGuard::new(dir.path(), 3, 2).expect("wired");
     let sockets: Vec<UdpSocket> = wired
         .lab()
         .members()
@@ -161,8 +161,8 @@ fn two_labs_never_meet_and_nothing_is_left() {
         return;
     }
     let (one, other) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-    let first = Wired::new(one.path(), 2, 1).expect("wired");
-    let second = Wired::new(other.path(), 2, 1).expect("wired");
+    let first = LabGuard::new(one.path(), 2, 1).expect("wired");
+    let second = LabGuard::new(other.path(), 2, 1).expect("wired");
     // Both labs use the same addresses. Each n1 must reach its own n2.
     assert_eq!(heard(first.lab()).expect("tried"), ["n1>n2", "n2>n1"]);
     let (from, to) = (&first.lab().members()[0], &second.lab().members()[1]);
@@ -172,8 +172,8 @@ fn two_labs_never_meet_and_nothing_is_left() {
     assert!(namespaces.iter().all(|namespace| !namespace.exists()), "a namespace is left");
     assert!(!one.path().join("lab.json").exists() && !other.path().join("lab.json").exists());
     // The stored data of the nodes contain these addresses, so a different configuration is rejected.
-    let refused = Wired::new(one.path(), 2, 2).map(drop).expect_err("another lab in its place");
+    let refused = LabGuard::new(one.path(), 2, 2).map(drop).expect_err("another lab in its place");
     assert!(refused.to_string().contains("2 nodes in 1 domains"), "{refused}");
-    assert!(Wired::new(one.path(), 2, 1).is_ok(), "the same again");
+    assert!(LabGuard::new(one.path(), 2, 1).is_ok(), "the same again");
     assert!(Lab::forget(one.path()).expect("removed") && !Lab::forget(one.path()).expect("nothing is there"));
 }

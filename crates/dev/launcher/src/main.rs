@@ -1,7 +1,7 @@
-//! What `cargo xtask` runs: builds `xtask` and becomes it.
+//! Entry point of `cargo xtask`: builds `xtask` and executes it.
 //!
-//! Cargo shows nothing while it builds what an alias runs quietly, and with an alias that is not quiet it adds two lines to every
-//! command. This program is built in a second. It shows how the rest is built the first time, and says nothing afterwards.
+//! With a quiet alias, Cargo shows no progress while it builds. With a normal alias, it adds two lines to every
+//! command. This launcher builds in a second. It shows the progress of the first build, and is silent afterwards.
 //!
 //! **Invariant**: every cargo below it has the same compiler, so nothing is compiled twice (ADR 0009).
 

@@ -9,7 +9,7 @@ use std::{
 
 use acp_base::{Failure, Mutex, Uid};
 use acp_io_daemon::Router;
-use acp_io_varlink::Upgraded;
+use acp_io_varlink::UpgradedStream;
 use acp_wire_api::{
     Interface, Method,
     agent::{self, AgentStatus, GetStatus, Hop, ListMembers, ListMembersReply, Open, OpenReply, OpenRequest},
@@ -77,7 +77,7 @@ async fn open(
     script: Arc<Mutex<Script>>,
     folder: PathBuf,
     request: OpenRequest,
-) -> Result<(OpenReply, impl FnOnce(Upgraded) -> Carried), Failure> {
+) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> Carried), Failure> {
     let (cut, carried, node) = {
         let mut script = script.lock();
         script.opens.push(request.clone());
@@ -92,7 +92,7 @@ async fn open(
     let hop =
         |node: &str, service: &str| Hop { node: node.into(), service: service.into(), how: "link".into(), took_us: 5 };
     let hops = if here { Vec::new() } else { vec![hop("n1", "agent"), hop(&node, &request.service)] };
-    let carry = move |mut near: Upgraded| -> Carried {
+    let carry = move |mut near: UpgradedStream| -> Carried {
         Box::pin(async move {
             let Some(mut far) = far else { return };
             tokio::select! {

@@ -22,8 +22,8 @@ use acp_wire_api::{
     Empty, Interface, Method,
     cluster::{Checkpoint, ControllerKey, FollowReply},
     hub::{
-        Follow, Found, FoundReply, FoundRequest, GetQuorum, Propose, ProposeReply, Proposed, QuorumStatus, ReadIndex,
-        ReadIndexReply, Retire,
+        Follow, Found, FoundReply, FoundRequest, GetQuorum, ProposalResult, Propose, ProposeReply, QuorumStatus,
+        ReadIndex, ReadIndexReply, Retire,
     },
 };
 use acp_wire_model::entry::Action;
@@ -130,7 +130,7 @@ impl HubStandIn {
     ///
     /// # Errors
     /// The hub is degraded or has no log.
-    pub fn order(&self, actor: &str, request: &str, action: Action) -> Result<Proposed, Failure> {
+    pub fn order(&self, actor: &str, request: &str, action: Action) -> Result<ProposalResult, Failure> {
         self.orders()?;
         let outcome = self.shared.log.lock().order(actor, request, action)?;
         self.changed();
@@ -245,6 +245,6 @@ fn no_log() -> Failure {
     Failure::precondition("this hub has no part in any log")
 }
 
-fn malformed(error: &serde_json::Error) -> Proposed {
-    Proposed { index: 0, code: Some("InvalidArgument".to_owned()), refused: Some(error.to_string()) }
+fn malformed(error: &serde_json::Error) -> ProposalResult {
+    ProposalResult { index: 0, code: Some("InvalidArgument".to_owned()), refused: Some(error.to_string()) }
 }

@@ -12,14 +12,14 @@ use crate::world::World;
 
 /// Checks the invariants, and stores earlier observations for comparison.
 #[derive(Debug, Default)]
-pub struct Witness {
+pub struct InvariantChecker {
     leaders: leader::Leaders,
-    committed: committed::Committed,
+    committed: committed::CommittedLog,
     chain: chain::Chain,
     leases: leases::Exclusive,
 }
 
-impl Witness {
+impl InvariantChecker {
     /// Checks every invariant.
     ///
     /// # Errors
@@ -28,7 +28,7 @@ impl Witness {
         self.leaders.look(world)?;
         self.committed.look(world)?;
         self.chain.look(world)?;
-        placed::leases_go_along(world)?;
+        placed::leases_match_assignment(world)?;
         self.leases.look(world, now)?;
         memory::is_as_new_as_the_disk(world, now)
     }

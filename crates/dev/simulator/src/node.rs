@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{BootInstant, Uid};
 use acp_core_cdb::{Hash, State};
-use acp_core_lease::{Claims, DeadMan, Deadlines, Due, Failover, Idle, News, Renewal, Sessions};
-use acp_core_system::{coming, leaving};
+use acp_core_lease::{
+    Claims, DeadMan, DeadManAction, Deadlines, Failover, LeaseEvent, Renewal, Sessions, UnleasedSystem,
+};
+use acp_core_system::{migration_source, migration_target};
 use acp_wire_api::hub::RenewSessionRequest;
 use acp_wire_model::{
     Kind,
@@ -16,7 +18,7 @@ use acp_wire_model::{
 use crate::{
     Mistake,
     raft::{Body, Voter},
-    world::{Comes, Leaves, MoveEnd},
+    world::{IncomingMigration, MoveEnd, OutgoingMigration},
 };
 
 /// Number of nodes.
@@ -34,7 +36,7 @@ pub(crate) fn name_of(node: usize) -> String {
 
 /// A renewal that waits until the replica has applied the entries that it needs.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct DeferredRenewal {
     pub(crate) to: usize,
     pub(crate) number: u64,
     pub(crate) renewal: Renewal,
@@ -44,7 +46,7 @@ pub(crate) struct Waiting {
 
 /// A renewal that a leader has received.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ReceivedRenewal {
     pub(crate) from: usize,
     pub(crate) number: u64,
     pub(crate) request: RenewSessionRequest,
@@ -67,8 +69,8 @@ pub(crate) struct Leadership {
     pub(crate) term: u64,
     pub(crate) sessions: Sessions,
     /// Renewals that wait until a majority confirms this leader
-    pub(crate) asked: Vec<Asked>,
-    pub(crate) waiting: Vec<Waiting>,
+    pub(crate) asked: Vec<ReceivedRenewal>,
+    pub(crate) waiting: Vec<DeferredRenewal>,
     pub(crate) acts: Vec<(Uid, LeaseAct)>,
     pub(crate) failover: Failover,
 }
@@ -95,11 +97,11 @@ pub(crate) struct Node {
     pub(crate) claims: Claims,
     pub(crate) guests: BTreeMap<Uid, Guest>,
     /// Systems that are migrating to other nodes. Stored on disk.
-    pub(crate) leaves: BTreeMap<Uid, Leaves>,
+    pub(crate) leaves: BTreeMap<Uid, OutgoingMigration>,
     /// Systems that are migrating to this node. Stored on disk.
-    pub(crate) comes: BTreeMap<Uid, Comes>,
-    pub(crate) departures: BTreeMap<Uid, MoveEnd<leaving::Departure, leaving::Act>>,
-    pub(crate) arrivals: BTreeMap<Uid, MoveEnd<coming::Arrival, Option<coming::Act>>>,
+    pub(crate) comes: BTreeMap<Uid, IncomingMigration>,
+    pub(crate) departures: BTreeMap<Uid, MoveEnd<migration_source::MigrationSource, migration_source::Action>>,
+    pub(crate) arrivals: BTreeMap<Uid, MoveEnd<migration_target::MigrationTarget, Option<migration_target::Action>>>,
     /// Last numbers of guests whose memory was received. Their QEMUs have loaded it and are paused.
     pub(crate) received: BTreeMap<Uid, u64>,
     /// Log entries that the node requests. Some are already in transit and arrive even if the node crashes.
@@ -153,14 +155,14 @@ impl Node {
     /// Returns the systems whose guests are running.
     pub(crate) fn running(&self, now: u64) -> impl Iterator<Item = Uid> {
         let (clock, is_awake) = (self.clock(now), self.is_awake(now));
-        let runs = move |guest: &Guest| is_awake && !guest.stands && { guest.timer }.due(clock) == Due::Run;
+        let runs = move |guest: &Guest| is_awake && !guest.stands && { guest.timer }.due(clock) == DeadManAction::Run;
         self.guests.iter().filter(move |(_, guest)| runs(guest)).map(|(system, _)| *system)
     }
 
     /// Fires the timers, which only a frozen machine delays.
     pub(crate) fn fire(&mut self, now: u64) {
         let clock = self.clock(now);
-        self.guests.retain(|_system, guest| guest.timer.due(clock) != Due::Kill);
+        self.guests.retain(|_system, guest| guest.timer.due(clock) != DeadManAction::Kill);
     }
 
     /// Applies committed log items.
@@ -231,32 +233,32 @@ impl Node {
 
     /// Returns the systems that should run but have no lease, according to this node's replica. `is_away` tells whether
     /// their nodes are away.
-    pub(crate) fn idle(&self, is_away: impl Fn(Uid) -> bool) -> Vec<Idle> {
+    pub(crate) fn idle(&self, is_away: impl Fn(Uid) -> bool) -> Vec<UnleasedSystem> {
         let idle = self.state.objects(Kind::System).filter_map(|record| {
             let lease = self.state.lease(record.uid);
             let node = self.state.find(Kind::Node, record.value["node"].as_str()?)?.uid;
             let is_idle = record.value["power"] == "on" && lease.is_none_or(|lease| lease.holder.is_none());
             let term = lease.map_or(0, |lease| lease.term);
-            is_idle.then(|| Idle { system: record.uid, node, term, is_away: is_away(node) })
+            is_idle.then(|| UnleasedSystem { system: record.uid, node, term, is_away: is_away(node) })
         });
         idle.collect()
     }
 
     /// Handles the leader's answer, or its absence.
-    pub(crate) fn hear(&mut self, news: Vec<News>, now: u64) {
+    pub(crate) fn on_lease_events(&mut self, news: Vec<LeaseEvent>, now: u64) {
         let clock = self.clock(now);
         for one in news {
             match one {
-                News::Extended { system, deadlines } => self.let_run(system, deadlines, clock),
-                News::Refused { system, deadlines: Some(deadlines), .. } => self.extend(system, deadlines),
-                News::Refused { .. } => {}
-                News::Lost { system, .. } => drop(self.guests.remove(&system)),
+                LeaseEvent::Extended { system, deadlines } => self.let_run(system, deadlines, clock),
+                LeaseEvent::Refused { system, deadlines: Some(deadlines), .. } => self.extend(system, deadlines),
+                LeaseEvent::Refused { .. } => {}
+                LeaseEvent::Lost { system, .. } => drop(self.guests.remove(&system)),
             }
         }
     }
 
     fn let_run(&mut self, system: Uid, deadlines: Deadlines, clock: BootInstant) {
-        if deadlines.due(clock) != Due::Run {
+        if deadlines.due(clock) != DeadManAction::Run {
             return;
         }
         let is_moving = self.leaves.contains_key(&system) || self.comes.contains_key(&system);

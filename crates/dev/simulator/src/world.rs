@@ -6,8 +6,8 @@ mod moving;
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{EpochId, Uid, WallTime};
-use acp_core_cdb::{Arming, State, encode};
-use acp_core_lease::{Fact, Failover, Idle, Rest, Sessions, Timing};
+use acp_core_cdb::{FailoverState, State, encode};
+use acp_core_lease::{Fact, Failover, FailoverPause, Sessions, Timing, UnleasedSystem};
 use acp_core_membership::voters::{Candidate, Step, View, plan};
 use acp_wire_api::hub::RenewSessionRequest;
 use acp_wire_model::entry::{Action, ArmingAct, Entry};
@@ -15,14 +15,14 @@ use acp_wire_model::entry::{Action, ArmingAct, Entry};
 use crate::{
     Mistake,
     dice::Dice,
-    invariants::Witness,
+    invariants::InvariantChecker,
     network::{Arrival, Message, Network},
-    node::{Asked, Leadership, NODES, Node, Waiting, name_of, uid_of},
+    node::{DeferredRenewal, Leadership, NODES, Node, ReceivedRenewal, name_of, uid_of},
     raft::{Body, Voter, replicate, stand},
     script::{anything, beginning},
 };
 
-pub(crate) use moving::{Comes, Leaves, MoveEnd};
+pub(crate) use moving::{IncomingMigration, MoveEnd, OutgoingMigration};
 
 /// Duration of a step, and of a run.
 const STEP_MS: u64 = 100;
@@ -94,7 +94,7 @@ impl World {
 
     /// Runs the simulation to its end.
     pub(crate) fn run(mut self) -> Result<Summary, String> {
-        let mut witness = Witness::default();
+        let mut witness = InvariantChecker::default();
         while self.now < RUN_MS {
             self.now += STEP_MS;
             self.disturb();
@@ -256,7 +256,7 @@ impl World {
         let Some(seat) = &mut node.seat else { return Vec::new() };
         let facts: Vec<(Uid, Fact)> = node.state.leases().iter().map(|(uid, lease)| (*uid, fact(*lease))).collect();
         let mut acts = std::mem::take(&mut seat.acts);
-        seat.sessions.heed(rest(&node.state));
+        seat.sessions.set_failover_pause(rest(&node.state));
         acts.extend(seat.sessions.expired(clock, facts));
         acts.into_iter().map(|(system, act)| Action::Lease { system, act }).collect()
     }
@@ -271,7 +271,7 @@ impl World {
         let others: Vec<usize> = reached.into_iter().collect();
         let mut actions = Vec::new();
         for one in due {
-            let Idle { system, node, term, .. } = one;
+            let UnleasedSystem { system, node, term, .. } = one;
             let (Some(to), Some(record)) = (self.dice.pick(&others), self.nodes[leader].state.get(system)) else {
                 continue;
             };
@@ -365,7 +365,7 @@ impl World {
                 self.nodes[number].intend();
             }
             let due = self.nodes[number].claims.due(clock);
-            self.nodes[number].hear(due, self.now);
+            self.nodes[number].on_lease_events(due, self.now);
             let is_due = (self.now / STEP_MS + number as u64).is_multiple_of(RENEWAL_MS / STEP_MS);
             if is_due && !self.nodes[number].claims.is_empty() {
                 let incarnation = self.nodes[number].incarnation;
@@ -391,7 +391,7 @@ impl World {
                 Message::Renewed { reply, number } if number == self.nodes[to].request => {
                     let clock = self.nodes[to].clock(self.now);
                     let news = self.nodes[to].claims.answered(&reply, clock).unwrap_or_default();
-                    self.nodes[to].hear(news, self.now);
+                    self.nodes[to].on_lease_events(news, self.now);
                 }
                 Message::Renewed { .. } => {}
             }
@@ -404,7 +404,7 @@ impl World {
     fn renew(&mut self, from: usize, to: usize, request: RenewSessionRequest, number: u64) {
         let received = self.nodes[to].clock(self.now);
         if let Some(seat) = &mut self.nodes[to].seat {
-            seat.asked.push(Asked { from, number, request, received });
+            seat.asked.push(ReceivedRenewal { from, number, request, received });
         }
     }
 
@@ -414,14 +414,14 @@ impl World {
         let Some(seat) = &mut node.seat else { return };
         let facts: BTreeMap<Uid, Fact> =
             node.state.leases().iter().map(|(system, lease)| (*system, fact(*lease))).collect();
-        seat.sessions.heed(rest(&node.state));
-        for Asked { from, number, request, received } in std::mem::take(&mut seat.asked) {
+        seat.sessions.set_failover_pause(rest(&node.state));
+        for ReceivedRenewal { from, number, request, received } in std::mem::take(&mut seat.asked) {
             let renewed = seat.sessions.renew(uid_of(from), &request, received, |system| facts.get(&system).copied());
             if let Ok(renewal) = renewed {
                 seat.acts.extend(renewal.acts().iter().cloned());
                 // The following entries are applied after those in the log.
                 let index = node.state.index() + renewal.acts().len() as u64;
-                seat.waiting.push(Waiting { to: from, number, renewal, index });
+                seat.waiting.push(DeferredRenewal { to: from, number, renewal, index });
             }
         }
     }
@@ -436,7 +436,7 @@ impl World {
             .into_iter()
             .partition::<Vec<_>, _>(|waiting| node.state.index() >= waiting.index);
         seat.waiting = waiting;
-        for Waiting { to, number: request, renewal, .. } in ready {
+        for DeferredRenewal { to, number: request, renewal, .. } in ready {
             let renewal = if rest(&node.state).is_on { renewal.resting() } else { renewal };
             let reply = renewal.reply(
                 |system| node.state.lease(system).map(fact),
@@ -448,9 +448,9 @@ impl World {
     }
 }
 
-fn rest(state: &State) -> Rest {
-    let Arming { disarmed_until, floor } = state.arming();
-    Rest { is_on: disarmed_until.is_some(), floor }
+fn rest(state: &State) -> FailoverPause {
+    let FailoverState { disarmed_until, floor } = state.arming();
+    FailoverPause { is_on: disarmed_until.is_some(), floor }
 }
 
 fn fact(lease: acp_core_cdb::LeaseRecord) -> Fact {

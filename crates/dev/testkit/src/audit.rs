@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     ledger::{Line, Subject},
-    load::{PREFIX, Say},
+    load::{PREFIX, ReportSink},
     varlink::{self, Conversation},
     wait_for,
 };
@@ -41,7 +41,7 @@ pub struct Audit {
 impl Audit {
     /// Waits until interrupted jobs have ended, reports the existing objects and all errors, and returns the objects
     /// that a load has left.
-    pub fn run(&self, say: Say<'_>) -> Result<Vec<Subject>> {
+    pub fn run(&self, say: ReportSink<'_>) -> Result<Vec<Subject>> {
         for daemon in self.daemons() {
             self.jobs(daemon, say)?;
         }
@@ -68,7 +68,7 @@ impl Audit {
 
     /// Waits for all interrupted jobs. Each must be resumed or undone, and those of a load must succeed, because all of
     /// them can be resumed.
-    fn jobs(&self, daemon: &str, say: Say<'_>) -> Result<()> {
+    fn jobs(&self, daemon: &str, say: ReportSink<'_>) -> Result<()> {
         let jobs = wait_for(&format!("the jobs of {daemon} to end"), SETTLED_LIMIT, || {
             let reply = self.call(daemon, "acp.jobs.List", json!({})).map_err(|error| format!("{error:#}"))?;
             let jobs = reply["jobs"].as_array().cloned().unwrap_or_default();
@@ -122,7 +122,7 @@ impl Audit {
         Ok(found)
     }
 
-    fn log(&self, say: Say<'_>) -> Result<()> {
+    fn log(&self, say: ReportSink<'_>) -> Result<()> {
         let verified = self.call("cluster", "acp.cluster.VerifyLog", json!({}))?;
         if !verified["broken_at"].is_null() {
             say(Line::Wrong(format!("the log does not verify: {verified}")));
@@ -131,7 +131,7 @@ impl Audit {
         Ok(())
     }
 
-    fn units(&self, say: Say<'_>) -> Result<()> {
+    fn units(&self, say: ReportSink<'_>) -> Result<()> {
         let reply = self.call("framework", "acp.framework.ListUnits", json!({}))?;
         let units = reply["units"].as_array().context("no list of units")?;
         for unit in units.iter().filter(|unit| unit["status"]["state"] == "failed") {
@@ -141,7 +141,7 @@ impl Audit {
     }
 
     /// Reports partial files that are still there after the daemons had time to delete them.
-    fn half_made(&self, say: Say<'_>) {
+    fn half_made(&self, say: ReportSink<'_>) {
         let settled = wait_for("half-made files to be removed", SETTLED_LIMIT, || {
             let left = half_made(&self.state, DEPTH_MAX);
             if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }

@@ -26,13 +26,13 @@ const FRAMEWORK: &str = "acp-framework";
 
 /// Original owner and mode of a device, as recorded by the framework.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Before {
+struct OriginalOwner {
     uid: u32,
     gid: u32,
     mode: u32,
 }
 
-type Devices = BTreeMap<PathBuf, Before>;
+type Devices = BTreeMap<PathBuf, OriginalOwner>;
 
 /// Restores the devices that this node and earlier ones have changed, if no other node is running.
 pub(crate) fn restore(layout: &Layout) -> Result<()> {
@@ -52,7 +52,7 @@ pub(crate) fn restore(layout: &Layout) -> Result<()> {
     if kept.exists() { fs::remove_file(kept).context("cannot forget the devices given back") } else { Ok(()) }
 }
 
-fn give_back(device: &Path, before: Before) -> std::io::Result<()> {
+fn give_back(device: &Path, before: OriginalOwner) -> std::io::Result<()> {
     std::os::unix::fs::chown(device, Some(before.uid), Some(before.gid))?;
     fs::set_permissions(device, fs::Permissions::from_mode(before.mode))
 }
@@ -83,7 +83,10 @@ mod tests {
     fn the_frameworks_record_is_read() {
         let text = r#"{"version":1,"/dev/net/tun":{"uid":0,"gid":5,"mode":384}}"#;
         let devices = parse(text).expect("a record");
-        assert_eq!(devices, BTreeMap::from([(PathBuf::from("/dev/net/tun"), Before { uid: 0, gid: 5, mode: 0o600 })]));
+        assert_eq!(
+            devices,
+            BTreeMap::from([(PathBuf::from("/dev/net/tun"), OriginalOwner { uid: 0, gid: 5, mode: 0o600 })])
+        );
         parse(r#"{"/dev/kvm":1}"#).expect_err("no owner");
     }
 }

@@ -35,7 +35,7 @@ const JOB_LIMIT: Duration = Duration::from_secs(60);
 const DISK_BYTES: [u64; 2] = [1 << 20, 2 << 20];
 
 /// Function that receives the reports of the clients.
-pub type Say<'a> = &'a (dyn Fn(Line) + Sync);
+pub type ReportSink<'a> = &'a (dyn Fn(Line) + Sync);
 
 /// A load for one node.
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ type Turn = fn(&mut Client<'_>, u32) -> Result<()>;
 
 impl Load {
     /// Runs all clients until they have ended.
-    pub fn run(&self, say: Say<'_>) {
+    pub fn run(&self, say: ReportSink<'_>) {
         let of = |count: u32, daemon: &'static str, turn: Turn| (0..count).map(move |number| (number, daemon, turn));
         let clients = of(self.networks, "cluster", network).chain(of(self.volumes, "storage", volume)).chain(of(
             self.systems,
@@ -75,7 +75,7 @@ impl Load {
         });
     }
 
-    fn client(&self, number: u32, daemon: &'static str, turn: Turn, say: Say<'_>) -> Result<()> {
+    fn client(&self, number: u32, daemon: &'static str, turn: Turn, say: ReportSink<'_>) -> Result<()> {
         let mut client = Client::open(&self.run, daemon, say)?;
         (client.life, client.number) = (self.life, number);
         (0..OPERATIONS_MAX).try_for_each(|count| turn(&mut client, count))
@@ -89,11 +89,11 @@ struct Client<'a> {
     number: u32,
     /// Created objects that still exist, the oldest first: name and ID.
     made: VecDeque<(String, Value)>,
-    say: Say<'a>,
+    say: ReportSink<'a>,
 }
 
 impl<'a> Client<'a> {
-    fn open(run: &Path, daemon: &str, say: Say<'a>) -> Result<Self> {
+    fn open(run: &Path, daemon: &str, say: ReportSink<'a>) -> Result<Self> {
         let open = |daemon: &str| Conversation::open(&run.join(format!("{daemon}.sock")));
         Ok(Self { daemon: open(daemon)?, cluster: open("cluster")?, life: 0, number: 0, made: VecDeque::new(), say })
     }
@@ -202,7 +202,7 @@ fn system(client: &mut Client<'_>, turn: u32) -> Result<()> {
 }
 
 /// Deletes the objects that an earlier load has left on this node, and reports this like other changes.
-pub fn clear(run: &Path, found: &[Subject], say: Say<'_>) -> Result<()> {
+pub fn clear(run: &Path, found: &[Subject], say: ReportSink<'_>) -> Result<()> {
     for subject in found {
         let (daemon, method) = match subject.kind.as_str() {
             "network" => ("cluster", "acp.cluster.Delete"),

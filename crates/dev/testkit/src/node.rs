@@ -28,7 +28,7 @@ const MONITOR: &str = "haste = 10\n";
 
 /// Result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct CommandOutput {
     /// Exit status; -1 if the command was ended by a signal.
     pub status: i32,
     /// Standard output.
@@ -38,9 +38,9 @@ pub struct Said {
 }
 
 /// Runs `acpctl` for a node.
-pub fn acpctl(layout: &Layout, arguments: &[&str]) -> Result<Said> {
+pub fn acpctl(layout: &Layout, arguments: &[&str]) -> Result<CommandOutput> {
     let out = acpctl_command(layout, arguments).output().context("cannot run acpctl")?;
-    Ok(Said {
+    Ok(CommandOutput {
         status: out.status.code().unwrap_or(-1),
         stdout: String::from_utf8_lossy(&out.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&out.stderr).into_owned(),
@@ -50,7 +50,7 @@ pub fn acpctl(layout: &Layout, arguments: &[&str]) -> Result<Said> {
 /// Runs `acpctl` for a node and returns its output. Fails if the command does.
 pub fn run(layout: &Layout, arguments: &[&str]) -> Result<String> {
     let said = acpctl(layout, arguments)?;
-    let Said { status, stdout, stderr } = said;
+    let CommandOutput { status, stdout, stderr } = said;
     ensure!(status == 0, "`acpctl {}` ended with status {status}: {stdout}{stderr}", arguments.join(" "));
     Ok(stdout)
 }
@@ -162,7 +162,7 @@ impl Node {
     }
 
     /// Runs `acpctl` and returns its result.
-    pub fn acpctl(&self, arguments: &[&str]) -> Result<Said> {
+    pub fn acpctl(&self, arguments: &[&str]) -> Result<CommandOutput> {
         acpctl(&self.layout, arguments)
     }
 

@@ -15,7 +15,7 @@ const GUESTS_ADDRESS: &str = "10.77.0.1/24";
 
 /// An object that systems need, with the arguments of `acpctl` that create it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Needed<'a> {
+pub struct RequiredObject<'a> {
     /// Kind of the object, as in the commands of `acpctl`.
     pub kind: &'static str,
     /// Name of the object.
@@ -25,16 +25,16 @@ pub struct Needed<'a> {
 }
 
 /// Returns the objects: pool, zone and network `default`, and the image `demo` from this file.
-pub fn needed(image: &str) -> [Needed<'_>; 4] {
+pub fn needed(image: &str) -> [RequiredObject<'_>; 4] {
     [
-        Needed { kind: "pool", name: "default", create: vec!["pool", "create", "default"] },
-        Needed { kind: "zone", name: "default", create: vec!["zone", "create", "default"] },
-        Needed {
+        RequiredObject { kind: "pool", name: "default", create: vec!["pool", "create", "default"] },
+        RequiredObject { kind: "zone", name: "default", create: vec!["zone", "create", "default"] },
+        RequiredObject {
             kind: "network",
             name: "default",
             create: vec!["network", "create", "default", "--address", GUESTS_ADDRESS],
         },
-        Needed { kind: "image", name: "demo", create: vec!["image", "import", "demo", image] },
+        RequiredObject { kind: "image", name: "demo", create: vec!["image", "import", "demo", image] },
     ]
 }
 

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::{
     ledger::{Ledger, Line},
-    machine::{Machine, Running},
+    node_vm::{Machine, RunningMachine},
     wait_for,
 };
 
@@ -64,7 +64,7 @@ pub fn power_loss(dir: &Path, bin: &Path, demo: &Path, plan: Plan) -> Result<Sum
 }
 
 /// Waits for the audit, and compares its results with the confirmed changes.
-fn audit(running: &mut Running, ledger: &mut Ledger) -> Result<()> {
+fn audit(running: &mut RunningMachine, ledger: &mut Ledger) -> Result<()> {
     let mut is_audited = false;
     wait_for("the machine to say what is there", AUDIT_LIMIT, || {
         for line in running.lines().map_err(|error| format!("{error:#}"))? {
@@ -79,7 +79,7 @@ fn audit(running: &mut Running, ledger: &mut Ledger) -> Result<()> {
     Ok(())
 }
 
-fn wait_acknowledged(running: &mut Running, ledger: &mut Ledger, goal: u64) -> Result<()> {
+fn wait_acknowledged(running: &mut RunningMachine, ledger: &mut Ledger, goal: u64) -> Result<()> {
     wait_for(&format!("{goal} acknowledgements"), LOAD_LIMIT, || {
         running.lines().map_err(|error| format!("{error:#}"))?.into_iter().for_each(|line| ledger.note(line));
         let notes: Vec<&str> = ledger.notes().collect();

@@ -5,8 +5,8 @@
 //! **Invariant**: the image in `target/acp-image` is complete or absent. It is rebuilt if the version of the kernel or
 //! busybox, or a file of the guest, changes.
 
-pub(crate) mod machine;
 mod modules;
+pub(crate) mod vm_boot;
 
 use std::{
     fs,

@@ -7,7 +7,7 @@ use std::{
     time::Instant,
 };
 
-use acp_dev_lab::{Lab, Loss, Machines, Member, MemberName, Plan, Standing};
+use acp_dev_lab::{ClusterRelation, Lab, Loss, Machines, Member, MemberName, Plan};
 use acp_dev_testkit::{
     guard::{self, Options},
     node, objects,
@@ -137,7 +137,7 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
 /// Returns the boot files for virtual machines, even if they do not exist.
 fn machines() -> Result<Machines> {
     let keeper = std::env::current_exe().context("cannot find the path of this program")?;
-    Ok(Machines { boot: image::machine::path(), keeper })
+    Ok(Machines { boot: image::vm_boot::path(), keeper })
 }
 
 fn inside(member: &Member, step: &Inside) -> Result<()> {
@@ -164,7 +164,7 @@ fn up(dir: &Path, plan: Plan, programs: &Programs) -> Result<()> {
     let machines = if plan.machines.is_some() { packages::MACHINES } else { &[] };
     let image = programs.ready(&[packages::NODE, machines].concat(), image::step)?;
     if plan.machines.is_some() {
-        out::step("kernel and first files of the machines", image::machine::ensure)?;
+        out::step("kernel and first files of the machines", image::vm_boot::ensure)?;
     }
     raise(dir, plan, image.to_str().context("the image's path is no UTF-8")?)?;
     print_next(dir, nodes);
@@ -218,9 +218,9 @@ fn start(lab: &Lab, node: MemberName) -> Result<()> {
     out::step(&format!("{node} started"), |note| {
         lab.start(node)?;
         note.push_str(match lab.settle(node)? {
-            Standing::Member => "it has rejoined its cluster",
-            Standing::Orphan => "too few nodes run: its cluster has no quorum",
-            Standing::Alone => "it is in no cluster",
+            ClusterRelation::Member => "it has rejoined its cluster",
+            ClusterRelation::Orphan => "too few nodes run: its cluster has no quorum",
+            ClusterRelation::Alone => "it is in no cluster",
         });
         Ok(())
     })

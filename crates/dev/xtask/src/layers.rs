@@ -79,15 +79,15 @@ pub(crate) fn check(metadata: &Metadata) -> Result<()> {
     if wrong.is_empty() { Ok(()) } else { bail!("wrong dependencies or names:\n{wrong}") }
 }
 
-struct Used<'a> {
+struct DependencyUse<'a> {
     package: &'a Package,
     for_tests: bool,
 }
 
-fn dependencies<'a>(metadata: &'a Metadata, package: &'a Package) -> impl Iterator<Item = Used<'a>> {
+fn dependencies<'a>(metadata: &'a Metadata, package: &'a Package) -> impl Iterator<Item = DependencyUse<'a>> {
     package.dependencies.iter().filter(|dependency| dependency.path.is_some()).filter_map(|dependency| {
         let used = metadata.own().find(|candidate| candidate.name == dependency.name)?;
-        Some(Used { package: used, for_tests: dependency.kind.as_deref() == Some("dev") })
+        Some(DependencyUse { package: used, for_tests: dependency.kind.as_deref() == Some("dev") })
     })
 }
 

@@ -25,10 +25,14 @@ const PLACES: [(&str, &str, &str); 6] = [
         "];\n\n/// Nouns of a node's daemons",
         "    Daemon { noun: \"@noun@\", purpose: \"purpose in half a sentence\", user: @user@, ..PLAIN },\n",
     ),
-    ("services/acp/src/daemons.rs", "];\n\nfn speaking_tls", "    (\"acp-@noun@\", daemon::<acp_@noun@::@Noun@>),\n"),
+    (
+        "services/acp/src/daemons.rs",
+        "];\n\nfn daemon_with_tls",
+        "    (\"acp-@noun@\", daemon::<acp_@noun@::@Noun@>),\n",
+    ),
     ("services/acp/Cargo.toml", "acp-vmm.workspace", "acp-@noun@.workspace = true\n"),
     ("Cargo.toml", "acp-vmm = {", "acp-@noun@ = { path = \"services/@noun@\" }\n"),
-    ("crates/dev/lab/src/machine.rs", "\"webapi\"", "\"@noun@\", "),
+    ("crates/dev/lab/src/node_vm.rs", "\"webapi\"", "\"@noun@\", "),
     ("docs/SUMMARY.md", "- [acpctl]", "- [@noun@](../services/@noun@/README.md)\n"),
 ];
 

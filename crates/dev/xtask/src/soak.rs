@@ -26,7 +26,7 @@ use crate::{
 
 /// The available soak tests.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum What {
+enum SoakKind {
     /// Runs every end-to-end case once, also those that are too long for the gate, with failpoints.
     Cases,
     /// Loads one node for some minutes.
@@ -80,7 +80,7 @@ enum Programs {
 pub(crate) struct Soak {
     /// The test to run
     #[arg(value_enum)]
-    what: What,
+    what: SoakKind,
     /// Duration in minutes
     #[arg(long, default_value_t = 30, value_name = "N")]
     minutes: u64,
@@ -118,17 +118,17 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
     packages::install(&[packages::NODE, packages::IMAGE].concat())?;
     let mut command = cargo(&["test", "--test", "e2e"]);
     command.args(EVERYTHING).env("ACP_E2E_STRICT", "1");
-    if matches!(options.what, What::Cases | What::Web) {
+    if matches!(options.what, SoakKind::Cases | SoakKind::Web) {
         packages::install(packages::TESTS)?;
         command.env("ACP_E2E_PYTHON", tests_python()?);
     }
     match (options.what, options.programs) {
-        (What::Seeds, _) => {}
-        (What::Package, _) => {
+        (SoakKind::Seeds, _) => {}
+        (SoakKind::Package, _) => {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
         }
-        (What::Cases | What::Move | What::Ha | What::Backup, _) | (_, Programs::Debug) => {
+        (SoakKind::Cases | SoakKind::Move | SoakKind::Ha | SoakKind::Backup, _) | (_, Programs::Debug) => {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins", "--tests"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
         }
@@ -139,38 +139,38 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
     }
     image::step()?;
     match options.what {
-        What::Cases => drop(command.args(["--", "::"])),
-        What::Node => at_random(&mut command, "node", seconds(options), options),
-        What::Cluster => at_random(&mut command, "cluster", seconds(options), options),
-        What::Move => at_random(&mut command, "move", rounds(options), options),
-        What::Ha => at_random(&mut command, "ha", rounds(options), options),
-        What::Loss => drop(command.env("ACP_LOSS_SECONDS", seconds(options).to_string()).args([
+        SoakKind::Cases => drop(command.args(["--", "::"])),
+        SoakKind::Node => at_random(&mut command, "node", seconds(options), options),
+        SoakKind::Cluster => at_random(&mut command, "cluster", seconds(options), options),
+        SoakKind::Move => at_random(&mut command, "move", rounds(options), options),
+        SoakKind::Ha => at_random(&mut command, "ha", rounds(options), options),
+        SoakKind::Loss => drop(command.env("ACP_LOSS_SECONDS", seconds(options).to_string()).args([
             "--",
             "domain::s2_",
             "domain::s3_",
         ])),
-        What::Quorum => drop(command.env("ACP_QUORUM_ROUNDS", options.rounds.to_string()).args(["--", "quorum::"])),
-        What::Alarms => drop(command.env("ACP_ALARM_ROUNDS", ALARM_ROUNDS).args(["--", "soak::alarms_"])),
-        What::Messages => drop(command.args(["--", "soak::messages_"])),
-        What::Seeds => return seeds(options.rounds),
-        What::Package => return package::soak(options.release.as_deref()),
-        What::Backup => at_random(&mut command, "backup", rounds(options), options),
-        What::Machines => drop(command.env("ACP_MACHINES", "1").args(["--", "quick_start::a_lab_of_machines"])),
-        What::Nets => {
+        SoakKind::Quorum => drop(command.env("ACP_QUORUM_ROUNDS", options.rounds.to_string()).args(["--", "quorum::"])),
+        SoakKind::Alarms => drop(command.env("ACP_ALARM_ROUNDS", ALARM_ROUNDS).args(["--", "soak::alarms_"])),
+        SoakKind::Messages => drop(command.args(["--", "soak::messages_"])),
+        SoakKind::Seeds => return seeds(options.rounds),
+        SoakKind::Package => return package::soak(options.release.as_deref()),
+        SoakKind::Backup => at_random(&mut command, "backup", rounds(options), options),
+        SoakKind::Machines => drop(command.env("ACP_MACHINES", "1").args(["--", "quick_start::a_lab_of_machines"])),
+        SoakKind::Nets => {
             packages::install(packages::DISKS)?;
             command.env("ACP_NETS", "1").args(["--", "nets::"]);
         }
-        What::Pools => {
+        SoakKind::Pools => {
             packages::install(packages::SERVER_OF_FILES)?;
             command.env("ACP_MACHINES", "1").args(["--", "pools::machines_"]);
         }
-        What::Systems => {
+        SoakKind::Systems => {
             let disk = out::step("disk of Debian with cloud-init", systems::disk)?;
             let disc = out::step("disc with Debian's installer", systems::installer)?;
             command.env("ACP_DEBIAN", disk).env("ACP_INSTALLER", disc).args(["--", "install::debian"]);
         }
-        What::Web => drop(command.args(["--", "browser::"])),
-        What::Mixed => {
+        SoakKind::Web => drop(command.args(["--", "browser::"])),
+        SoakKind::Mixed => {
             let commit = options.from.clone().map_or_else(fits_the_cases, Ok)?;
             let earlier = out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(&commit))?;
             command.env("ACP_E2E_SECOND_BIN", earlier).arg("--").args(MIXED.map(|(cases, _file)| cases));

@@ -14,7 +14,7 @@ use acp_dev_testkit::{
     http,
     namespace::Namespace,
     node,
-    objects::{self, Needed},
+    objects::{self, RequiredObject},
     wait_for,
 };
 use anyhow::{Context as _, Result};
@@ -44,7 +44,7 @@ pub(crate) struct Up {
     #[command(flatten)]
     programs: Programs,
     #[command(flatten)]
-    place: Place,
+    place: NodeLocation,
 }
 
 /// Options of `down`.
@@ -54,18 +54,18 @@ pub(crate) struct Down {
     #[arg(long)]
     purge: bool,
     #[command(flatten)]
-    place: Place,
+    place: NodeLocation,
 }
 
 /// Selects the node.
 #[derive(Args, Debug)]
-struct Place {
+struct NodeLocation {
     /// The node's directory [default: target/acp].
     #[arg(long)]
     dir: Option<PathBuf>,
 }
 
-impl Place {
+impl NodeLocation {
     fn layout(&self, bin: &Path) -> Result<Layout> {
         Layout::new(&self.dir.clone().unwrap_or_else(dir_default), bin)
     }
@@ -102,15 +102,15 @@ fn node_name() -> String {
 }
 
 /// Message and web page of the demo guest.
-struct Shown {
+struct DemoGuestOutput {
     greeting: String,
     address: IpAddr,
     page: String,
 }
 
-fn demo(layout: &Layout, image: &Path, host_network: bool) -> Result<Shown> {
+fn demo(layout: &Layout, image: &Path, host_network: bool) -> Result<DemoGuestOutput> {
     let image = image.to_str().context("the image's path is no UTF-8")?;
-    for Needed { kind, name, create } in objects::needed(image) {
+    for RequiredObject { kind, name, create } in objects::needed(image) {
         ensure_object(layout, kind, name, &create)?;
     }
     let create = ["system", "create", "demo", "--image", "demo", "--network", "default"];
@@ -129,7 +129,7 @@ fn demo(layout: &Layout, image: &Path, host_network: bool) -> Result<Shown> {
             fetch(layout, host_network, address).map_err(|error| format!("{error:#}"))
         })
     })?;
-    Ok(Shown { greeting, address, page })
+    Ok(DemoGuestOutput { greeting, address, page })
 }
 
 /// Creates the object if it does not exist, as a separate step.
@@ -167,7 +167,7 @@ fn fetch(layout: &Layout, host_network: bool, address: IpAddr) -> Result<String>
     if host_network { http::get(address) } else { layout.namespace().run(|| http::get(address)) }
 }
 
-fn print_next(layout: &Layout, host_network: bool, shown: Option<&Shown>) {
+fn print_next(layout: &Layout, host_network: bool, shown: Option<&DemoGuestOutput>) {
     if let Some(shown) = shown {
         out::line(format_args!("\n{}\n", shown.greeting));
         out::line(shown.page.trim_end());

@@ -27,13 +27,13 @@ const CPU_SHARES_DEFAULT: u64 = 1024;
 
 /// Directory of the group in one hierarchy.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct GroupDirectory {
     pub(crate) folder: PathBuf,
     pub(crate) unified: bool,
     pub(crate) controllers: Vec<&'static str>,
 }
 
-impl Place {
+impl GroupDirectory {
     fn has(&self, controller: &str) -> bool {
         self.controllers.contains(&controller)
     }
@@ -65,11 +65,11 @@ pub struct Usage {
 /// Control groups of one unit, one in each hierarchy.
 #[derive(Clone, Debug)]
 pub struct Group {
-    places: Vec<Place>,
+    places: Vec<GroupDirectory>,
 }
 
 impl Group {
-    pub(crate) fn new(places: Vec<Place>) -> Self {
+    pub(crate) fn new(places: Vec<GroupDirectory>) -> Self {
         Self { places }
     }
 
@@ -127,7 +127,7 @@ impl Group {
     /// created.
     pub fn oom_kills(&self) -> u64 {
         let place = self.places.iter().find(|place| place.has("memory"));
-        let file = |place: &Place| if place.unified { "memory.events" } else { "memory.oom_control" };
+        let file = |place: &GroupDirectory| if place.unified { "memory.events" } else { "memory.oom_control" };
         place.and_then(|place| keyed(&place.folder.join(file(place)), "oom_kill")).unwrap_or(0)
     }
 
@@ -167,7 +167,7 @@ impl Group {
 }
 
 /// Returns the files of one hierarchy and their values for these limits.
-fn settings(place: &Place, limits: &Limits) -> Vec<(&'static str, String)> {
+fn settings(place: &GroupDirectory, limits: &Limits) -> Vec<(&'static str, String)> {
     let mut settings = Vec::new();
     if place.has("memory") {
         let (file, unlimited) = if place.unified { ("memory.max", "max") } else { ("memory.limit_in_bytes", "-1") };
@@ -225,8 +225,8 @@ fn value_of(text: &str, key: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn place(unified: bool, controllers: &[&'static str]) -> Place {
-        Place { folder: PathBuf::new(), unified, controllers: controllers.to_vec() }
+    fn place(unified: bool, controllers: &[&'static str]) -> GroupDirectory {
+        GroupDirectory { folder: PathBuf::new(), unified, controllers: controllers.to_vec() }
     }
 
     #[test]

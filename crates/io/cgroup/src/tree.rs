@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     CgroupError, Group, Layout, Version,
-    group::{Place, processes_in, write},
+    group::{GroupDirectory, processes_in, write},
     probe::Hierarchy,
 };
 
@@ -19,7 +19,7 @@ const DELEGATED_LEAF: &str = "guard";
 #[derive(Clone, Debug)]
 pub struct Cgroups {
     layout: Layout,
-    places: Vec<Place>,
+    places: Vec<GroupDirectory>,
 }
 
 impl Cgroups {
@@ -51,14 +51,14 @@ impl Cgroups {
         Self { layout: Layout { hierarchies: Vec::new() }, places: Vec::new() }
     }
 
-    fn prepare(hierarchy: &Hierarchy, base: &Path, root: &str, own: &str) -> Result<Place, CgroupError> {
+    fn prepare(hierarchy: &Hierarchy, base: &Path, root: &str, own: &str) -> Result<GroupDirectory, CgroupError> {
         let folder = base.join(root);
         make(&folder)?;
         if hierarchy.unified && !hierarchy.controllers.is_empty() {
             give_controllers(base, &hierarchy.controllers, &folder.join(own))?;
             give_controllers(&folder, &hierarchy.controllers, &folder.join(own))?;
         }
-        Ok(Place { folder, unified: hierarchy.unified, controllers: hierarchy.controllers.clone() })
+        Ok(GroupDirectory { folder, unified: hierarchy.unified, controllers: hierarchy.controllers.clone() })
     }
 
     /// Returns the layout of this host.
@@ -82,7 +82,7 @@ impl Cgroups {
     /// Returns the group of a unit, which may not exist yet.
     pub fn group(&self, unit: &str) -> Group {
         let places = self.places.iter();
-        Group::new(places.map(|place| Place { folder: place.folder.join(unit), ..place.clone() }).collect())
+        Group::new(places.map(|place| GroupDirectory { folder: place.folder.join(unit), ..place.clone() }).collect())
     }
 
     /// Returns the names of the existing groups.

@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 
 use crate::{
     CallTrace, ServiceClient,
-    idle::Idle,
+    idle::IdlePool,
     route::{Key, Route, Secret},
     trace::Sink,
 };
@@ -33,7 +33,7 @@ pub struct Client {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) run_dir: PathBuf,
-    pub(crate) idle: Idle,
+    pub(crate) idle: IdlePool,
     /// Name of this node, once it is known.
     here: OnceLock<Name>,
     /// Path of the API key of this node's root user, once it was looked up.
@@ -57,7 +57,7 @@ impl Client {
     pub fn new(run_dir: impl Into<PathBuf>) -> Self {
         let shared = Shared {
             run_dir: run_dir.into(),
-            idle: Idle::default(),
+            idle: IdlePool::default(),
             here: OnceLock::new(),
             root_key_path: OnceCell::new(),
             next_id: AtomicU64::new(1),

@@ -16,15 +16,15 @@ const CONVERSATIONS_MAX: usize = 32;
 const ROUTES_MAX: usize = 256;
 
 /// Conversations by route, each with the time of its last use. The newest is at the end.
-type Kept = BTreeMap<Arc<Route>, Vec<(Conversation, Instant)>>;
+type IdleByRoute = BTreeMap<Arc<Route>, Vec<(Conversation, Instant)>>;
 
 /// Pool of idle conversations.
 #[derive(Debug, Default)]
-pub(crate) struct Idle {
-    kept: Mutex<Kept>,
+pub(crate) struct IdlePool {
+    kept: Mutex<IdleByRoute>,
 }
 
-impl Idle {
+impl IdlePool {
     pub(crate) fn take(&self, route: &Route) -> Option<Conversation> {
         self.kept.lock().get_mut(route)?.pop().map(|(conversation, _since)| conversation)
     }
@@ -48,7 +48,7 @@ impl Idle {
 
 /// Removes routes without conversations. If there are none, removes the route that has been unused for the longest
 /// time.
-fn make_room(kept: &mut Kept) {
+fn make_room(kept: &mut IdleByRoute) {
     kept.retain(|_, conversations| !conversations.is_empty());
     if kept.len() < ROUTES_MAX {
         return;
@@ -81,7 +81,7 @@ mod tests {
             drop(listener.accept().expect("accepted"));
             conversation.expect("connected")
         };
-        let idle = Idle::default();
+        let idle = IdlePool::default();
         for number in 0..ROUTES_MAX + 10 {
             idle.keep(&route(number), connect().await);
         }

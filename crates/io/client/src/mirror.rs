@@ -13,7 +13,7 @@ use acp_base::{Failure, Name, Uid};
 use acp_wire_api::cluster::{Watch, WatchChange, WatchEvent, WatchRequest};
 use acp_wire_model::{
     Kind, Object,
-    object::Declared,
+    object::DeclaredObject,
     resource::{Resource, has_secrets},
 };
 use serde_json::Value;
@@ -128,14 +128,14 @@ impl Mirror {
     }
 
     /// Returns one object of a declared kind.
-    pub fn declared<K: Resource>(&self, uid: Uid) -> Option<Declared<K>> {
-        self.get(uid).filter(|object| object.kind == K::KIND).and_then(|object| Declared::read(object).ok())
+    pub fn declared<K: Resource>(&self, uid: Uid) -> Option<DeclaredObject<K>> {
+        self.get(uid).filter(|object| object.kind == K::KIND).and_then(|object| DeclaredObject::read(object).ok())
     }
 
     /// Returns all objects of a declared kind, sorted by ID.
-    pub fn all<K: Resource>(&self) -> Vec<Declared<K>> {
+    pub fn all<K: Resource>(&self) -> Vec<DeclaredObject<K>> {
         let objects = self.objects.values().filter(|object| object.kind == K::KIND);
-        objects.filter_map(|object| Declared::read(object).ok()).collect()
+        objects.filter_map(|object| DeclaredObject::read(object).ok()).collect()
     }
 
     /// Waits for the next change. The change is already applied to the copy. Cancel-safe.
@@ -165,7 +165,7 @@ impl Mirror {
     async fn fill(&mut self) -> Result<(), Failure> {
         if self.replies.is_none() {
             self.replies = Some(self.client.service("cluster").stream::<Watch>(self.request.clone()).await?);
-            self.begin_anew();
+            self.restart_fill();
         }
         let replies = self.replies.as_mut().expect("it was just asked for");
         let reply = replies.next().await.unwrap_or_else(|| Err(Failure::unavailable("the watch ended")))?;
@@ -176,7 +176,7 @@ impl Mirror {
         Ok(())
     }
 
-    fn begin_anew(&mut self) {
+    fn restart_fill(&mut self) {
         self.unseen = self.objects.keys().copied().collect();
     }
 
@@ -197,7 +197,7 @@ impl Mirror {
                 self.is_whole = true;
                 self.changes.push_back(Change::Whole);
             }
-            (WatchChange::Resync, _) => self.begin_anew(),
+            (WatchChange::Resync, _) => self.restart_fill(),
             (WatchChange::Put | WatchChange::Delete, None) => {}
         }
     }

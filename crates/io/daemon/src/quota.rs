@@ -7,12 +7,12 @@ use acp_base::Mutex;
 /// Counts the uses of a limited resource by owner. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Quota<K: Ord> {
-    taken: Arc<Mutex<Taken<K>>>,
+    taken: Arc<Mutex<Usage<K>>>,
     metric: Option<&'static str>,
 }
 
 #[derive(Debug)]
-struct Taken<K> {
+struct Usage<K> {
     by_owner: BTreeMap<K, usize>,
     total: usize,
 }
@@ -35,7 +35,7 @@ pub struct Permit<K: Ord> {
 
 impl<K: Ord> Default for Quota<K> {
     fn default() -> Self {
-        Self { taken: Arc::new(Mutex::new(Taken { by_owner: BTreeMap::new(), total: 0 })), metric: None }
+        Self { taken: Arc::new(Mutex::new(Usage { by_owner: BTreeMap::new(), total: 0 })), metric: None }
     }
 }
 

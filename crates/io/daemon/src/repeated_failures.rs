@@ -70,7 +70,7 @@ impl<S: Subscriber> Layer<S> for RepeatedFailures {
         if *event.metadata().level() > Level::WARN || OF_OTHERS.iter().any(|name| fields.field(name).is_some()) {
             return;
         }
-        let mut said = Said::default();
+        let mut said = LogMessage::default();
         event.record(&mut said);
         let what = if said.objects.is_empty() {
             said.message
@@ -83,13 +83,13 @@ impl<S: Subscriber> Layer<S> for RepeatedFailures {
 
 /// A log message with its fields.
 #[derive(Debug, Default)]
-struct Said {
+struct LogMessage {
     message: String,
     objects: Vec<String>,
     cause: String,
 }
 
-impl Said {
+impl LogMessage {
     fn take(&mut self, field: &Field, text: String) {
         match field.name() {
             "message" => self.message = text,
@@ -99,7 +99,7 @@ impl Said {
     }
 }
 
-impl Visit for Said {
+impl Visit for LogMessage {
     fn record_str(&mut self, field: &Field, value: &str) {
         self.take(field, value.to_owned());
     }

@@ -11,14 +11,14 @@ use tokio::time::Instant;
 
 use crate::{Context, Fatal, Router, accept};
 
+mod closing_errors;
 mod common;
 mod connection;
-mod farewell;
-mod places;
+mod connection_limit;
 mod refusals;
 mod varlink_service;
 
-use places::{Place, Places};
+use connection_limit::{ConnectionLimit, ConnectionPermit};
 pub use refusals::Refusals;
 
 /// Maximum size of a call, in bytes. A publication of 1,000 slots fits.
@@ -39,7 +39,7 @@ pub(crate) struct Shared {
     pub(crate) router: Router,
     pub(crate) started: Instant,
     pub(crate) calls: AtomicU64,
-    places: Arc<Places>,
+    places: Arc<ConnectionLimit>,
     budget: Arc<Budget>,
     refusals: Refusals,
 }
@@ -65,7 +65,7 @@ impl Server {
         common::attach(&shared);
         let own = Arc::clone(&shared);
         context.tasks.spawn("accept", async move {
-            accept(&own.context.drain, || listener.accept(), |socket| welcome(socket, &own)).await;
+            accept(&own.context.drain, || listener.accept(), |socket| accept_connection(socket, &own)).await;
         });
         Ok(Self { shared })
     }
@@ -82,7 +82,7 @@ impl Shared {
     }
 
     /// Reserves a place for a connection of this user.
-    fn admit(&self, uid: u32) -> Result<Place, Failure> {
+    fn admit(&self, uid: u32) -> Result<ConnectionPermit, Failure> {
         let is_ours = uid == 0 || self.context.identities.daemon(uid).is_some();
         self.places.take(uid, is_ours).map_err(|full| {
             let text = format!("{} already has {full}, the maximum: close some", self.context.noun);
@@ -91,7 +91,7 @@ impl Shared {
     }
 }
 
-fn welcome(socket: OwnedFd, shared: &Arc<Shared>) {
+fn accept_connection(socket: OwnedFd, shared: &Arc<Shared>) {
     let peer = match Peer::of(&socket) {
         Ok(peer) => peer,
         Err(error) => {
@@ -114,7 +114,7 @@ fn welcome(socket: OwnedFd, shared: &Arc<Shared>) {
         },
         Err(failure) => {
             metrics::counter!("acp_connections_refused_total").increment(1);
-            shared.context.tasks.spawn("refuse connection", farewell::refuse(socket, failure));
+            shared.context.tasks.spawn("refuse connection", closing_errors::refuse(socket, failure));
         }
     }
 }

@@ -50,7 +50,7 @@ fn parse_filter(filter: &str) -> Result<Targets, String> {
     let is_level = |part: &str| !part.is_empty() && part.parse::<LevelFilter>().is_ok();
     let stray = filter.split(',').find(|part| !part.contains('=') && !is_level(part));
     match (stray, filter.parse::<Targets>()) {
-        (None, Ok(targets)) => Ok(hush(filter, targets)),
+        (None, Ok(targets)) => Ok(quiet_libraries(filter, targets)),
         _ => Err(format!(
             "{filter:?} is not a log level: use off, error, warn, info, debug, trace or a filter like \
              info,acp_cluster=debug"
@@ -64,7 +64,7 @@ const CHATTY: [&str; 1] = ["openraft"];
 
 /// Reduces the log of these libraries: warnings are logged only if the default level is `debug` or lower. A filter that
 /// names the library is not changed.
-fn hush(filter: &str, targets: Targets) -> Targets {
+fn quiet_libraries(filter: &str, targets: Targets) -> Targets {
     let is_searching = targets.default_level().is_some_and(|level| level >= LevelFilter::DEBUG);
     let most = if is_searching { LevelFilter::WARN } else { LevelFilter::OFF };
     CHATTY

@@ -42,9 +42,9 @@ struct Daemon {
     _directory: tempfile::TempDir,
 }
 
-struct Counted(Arc<AtomicUsize>);
+struct DropCounter(Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for DropCounter {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -61,7 +61,7 @@ fn start() -> Daemon {
     let mut router = Router::new();
     router.stream::<Watch, _, _>(move |_call, sink| {
         counter.fetch_add(1, Ordering::SeqCst);
-        let counted = Counted(Arc::clone(&counter));
+        let counted = DropCounter(Arc::clone(&counter));
         async move {
             let _counted = counted;
             loop {

@@ -33,9 +33,9 @@ struct Daemon {
     _directory: tempfile::TempDir,
 }
 
-struct Counted(Arc<AtomicUsize>);
+struct DropCounter(Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for DropCounter {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -59,7 +59,7 @@ fn start() -> Daemon {
     let mut routes = router.with(&live_watches);
     routes.stream::<Watch, _>(|live, call, sink| {
         live.fetch_add(1, Ordering::SeqCst);
-        let counted = Counted(live);
+        let counted = DropCounter(live);
         async move {
             let _counted = counted;
             let replies: usize = call.request.cursor.as_deref().unwrap_or("0").parse().expect("the tests' own number");
@@ -76,18 +76,18 @@ fn start() -> Daemon {
     router.once_fds::<ImportImage, _, _>(|mut call| async move {
         let mut file = std::fs::File::from(call.fds.pop().ok_or_else(|| Failure::invalid("a descriptor is missing"))?);
         file.write_all(call.request.name.as_str().as_bytes()).map_err(|error| Failure::internal(error.to_string()))?;
-        Ok((acp_wire_api::jobs::Started::default(), vec![OwnedFd::from(file)]))
+        Ok((acp_wire_api::jobs::StartedJob::default(), vec![OwnedFd::from(file)]))
     });
     let mut routes = router.with(&live_watches);
     routes.upgrade::<AttachConsole, _, _, _>(|live, call| {
         live.fetch_add(1, Ordering::SeqCst);
-        let counted = Counted(live);
+        let counted = DropCounter(live);
         async move {
             if call.request.backlog_bytes == Some(0) {
                 std::future::pending::<()>().await;
             }
             drop(counted);
-            let echo = |mut io: acp_io_client::Upgraded| async move {
+            let echo = |mut io: acp_io_client::UpgradedStream| async move {
                 let mut bytes = vec![0; 64];
                 while let Ok(count @ 1..) = io.read(&mut bytes).await {
                     io.write_all(&bytes[..count]).await.expect("the test reads");

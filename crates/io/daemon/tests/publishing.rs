@@ -17,14 +17,14 @@ use serde_json::json;
 /// Time limit for all waits in these tests.
 const LIMIT: Duration = Duration::from_secs(10);
 
-type Published = Arc<Mutex<Vec<PublishRequest>>>;
+type PublishLog = Arc<Mutex<Vec<PublishRequest>>>;
 
 /// Starts a cluster service with one object, which stores the published slots.
-fn start_cluster(directory: &Path) -> (Context, Published) {
+fn start_cluster(directory: &Path) -> (Context, PublishLog) {
     let mut interface = cluster::interface();
     interface.methods.retain(|method| ["acp.cluster.Publish", "acp.cluster.Watch"].contains(&method.name));
     let context = Context::for_test("cluster", directory, vec![interface]);
-    let published = Published::default();
+    let published = PublishLog::default();
     let mut router = Router::new();
     let mut routes = router.with(&published);
     routes.once::<Publish, _>(|kept, call| {
@@ -55,7 +55,7 @@ async fn stop(context: Context) {
 }
 
 /// Returns the slots that the cluster service would have now, by ID and facet.
-fn slots(published: &Published) -> Vec<(u128, serde_json::Value)> {
+fn slots(published: &PublishLog) -> Vec<(u128, serde_json::Value)> {
     let mut slots = std::collections::BTreeMap::new();
     for request in published.lock().expect("no panic").iter() {
         if request.replace {
@@ -73,7 +73,7 @@ fn slots(published: &Published) -> Vec<(u128, serde_json::Value)> {
 }
 
 /// Waits until the cluster service has these slots.
-async fn wait_slots(published: &Published, wanted: &[(u128, u64)]) {
+async fn wait_slots(published: &PublishLog, wanted: &[(u128, u64)]) {
     let wanted: Vec<_> = wanted.iter().map(|(uid, value)| (*uid, json!(value))).collect();
     let look = async || seen(slots(published), |slots| *slots == wanted);
     wait_for_async("the slots", LIMIT, look).await.expect("they are published");

@@ -8,7 +8,7 @@ use aws_lc_rs::{
 
 use crate::{
     Refusal,
-    key::Life,
+    key::RunId,
     limits::{HEADER_BYTES, MTU_BYTES, TAG_BYTES},
     path::{self, Channel, Path},
 };
@@ -43,7 +43,7 @@ pub(crate) struct Header {
     pub(crate) cluster: ClusterTag,
     pub(crate) key: u32,
     pub(crate) sender: Uid,
-    pub(crate) life: Life,
+    pub(crate) life: RunId,
     pub(crate) counter: u64,
     pub(crate) path: Path,
     pub(crate) channel: Channel,
@@ -85,7 +85,7 @@ impl Header {
             cluster: *cluster,
             key: u32::from_be_bytes(first(&datagram[9..13])),
             sender: Uid::from_u128(u128::from_be_bytes(first(&datagram[13..29]))),
-            life: Life::from_bytes(first(&datagram[29..45])),
+            life: RunId::from_bytes(first(&datagram[29..45])),
             counter: u64::from_be_bytes(first(&datagram[45..53])),
             path,
             channel,

@@ -97,9 +97,9 @@ impl fmt::Debug for GroupKey {
 /// Identifies one run of a node's process: its incarnation, followed by a random number. A later run has a greater
 /// value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Life(u128);
+pub(crate) struct RunId(u128);
 
-impl Life {
+impl RunId {
     /// Creates a new value. The random half distinguishes runs with the same incarnation, which happens when a node was
     /// copied.
     pub(crate) fn begin(incarnation: u64) -> Result<Self, CryptoError> {
@@ -126,7 +126,7 @@ impl Life {
 pub(crate) struct Process {
     pub(crate) cluster: Uid,
     pub(crate) node: Uid,
-    pub(crate) life: Life,
+    pub(crate) life: RunId,
 }
 
 impl Process {
@@ -155,8 +155,8 @@ mod tests {
 
     #[test]
     fn a_later_life_is_greater_whatever_was_drawn() {
-        assert!(Life::of(8, 0) > Life::of(7, u64::MAX));
-        assert_eq!(Life::from_bytes(Life::of(3, 4).to_bytes()), Life::of(3, 4));
-        assert_ne!(Life::begin(5).expect("random"), Life::begin(5).expect("random"));
+        assert!(RunId::of(8, 0) > RunId::of(7, u64::MAX));
+        assert_eq!(RunId::from_bytes(RunId::of(3, 4).to_bytes()), RunId::of(3, 4));
+        assert_ne!(RunId::begin(5).expect("random"), RunId::begin(5).expect("random"));
     }
 }

@@ -29,7 +29,7 @@ mod window;
 pub use batch::Batch;
 pub use group::group_address;
 pub use key::{CryptoError, GroupKey, SECRET_BYTES};
-pub use open::{Arrival, Opened, Opener};
+pub use open::{Arrival, Opener, VerifiedDatagram};
 pub use path::{Channel, Path};
 pub use refusal::Refusal;
 pub use ring::{KeyRing, RingError};

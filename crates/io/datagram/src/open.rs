@@ -28,7 +28,7 @@ pub struct Arrival<'a> {
 
 /// A datagram from a member of the cluster that was not received before.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Opened<'a> {
+pub struct VerifiedDatagram<'a> {
     /// Sender of the datagram. Every owner of the group key could have written this ID.
     pub sender: Uid,
     /// Channel for which the datagram is intended.
@@ -92,7 +92,7 @@ impl Opener {
     /// # Errors
     /// The reason for which the datagram was rejected. Rejections are counted and, with a rate limit, logged. The
     /// caller does not need to do anything.
-    pub fn open<'a>(&mut self, now: BootInstant, arrival: Arrival<'a>) -> Result<Opened<'a>, Refusal> {
+    pub fn open<'a>(&mut self, now: BootInstant, arrival: Arrival<'a>) -> Result<VerifiedDatagram<'a>, Refusal> {
         let Arrival { bytes, from, path } = arrival;
         let header = match Header::read(bytes, &self.tag, path) {
             Ok(header) => header,
@@ -104,7 +104,7 @@ impl Opener {
         match self.open_from(now, &header, bytes) {
             Ok(payload) => {
                 self.opened.increment(1);
-                Ok(Opened { sender: header.sender, channel: header.channel, path, payload })
+                Ok(VerifiedDatagram { sender: header.sender, channel: header.channel, path, payload })
             }
             Err(refusal) => {
                 self.refusals.note(now, refusal, Some(header.sender), from);

@@ -8,7 +8,7 @@ use aws_lc_rs::aead::{Aad, LessSafeKey};
 use crate::{
     KeyRing,
     header::{ClusterTag, Header, cluster_tag},
-    key::{CryptoError, Life, Process},
+    key::{CryptoError, Process, RunId},
     limits::{COUNTER_MAX, PAYLOAD_BYTES_MAX},
     path::{Channel, Path},
 };
@@ -60,10 +60,10 @@ impl Sealer {
     /// # Errors
     /// No random numbers are available.
     pub fn new(identity: Identity, incarnation: u64, ring: &KeyRing) -> Result<Self, CryptoError> {
-        Self::of_life(identity, Life::begin(incarnation)?, ring)
+        Self::of_life(identity, RunId::begin(incarnation)?, ring)
     }
 
-    pub(crate) fn of_life(identity: Identity, life: Life, ring: &KeyRing) -> Result<Self, CryptoError> {
+    pub(crate) fn of_life(identity: Identity, life: RunId, ring: &KeyRing) -> Result<Self, CryptoError> {
         let process = Process { cluster: identity.cluster, node: identity.node, life };
         Ok(Self {
             process,

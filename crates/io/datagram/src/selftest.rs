@@ -20,9 +20,9 @@
 pub mod limits;
 mod measure;
 mod message;
+mod path_selector;
 mod peer;
 mod roster;
-mod sending;
 mod size;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -31,8 +31,8 @@ use acp_base::{BootInstant, Uid, WallTime};
 
 use crate::{limits::OVERHEAD_BYTES, path::Path};
 
+pub use path_selector::{Mode, ModeChangeReason};
 pub use peer::PeerReport;
-pub use sending::{Mode, Why};
 
 use self::{
     limits::{ECHOES_PER_TICK, FIRST_ECHOES_PER_TICK, LATE_LIMIT, PROBE_TICKS, SIZES_PER_TICK, TICK},
@@ -43,7 +43,7 @@ use self::{
 
 /// Current time of both clocks.
 #[derive(Clone, Copy, Debug)]
-pub struct Now {
+pub struct ClockReading {
     /// Monotonic clock, used for all timers.
     pub boot: BootInstant,
     /// Wall clock, whose difference to other nodes is measured.
@@ -87,7 +87,7 @@ pub enum Output {
         /// New path.
         mode: Mode,
         /// Reason for the change.
-        why: Why,
+        why: ModeChangeReason,
     },
 }
 
@@ -117,7 +117,7 @@ impl SelfTest {
     }
 
     /// Processes an input, and appends the resulting actions to `out`.
-    pub fn step(&mut self, now: Now, input: Input<'_>, out: &mut Vec<Output>) {
+    pub fn step(&mut self, now: ClockReading, input: Input<'_>, out: &mut Vec<Output>) {
         match input {
             Input::Tick => {
                 if now.boot >= self.next_tick {
@@ -127,7 +127,7 @@ impl SelfTest {
             Input::Members(members) => self.set_members(now.boot, members),
             Input::Heard(peer) => {
                 if let Some(peer) = self.peers.get_mut(&peer) {
-                    peer.hear(now.boot);
+                    peer.note_heard(now.boot);
                 }
             }
             Input::Message { from, path, payload } => self.take(now, from, path, payload, out),
@@ -157,7 +157,7 @@ impl SelfTest {
         }
     }
 
-    fn tick(&mut self, now: Now, out: &mut Vec<Output>) {
+    fn tick(&mut self, now: ClockReading, out: &mut Vec<Output>) {
         self.excuse_own_lateness(now.boot);
         self.next_tick = self.next_tick + TICK;
         if self.next_tick <= now.boot {
@@ -192,7 +192,7 @@ impl SelfTest {
 
     /// Sends echo requests to the peers that have waited the longest. Peers that need the echo to learn that this node
     /// hears them come first, up to a limit.
-    fn ask(&mut self, now: Now, out: &mut Vec<Output>) {
+    fn ask(&mut self, now: ClockReading, out: &mut Vec<Output>) {
         let mut due: Vec<(bool, BootInstant, Uid)> = self
             .peers
             .iter()
@@ -229,28 +229,28 @@ impl SelfTest {
         }
     }
 
-    fn take(&mut self, now: Now, from: Uid, path: Path, payload: &[u8], out: &mut Vec<Output>) {
+    fn take(&mut self, now: ClockReading, from: Uid, path: Path, payload: &[u8], out: &mut Vec<Output>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         if path == Path::Multicast {
-            peer.hear(now.boot);
+            peer.note_heard(now.boot);
         }
         let why = match Message::read(payload) {
             Some(Message::Probe(probe)) if path == Path::Multicast => {
                 peer.arrivals.push(probe.sequence);
                 let place = self.roster.me.filter(|_| probe.members == self.roster.digest);
-                place.and_then(|place| peer.sending.hear(now.boot, probe.hears(place)))
+                place.and_then(|place| peer.sending.on_report(now.boot, probe.hears(place)))
             }
             Some(Message::Ask { token, is_heard }) if path == Path::Unicast => {
                 if peer.answer(now.boot) {
                     let answer = Message::Answer { token, is_heard: peer.is_heard(now.boot), at: now.wall };
                     out.push(Output::Unicast(from, answer.to_bytes()));
                 }
-                peer.sending.hear(now.boot, is_heard)
+                peer.sending.on_report(now.boot, is_heard)
             }
             Some(Message::Answer { token, is_heard, at }) if path == Path::Unicast => {
                 // The answer to an abandoned request is too old to be useful.
                 let is_fresh = peer.sizes.answered(token) || peer.answered(now.boot, token, at);
-                is_fresh.then(|| peer.sending.hear(now.boot, is_heard)).flatten()
+                is_fresh.then(|| peer.sending.on_report(now.boot, is_heard)).flatten()
             }
             _ => None,
         };
@@ -258,7 +258,7 @@ impl SelfTest {
     }
 }
 
-fn changed(uid: Uid, peer: &Peer, why: Option<Why>) -> Option<Output> {
+fn changed(uid: Uid, peer: &Peer, why: Option<ModeChangeReason>) -> Option<Output> {
     why.map(|why| Output::Changed { peer: uid, mode: peer.sending.mode(), why })
 }
 

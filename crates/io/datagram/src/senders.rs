@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use acp_base::{BootInstant, Uid};
 use aws_lc_rs::aead::LessSafeKey;
 
-use crate::{KeyRing, Refusal, header::Header, key::Life, limits::SENDERS_MAX, path::Path, window::Window};
+use crate::{KeyRing, Refusal, header::Header, key::RunId, limits::SENDERS_MAX, path::Path, window::Window};
 
 /// State of one sender.
 #[derive(Debug)]
 pub(crate) struct Sender {
-    life: Life,
+    life: RunId,
     /// Each path has its own replay window, because the two sockets are read separately. Otherwise, datagrams from a
     /// full multicast queue would look too old next to those from an empty unicast queue.
     multicast: Window,

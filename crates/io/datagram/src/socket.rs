@@ -139,7 +139,7 @@ impl Endpoint {
         let link = link_of(at.ip())?;
         let joined = || {
             send_by(&SockRef::from(&self.unicast), at.ip(), link, loopback)?;
-            UdpSocket::from_std(hear(group, at.ip(), link)?.into())
+            UdpSocket::from_std(group_socket(group, at.ip(), link)?.into())
         };
         let socket = joined().map_err(|source| BindError::Group { group, at, source })?;
         self.group = Some((group, socket));
@@ -238,9 +238,9 @@ impl Endpoint {
 /// Treatment of a datagram that is larger than a link allows.
 #[derive(Clone, Copy, Debug)]
 enum Fragments {
-    /// It is dropped, even if this host assumes that the path can carry it.
+    /// The datagram is dropped, even if this host assumes that the path can carry it.
     Never,
-    /// It is fragmented if necessary, as usual.
+    /// The datagram is fragmented if necessary, as usual.
     AsNeeded,
 }
 
@@ -288,7 +288,7 @@ fn send_by(socket: &Socket, at: IpAddr, link: u32, loopback: Loopback) -> io::Re
 /// Creates a socket that receives only this multicast group on this network interface. It does not receive other groups
 /// that were joined on this host (`IP_MULTICAST_ALL`), nor unicast. Several nodes on one host can receive the same
 /// group.
-fn hear(group: SocketAddr, at: IpAddr, link: u32) -> io::Result<Socket> {
+fn group_socket(group: SocketAddr, at: IpAddr, link: u32) -> io::Result<Socket> {
     let socket = datagram_socket(group)?;
     socket.set_reuse_address(true)?;
     match (group.ip(), at) {

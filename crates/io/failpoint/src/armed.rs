@@ -9,7 +9,7 @@ use std::{
 
 use nix::sys::signal::{Signal, raise};
 
-use crate::Injected;
+use crate::InjectedFailure;
 
 static DIR: OnceLock<PathBuf> = OnceLock::new();
 
@@ -18,14 +18,14 @@ pub(crate) fn watch(dir: PathBuf) {
     drop(DIR.set(dir));
 }
 
-pub(crate) fn point(name: &'static str) -> Result<(), Injected> {
+pub(crate) fn point(name: &'static str) -> Result<(), InjectedFailure> {
     match DIR.get() {
         Some(dir) => look(dir, name),
         None => Ok(()),
     }
 }
 
-fn look(dir: &Path, name: &'static str) -> Result<(), Injected> {
+fn look(dir: &Path, name: &'static str) -> Result<(), InjectedFailure> {
     if let Ok(mut trace) = fs::File::options().append(true).open(dir.join("trace")) {
         // A line of this length is written atomically. If the trace cannot be written, the test notices missing lines.
         drop(trace.write_all(format!("{name}\n").as_bytes()));
@@ -50,8 +50,8 @@ fn look(dir: &Path, name: &'static str) -> Result<(), Injected> {
             unreachable!("a process cannot fail to kill itself: {killed:?}")
         }
         // The signal stops this thread before it continues.
-        "stop" => raise(Signal::SIGSTOP).map_err(|_errno| Injected(name)),
-        _error => Err(Injected(name)),
+        "stop" => raise(Signal::SIGSTOP).map_err(|_errno| InjectedFailure(name)),
+        _error => Err(InjectedFailure(name)),
     }
 }
 

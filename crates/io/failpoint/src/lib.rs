@@ -3,10 +3,10 @@
 //! In release builds, [`point`] is an empty function that never fails. In debug builds, it checks the directory from
 //! [`watch`] (`<run>/failpoints`, created by a test):
 //!
-//! - A file with the name of the failpoint contains an action: `error` makes the failpoint return [`Injected`], `kill`
-//!   ends the process like `kill -9`, and `stop` stops it until the test continues it. The file is first renamed to
-//!   `<name>.fired`. So it triggers only once, in one process, and the test sees that it has triggered. `error 3` and
-//!   `kill 3` trigger when the failpoint is reached for the third time.
+//! - A file named after the failpoint contains an action: `error` makes the failpoint return [`InjectedFailure`],
+//!   `kill` ends the process like `kill -9`, and `stop` stops it until the test continues it. The file is first renamed
+//!   to `<name>.fired`. So it triggers only once, in one process, and the test sees that it has triggered. `error 3`
+//!   and `kill 3` trigger when the failpoint is reached for the third time.
 //! - If there is a file `trace`, each failpoint appends its name as a line when it is reached. A test can run an
 //!   operation once with a trace to find all its failpoints.
 //!
@@ -21,17 +21,17 @@ mod armed;
 /// Error that a failpoint returns if a test requests it.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("failpoint {0}")]
-pub struct Injected(&'static str);
+pub struct InjectedFailure(&'static str);
 
-impl From<Injected> for std::io::Error {
-    fn from(injected: Injected) -> Self {
+impl From<InjectedFailure> for std::io::Error {
+    fn from(injected: InjectedFailure) -> Self {
         Self::other(injected)
     }
 }
 
 /// Converts to the error of a peer or disk that is temporarily unavailable.
-impl From<Injected> for acp_base::Failure {
-    fn from(injected: Injected) -> Self {
+impl From<InjectedFailure> for acp_base::Failure {
+    fn from(injected: InjectedFailure) -> Self {
         Self::unavailable(injected.to_string())
     }
 }
@@ -47,7 +47,7 @@ pub fn watch(dir: std::path::PathBuf) {
 /// Fails or ends the process here if a test requests it. Names have the form `<daemon>.<operation>.<last completed
 /// step>`.
 #[inline]
-pub fn point(name: &'static str) -> Result<(), Injected> {
+pub fn point(name: &'static str) -> Result<(), InjectedFailure> {
     #[cfg(debug_assertions)]
     return armed::point(name);
     #[cfg(not(debug_assertions))]

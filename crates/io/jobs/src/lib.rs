@@ -13,5 +13,5 @@ mod registry;
 mod routes;
 
 pub use handle::JobHandle;
-pub use registry::{Interrupted, Jobs};
+pub use registry::{InterruptedJob, Jobs};
 pub use routes::routes;

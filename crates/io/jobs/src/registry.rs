@@ -31,7 +31,7 @@ const RUNNING_MAX: usize = 512;
 const ENDED_MAX: usize = 256;
 
 /// A job that was interrupted by a restart of the service, with its stored data.
-pub type Interrupted = (JobHandle, Value);
+pub type InterruptedJob = (JobHandle, Value);
 
 /// All jobs of a service. It is cheap to clone.
 #[derive(Clone, Debug)]
@@ -44,11 +44,11 @@ struct Shared {
     directory: PathBuf,
     owner: String,
     reporter: Reporter,
-    live: Mutex<BTreeMap<Uid, Live>>,
+    live: Mutex<BTreeMap<Uid, ActiveJob>>,
 }
 
 #[derive(Debug)]
-struct Live {
+struct ActiveJob {
     record: Record,
     cancel: CancellationToken,
     changed: watch::Sender<Job>,
@@ -56,7 +56,7 @@ struct Live {
 
 impl Jobs {
     /// Reads the jobs in `directory`, which is created if it does not exist. Returns the interrupted ones.
-    pub fn open(directory: &Path, owner: &str, reporter: Reporter) -> Result<(Self, Vec<Interrupted>), Failure> {
+    pub fn open(directory: &Path, owner: &str, reporter: Reporter) -> Result<(Self, Vec<InterruptedJob>), Failure> {
         let records = file::read_all(directory).map_err(unusable)?;
         let shared =
             Shared { directory: directory.to_owned(), owner: owner.to_owned(), reporter, live: Mutex::default() };
@@ -228,7 +228,7 @@ impl Jobs {
         let (id, cancel) = (record.job.id, CancellationToken::new());
         self.publish(&record.job);
         let (changed, _receiver) = watch::channel(record.job.clone());
-        self.shared.live.lock().insert(id, Live { record, cancel: cancel.clone(), changed });
+        self.shared.live.lock().insert(id, ActiveJob { record, cancel: cancel.clone(), changed });
         JobHandle { jobs: self.clone(), id, cancel }
     }
 
@@ -319,7 +319,7 @@ fn broken(directory: &Path, error: &std::io::Error) -> Failure {
 mod tests {
     use super::*;
 
-    fn open(directory: &Path) -> (Jobs, Vec<Interrupted>) {
+    fn open(directory: &Path) -> (Jobs, Vec<InterruptedJob>) {
         let reporter = Reporter::new(acp_io_client::Client::new(directory), 1);
         Jobs::open(&directory.join("jobs"), "test", reporter).expect("a writable directory")
     }

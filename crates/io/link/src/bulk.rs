@@ -8,10 +8,10 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{LinkError, Opening, error::timed_out, limits::OPENING_BYTES_MAX};
+use crate::{ConversationHeader, LinkError, error::timed_out, limits::OPENING_BYTES_MAX};
 
 /// Sends the target of the stream and waits for the confirmation. After that, the stream carries raw data.
-pub async fn open_bulk<S>(stream: &mut S, opening: &Opening, limit: Duration) -> Result<(), LinkError>
+pub async fn open_bulk<S>(stream: &mut S, opening: &ConversationHeader, limit: Duration) -> Result<(), LinkError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -30,10 +30,10 @@ where
 pub async fn accept_bulk<S, T, F>(stream: &mut S, limit: Duration, decide: F) -> Result<T, LinkError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
-    F: AsyncFnOnce(Opening) -> Result<T, Failure>,
+    F: AsyncFnOnce(ConversationHeader) -> Result<T, Failure>,
 {
     let exchange = async {
-        let opening = Opening::decode(&receive(stream).await?)?;
+        let opening = ConversationHeader::decode(&receive(stream).await?)?;
         let decided = decide(opening).await;
         let answer = serde_json::to_vec(&decided.as_ref().err()).map_err(|_unprintable| LinkError::Garbage)?;
         send(stream, &answer).await?;

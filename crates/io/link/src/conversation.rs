@@ -22,7 +22,7 @@ use crate::limits::{CHUNK_BYTES, CHUNKS_MAX};
 pub struct Conversation {
     incoming: Incoming,
     read: Bytes,
-    outgoing: PollSender<Said>,
+    outgoing: PollSender<BodyItem>,
     answer: serde_json::Value,
     /// Reserved place in the link's limit of conversations.
     _place: Option<OwnedSemaphorePermit>,
@@ -36,7 +36,7 @@ impl fmt::Debug for Conversation {
 
 /// Item that a conversation passes to its link.
 #[derive(Debug)]
-pub(crate) enum Said {
+pub(crate) enum BodyItem {
     Bytes(Bytes),
     /// The normal end of the stream.
     End,
@@ -44,32 +44,32 @@ pub(crate) enum Said {
 
 /// Sending direction of a conversation, used by the link.
 #[derive(Debug)]
-pub(crate) struct Outgoing(mpsc::Receiver<Said>);
+pub(crate) struct OutgoingBody(mpsc::Receiver<BodyItem>);
 
 /// Creates both ends of a sending direction.
-pub(crate) fn outgoing() -> (PollSender<Said>, Outgoing) {
+pub(crate) fn outgoing() -> (PollSender<BodyItem>, OutgoingBody) {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-    (PollSender::new(sender), Outgoing(receiver))
+    (PollSender::new(sender), OutgoingBody(receiver))
 }
 
-impl Outgoing {
+impl OutgoingBody {
     /// Creates a direction that has already ended.
     pub(crate) fn ended() -> Self {
         let (sender, receiver) = mpsc::channel(1);
         // The channel has space for one item.
-        drop(sender.try_send(Said::End));
+        drop(sender.try_send(BodyItem::End));
         Self(receiver)
     }
 }
 
-impl Body for Outgoing {
+impl Body for OutgoingBody {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         Poll::Ready(match ready!(self.0.poll_recv(cx)) {
-            Some(Said::Bytes(bytes)) => Some(Ok(Frame::data(bytes))),
-            Some(Said::End) => None,
+            Some(BodyItem::Bytes(bytes)) => Some(Ok(Frame::data(bytes))),
+            Some(BodyItem::End) => None,
             None => Some(Err(cut_off())),
         })
     }
@@ -82,7 +82,7 @@ fn cut_off() -> io::Error {
 impl Conversation {
     pub(crate) fn new(
         incoming: Incoming,
-        outgoing: PollSender<Said>,
+        outgoing: PollSender<BodyItem>,
         place: Option<OwnedSemaphorePermit>,
         answer: serde_json::Value,
     ) -> Self {
@@ -123,7 +123,7 @@ impl AsyncWrite for Conversation {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
         ready!(self.outgoing.poll_reserve(cx)).map_err(|_gone| cut_off())?;
-        self.outgoing.send_item(Said::Bytes(Bytes::copy_from_slice(chunk))).map_err(|_gone| cut_off())?;
+        self.outgoing.send_item(BodyItem::Bytes(Bytes::copy_from_slice(chunk))).map_err(|_gone| cut_off())?;
         Poll::Ready(Ok(chunk.len()))
     }
 
@@ -137,7 +137,7 @@ impl AsyncWrite for Conversation {
             return Poll::Ready(Ok(()));
         }
         ready!(self.outgoing.poll_reserve(cx)).map_err(|_gone| cut_off())?;
-        self.outgoing.send_item(Said::End).map_err(|_gone| cut_off())?;
+        self.outgoing.send_item(BodyItem::End).map_err(|_gone| cut_off())?;
         self.outgoing.close();
         Poll::Ready(Ok(()))
     }

@@ -3,7 +3,9 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use acp_base::Uid;
-use acp_io_pki::{Fingerprint, Held, PkiError, Trust, asking, authority_shown, joining, peers, renewing, server_name};
+use acp_io_pki::{
+    Fingerprint, NodeCredentials, PkiError, Trust, asking, authority_shown, joining, peers, renewing, server_name,
+};
 use rustls::ClientConfig;
 use socket2::SockRef;
 use tokio::{net::TcpStream, time::timeout};
@@ -19,12 +21,12 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Dialer {
     trust: Trust,
-    held: Held,
+    held: NodeCredentials,
 }
 
 impl Dialer {
     /// Creates a dialer with this certificate and these trusted authorities.
-    pub const fn new(trust: Trust, held: Held) -> Self {
+    pub const fn new(trust: Trust, held: NodeCredentials) -> Self {
         Self { trust, held }
     }
 

@@ -19,7 +19,7 @@ pub enum LinkError {
     Refused(Refusal),
     /// The peer has rejected the certificate of this node. If the certificate has expired, it can be renewed.
     #[error("the peer does not accept this node: {0}")]
-    Unwelcome(Unwelcome),
+    Unwelcome(CertificateRejection),
     /// The peer has aborted the handshake, or uses another protocol.
     #[error("the handshake failed")]
     Handshake(#[source] io::Error),
@@ -65,7 +65,7 @@ impl LinkError {
 
     /// Converts the error of a handshake: a rejection by this node, by the peer, or any other error.
     pub(crate) fn of_handshake(error: io::Error) -> Self {
-        match (Refusal::of(&error), Unwelcome::of(&error)) {
+        match (Refusal::of(&error), CertificateRejection::of(&error)) {
             (Some(refusal), _) => Self::Refused(refusal),
             (None, Some(unwelcome)) => Self::Unwelcome(unwelcome),
             (None, None) => Self::Handshake(error),
@@ -75,13 +75,13 @@ impl LinkError {
     /// Converts the error that has ended an established connection. In TLS 1.3, a client learns only then that it was
     /// rejected.
     pub(crate) fn of_ended(error: &io::Error) -> Self {
-        Unwelcome::of(error).map_or(Self::Closed, Self::Unwelcome)
+        CertificateRejection::of(error).map_or(Self::Closed, Self::Unwelcome)
     }
 }
 
 /// Reason for which a peer has rejected our certificate, as far as the TLS alert says (RFC 8446, 6.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unwelcome {
+pub enum CertificateRejection {
     /// Alert `certificate_expired`.
     #[error("according to its clock, the certificate of this node has expired or is not valid yet")]
     Expired,
@@ -94,7 +94,7 @@ pub enum Unwelcome {
     Stranger,
 }
 
-impl Unwelcome {
+impl CertificateRejection {
     fn of(error: &io::Error) -> Option<Self> {
         use rustls::AlertDescription as Alert;
         let rustls::Error::AlertReceived(alert) = error.get_ref()?.downcast_ref::<rustls::Error>()? else {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::Mutex;
-use acp_io_pki::{Certificate, Held, PkiError, Trust, newcomers, peers, renewing};
+use acp_io_pki::{Certificate, NodeCredentials, PkiError, Trust, newcomers, peers, renewing};
 use rustls::{ServerConfig, server::Acceptor};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -25,7 +25,7 @@ use crate::{
 
 /// An accepted connection.
 #[derive(Debug)]
-pub struct Accepted {
+pub struct AcceptedConnection {
     /// Class of the connection.
     pub class: Class,
     /// Certificate of the peer. It is always present, except for [`Class::Join`]. For [`Class::Renewal`], it may have
@@ -44,12 +44,12 @@ struct Inner {
     members: Arc<ServerConfig>,
     renewals: Arc<ServerConfig>,
     newcomers: Arc<ServerConfig>,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingHandshakes>,
 }
 
 /// Pending handshakes, oldest first.
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingHandshakes {
     number: u64,
     queue: VecDeque<(u64, IpAddr, CancellationToken)>,
     by_address: BTreeMap<IpAddr, usize>,
@@ -57,7 +57,7 @@ struct Waiting {
 
 impl Gate {
     /// Creates a gate with this node's certificate and the trusted authorities.
-    pub fn new(trust: &Trust, held: &Held) -> Result<Self, PkiError> {
+    pub fn new(trust: &Trust, held: &NodeCredentials) -> Result<Self, PkiError> {
         let members = [Class::Control, Class::Calls, Class::Reverse, Class::Bulk].map(Class::protocol);
         Ok(Self(Arc::new(Inner {
             members: peers(trust, held, &members)?.server,
@@ -68,12 +68,12 @@ impl Gate {
     }
 
     /// Completes the handshake of a connection. Call this in a separate task for each connection.
-    pub async fn admit(&self, tcp: TcpStream, from: IpAddr) -> Result<Accepted, LinkError> {
-        let place = Place::take(&self.0, from)?;
+    pub async fn admit(&self, tcp: TcpStream, from: IpAddr) -> Result<AcceptedConnection, LinkError> {
+        let place = HandshakePermit::take(&self.0, from)?;
         tcp.set_nodelay(true).map_err(LinkError::Handshake)?;
         tokio::select! {
             () = place.given_up.cancelled() => Err(LinkError::Crowded),
-            shaken = timeout(HANDSHAKE_LIMIT, self.shake(tcp)) => shaken.map_err(|_late| timed_out(HANDSHAKE_LIMIT))?,
+            shaken = timeout(HANDSHAKE_LIMIT, self.handshake(tcp)) => shaken.map_err(|_late| timed_out(HANDSHAKE_LIMIT))?,
         }
     }
 
@@ -82,7 +82,7 @@ impl Gate {
         self.0.waiting.lock().queue.len()
     }
 
-    async fn shake(&self, tcp: TcpStream) -> Result<Accepted, LinkError> {
+    async fn handshake(&self, tcp: TcpStream) -> Result<AcceptedConnection, LinkError> {
         let start = LazyConfigAcceptor::new(Acceptor::default(), tcp).await.map_err(LinkError::Handshake)?;
         let class = start.client_hello().alpn().and_then(|mut offered| offered.find_map(Class::of));
         let class = class.ok_or(LinkError::Protocol)?;
@@ -94,7 +94,7 @@ impl Gate {
         let stream = match start.into_stream(config.clone()).into_fallible().await {
             Ok(stream) => stream,
             Err((error, tcp)) => {
-                part(tcp).await;
+                linger(tcp).await;
                 return Err(LinkError::of_handshake(error));
             }
         };
@@ -104,13 +104,13 @@ impl Gate {
         if stream.get_ref().1.alpn_protocol() != Some(class.protocol()) || (peer.is_none() && class != Class::Join) {
             return Err(LinkError::Protocol);
         }
-        Ok(Accepted { class, peer, stream })
+        Ok(AcceptedConnection { class, peer, stream })
     }
 }
 
 /// Waits until a rejected peer has received the TLS alert. If the connection were closed while the peer is still
 /// sending, the alert would be lost.
-async fn part(mut tcp: TcpStream) {
+async fn linger(mut tcp: TcpStream) {
     let parting = async {
         tcp.shutdown().await?;
         tokio::io::copy(&mut tcp.take(PARTING_BYTES_MAX), &mut tokio::io::sink()).await
@@ -120,14 +120,14 @@ async fn part(mut tcp: TcpStream) {
     }
 }
 
-/// Place of a pending handshake. It is released when this value is dropped.
-struct Place<'a> {
+/// Permit for a pending handshake. It is released when this value is dropped.
+struct HandshakePermit<'a> {
     gate: &'a Inner,
     number: u64,
     given_up: CancellationToken,
 }
 
-impl<'a> Place<'a> {
+impl<'a> HandshakePermit<'a> {
     /// Reserves a place for a connection from this address. If all places are in use, the oldest handshake is aborted.
     fn take(gate: &'a Inner, from: IpAddr) -> Result<Self, LinkError> {
         let mut waiting = gate.waiting.lock();
@@ -149,7 +149,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for HandshakePermit<'_> {
     fn drop(&mut self) {
         let mut waiting = self.gate.waiting.lock();
         // It is already removed if the handshake was aborted.
@@ -161,7 +161,7 @@ impl Drop for Place<'_> {
     }
 }
 
-impl Waiting {
+impl PendingHandshakes {
     fn leave(&mut self, from: IpAddr) {
         if let Some(count) = self.by_address.get_mut(&from) {
             *count -= 1;

@@ -19,15 +19,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Conversation, LinkError, Opening,
-    conversation::{Outgoing, outgoing},
+    Conversation, ConversationHeader, LinkError,
+    conversation::{OutgoingBody, outgoing},
+    conversation_header::HEADER,
     error::timed_out,
+    first_read::{FirstRead, FirstReadStream},
     limits::{
         CHUNK_BYTES, CONVERSATIONS_MAX, HANDSHAKE_LIMIT, HEADERS_BYTES_MAX, KEEPALIVE, LINK_WINDOW_BYTES,
         STREAM_WINDOW_BYTES,
     },
-    noted::{First, Noted},
-    opening::HEADER,
 };
 
 /// Header with the reason for which a conversation was rejected.
@@ -38,9 +38,9 @@ pub(crate) const ANSWER_HEADER: &str = "acp-answer";
 
 /// Runs the tasks of hyper as tasks that the daemon waits for.
 #[derive(Clone)]
-pub(crate) struct Counted(pub(crate) Tasks);
+pub(crate) struct TaskExecutor(pub(crate) Tasks);
 
-impl<F> Executor<F> for Counted
+impl<F> Executor<F> for TaskExecutor
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -53,7 +53,7 @@ where
 /// last conversation are dropped.
 #[derive(Clone)]
 pub struct Link {
-    sender: SendRequest<Outgoing>,
+    sender: SendRequest<OutgoingBody>,
     places: Arc<Semaphore>,
     cut: CancellationToken,
     ended: CancellationToken,
@@ -71,7 +71,7 @@ impl Link {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let mut builder = Builder::new(Counted(tasks.clone()));
+        let mut builder = Builder::new(TaskExecutor(tasks.clone()));
         builder
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -81,7 +81,7 @@ impl Link {
             .keep_alive_interval(KEEPALIVE)
             .keep_alive_timeout(KEEPALIVE)
             .keep_alive_while_idle(true);
-        let (stream, mut first) = Noted::new(stream);
+        let (stream, mut first) = FirstReadStream::new(stream);
         let (sender, connection) = builder
             .handshake(TokioIo::new(stream))
             .await
@@ -97,11 +97,11 @@ impl Link {
                 () = is_cut.cancelled() => {}
             }
         });
-        let begun = timeout(HANDSHAKE_LIMIT, first.wait_for(|first| *first != First::Nothing)).await;
+        let begun = timeout(HANDSHAKE_LIMIT, first.wait_for(|first| *first != FirstRead::Nothing)).await;
         match begun.map_err(|_late| timed_out(HANDSHAKE_LIMIT))?.as_deref() {
-            Ok(First::Words) => {}
-            Ok(First::End(Some(unwelcome))) => return Err(LinkError::Unwelcome(*unwelcome)),
-            Ok(First::Nothing | First::End(None)) | Err(_) => return Err(LinkError::Closed),
+            Ok(FirstRead::Words) => {}
+            Ok(FirstRead::End(Some(unwelcome))) => return Err(LinkError::Unwelcome(*unwelcome)),
+            Ok(FirstRead::Nothing | FirstRead::End(None)) | Err(_) => return Err(LinkError::Closed),
         }
         let places = Arc::new(Semaphore::new(CONVERSATIONS_MAX as usize));
         Ok(Self { sender, places, cut, ended })
@@ -128,7 +128,7 @@ impl Link {
     }
 
     /// Opens a conversation. If this fails, nothing was done on the other side, unless the error says so.
-    pub async fn open(&self, opening: &Opening, limit: Duration) -> Result<Conversation, LinkError> {
+    pub async fn open(&self, opening: &ConversationHeader, limit: Duration) -> Result<Conversation, LinkError> {
         let full = |_full| LinkError::Full(CONVERSATIONS_MAX);
         let place = Arc::clone(&self.places).try_acquire_owned().map_err(full)?;
         let (said, body) = outgoing();

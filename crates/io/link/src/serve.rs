@@ -15,14 +15,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Conversation, LinkError, Opening,
-    conversation::{Outgoing, outgoing},
+    Conversation, ConversationHeader, LinkError,
+    conversation::{OutgoingBody, outgoing},
+    conversation_header::HEADER,
     limits::{
         CHUNK_BYTES, CONVERSATIONS_MAX, HEADERS_BYTES_MAX, KEEPALIVE, LINK_WINDOW_BYTES, RESETS_MAX,
         STREAM_WINDOW_BYTES,
     },
-    link::{ANSWER_HEADER, Counted, FAILURE_HEADER},
-    opening::HEADER,
+    link::{ANSWER_HEADER, FAILURE_HEADER, TaskExecutor},
 };
 
 /// Handles the conversations that a peer opens.
@@ -32,7 +32,7 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Checks an opening message, prepares the target, and returns the answer for the peer. The conversation starts
     /// only if this succeeds.
-    fn open(&self, opening: Opening) -> impl Future<Output = Result<(Self::Target, Value), Failure>> + Send;
+    fn open(&self, opening: ConversationHeader) -> impl Future<Output = Result<(Self::Target, Value), Failure>> + Send;
 
     /// Runs the conversation until it ends.
     fn run(&self, target: Self::Target, conversation: Conversation) -> impl Future<Output = ()> + Send;
@@ -45,7 +45,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     H: Handler,
 {
-    let mut builder = Builder::new(Counted(tasks.clone()));
+    let mut builder = Builder::new(TaskExecutor(tasks.clone()));
     builder
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -76,8 +76,8 @@ where
     })
 }
 
-async fn begin<H: Handler>(request: Request<Incoming>, handler: Arc<H>, tasks: &Tasks) -> Response<Outgoing> {
-    let opening = match request.headers().get(HEADER).map(|header| Opening::decode(header.as_bytes())) {
+async fn begin<H: Handler>(request: Request<Incoming>, handler: Arc<H>, tasks: &Tasks) -> Response<OutgoingBody> {
+    let opening = match request.headers().get(HEADER).map(|header| ConversationHeader::decode(header.as_bytes())) {
         Some(Ok(opening)) => opening,
         Some(Err(error)) => return denied(&Failure::invalid(format!("the opening message is invalid: {error}"))),
         None => return denied(&Failure::invalid(format!("the header {HEADER} is missing"))),
@@ -91,21 +91,21 @@ async fn begin<H: Handler>(request: Request<Incoming>, handler: Arc<H>, tasks: &
     tasks.spawn("conversation", async move { handler.run(target, conversation).await });
     let mut response = Response::new(body);
     if !answer.is_null() {
-        say(&mut response, ANSWER_HEADER, &answer);
+        add_json_header(&mut response, ANSWER_HEADER, &answer);
     }
     response
 }
 
 /// Adds a header with a JSON value.
-fn say<T: Serialize>(response: &mut Response<Outgoing>, header: &'static str, what: &T) {
+fn add_json_header<T: Serialize>(response: &mut Response<OutgoingBody>, header: &'static str, what: &T) {
     let told = serde_json::to_vec(what).ok().and_then(|bytes| HeaderValue::from_bytes(&bytes).ok());
     response.headers_mut().extend(told.map(|value| (hyper::header::HeaderName::from_static(header), value)));
 }
 
 /// Creates the response for a rejected conversation.
-fn denied(failure: &Failure) -> Response<Outgoing> {
-    let mut response = Response::new(Outgoing::ended());
+fn denied(failure: &Failure) -> Response<OutgoingBody> {
+    let mut response = Response::new(OutgoingBody::ended());
     *response.status_mut() = StatusCode::FORBIDDEN;
-    say(&mut response, FAILURE_HEADER, failure);
+    add_json_header(&mut response, FAILURE_HEADER, failure);
     response
 }

@@ -8,7 +8,7 @@ use crate::limits::{SPLICE_BYTES, SPLICE_FIRST_BYTES};
 
 /// Number of bytes in each direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Spliced {
+pub struct SpliceTotals {
     /// From the caller to the service.
     pub there: u64,
     /// From the service to the caller.
@@ -19,7 +19,7 @@ pub struct Spliced {
 ///
 /// After the caller has ended its direction, it can still receive data. When the service ends its direction, the
 /// conversation is over, even if the caller is still sending. An error on one side ends both immediately.
-pub async fn splice<C, S>(caller: C, service: S) -> io::Result<Spliced>
+pub async fn splice<C, S>(caller: C, service: S) -> io::Result<SpliceTotals>
 where
     C: AsyncRead + AsyncWrite + Unpin,
     S: AsyncRead + AsyncWrite + Unpin,
@@ -28,8 +28,8 @@ where
     let (from_service, to_service) = split(service);
     let (mut there, mut back) = (0, 0);
     {
-        let mut asking = std::pin::pin!(carry(from_caller, to_service, &mut there));
-        let mut answering = std::pin::pin!(carry(from_service, to_caller, &mut back));
+        let mut asking = std::pin::pin!(forward(from_caller, to_service, &mut there));
+        let mut answering = std::pin::pin!(forward(from_service, to_caller, &mut back));
         tokio::select! {
             answered = &mut answering => answered?,
             asked = &mut asking => {
@@ -38,14 +38,14 @@ where
             }
         }
     }
-    Ok(Spliced { there, back })
+    Ok(SpliceTotals { there, back })
 }
 
 /// Size from which a read counts as a bulk transfer, in bytes: one TLS record.
 const MUCH_BYTES: usize = 16 * 1024;
 
 /// Forwards one direction until its end, and forwards the end too.
-async fn carry<R: AsyncRead, W: AsyncWrite>(
+async fn forward<R: AsyncRead, W: AsyncWrite>(
     mut from: ReadHalf<R>,
     mut to: WriteHalf<W>,
     count: &mut u64,

@@ -10,7 +10,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::Broken;
+use crate::TransferError;
 
 /// Maximum length of the data of a change in bytes: that of a chunk in a backup.
 pub const CHANGE_BYTES_MAX: usize = 4 << 20;
@@ -86,17 +86,17 @@ pub async fn pass_changes(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     silence: Duration,
-) -> Result<(), Broken> {
+) -> Result<(), TransferError> {
     let mut data = Vec::new();
     loop {
-        let header = read_change(&mut from, &mut data, silence).await.map_err(Broken::Sender)?;
+        let header = read_change(&mut from, &mut data, silence).await.map_err(TransferError::Sender)?;
         let write = async {
             to.write_all(&header.to_bytes()).await?;
             to.write_all(&data).await?;
             if header.is_end() { to.flush().await } else { Ok(()) }
         };
         let written = timeout(silence, write).await.map_err(io::Error::from).and_then(|written| written);
-        written.map_err(Broken::Taker)?;
+        written.map_err(TransferError::Taker)?;
         if header.is_end() {
             return Ok(());
         }
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(data, b"abc");
         assert!(read_change(&mut from, &mut data, silence).await.expect("the end").is_end());
         let cut_off = pass_changes(&sent[..ChangeHeader::BYTES + 1], tokio::io::sink(), silence).await;
-        assert!(matches!(cut_off, Err(Broken::Sender(_))));
+        assert!(matches!(cut_off, Err(TransferError::Sender(_))));
         let long = ChangeHeader { bytes: u32::MAX, ..change };
         assert_eq!(ChangeHeader::parse(long.to_bytes()), None);
     }

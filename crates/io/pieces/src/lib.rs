@@ -15,5 +15,5 @@ mod plain;
 pub use changes::{CHANGE_BYTES_MAX, ChangeHeader, pass_changes, read_change};
 pub use file::{next_data, send, take};
 pub use header::{PIECE_BYTES, PieceHeader, read_piece};
-pub use pass::{Broken, deliver, pass};
-pub use plain::{Joined, cut};
+pub use pass::{TransferError, deliver, pass};
+pub use plain::{PlainReader, cut};

@@ -11,7 +11,7 @@ use crate::{PIECE_BYTES, PieceHeader, read_piece};
 
 /// Side that has failed.
 #[derive(Debug)]
-pub enum Broken {
+pub enum TransferError {
     /// The sender has failed.
     Sender(io::Error),
     /// The receiver has failed.
@@ -29,15 +29,15 @@ pub async fn pass(
     mut to: impl AsyncWrite + Unpin,
     silence: Duration,
     mut on_passed: impl FnMut(u64) -> io::Result<()>,
-) -> Result<(), Broken> {
+) -> Result<(), TransferError> {
     let mut both = vec![0; PieceHeader::BYTES + PIECE_BYTES];
     loop {
-        let (header, length) = read_piece(&mut from, &mut both, silence).await.map_err(Broken::Sender)?;
+        let (header, length) = read_piece(&mut from, &mut both, silence).await.map_err(TransferError::Sender)?;
         let written = timeout(silence, to.write_all(&both[..length])).await;
-        written.map_err(io::Error::from).and_then(|written| written).map_err(Broken::Taker)?;
-        on_passed(header.length()).map_err(Broken::Sender)?;
+        written.map_err(io::Error::from).and_then(|written| written).map_err(TransferError::Taker)?;
+        on_passed(header.length()).map_err(TransferError::Sender)?;
         if header.bytes == 0 {
-            return to.flush().await.map_err(Broken::Taker);
+            return to.flush().await.map_err(TransferError::Taker);
         }
     }
 }
@@ -54,19 +54,19 @@ pub async fn deliver<S, F>(
 ) -> io::Result<Vec<u8>>
 where
     S: AsyncRead + AsyncWrite,
-    F: Future<Output = Result<(), Broken>>,
+    F: Future<Output = Result<(), TransferError>>,
 {
     let (answer, to) = split(stream);
-    let heard = hear(answer);
+    let heard = read_reply(answer);
     tokio::pin!(heard);
     let sent = tokio::select! {
         said = &mut heard => return said,
         sent = sending(to) => sent,
     };
     let refused = match sent {
-        Err(Broken::Sender(error)) => return Err(error),
+        Err(TransferError::Sender(error)) => return Err(error),
         // If the receiver has stopped reading, its reply contains the reason.
-        Err(Broken::Taker(error)) => Some(error),
+        Err(TransferError::Taker(error)) => Some(error),
         Ok(()) => None,
     };
     let said = timeout(patience, heard).await??;
@@ -78,7 +78,7 @@ where
 
 /// Reads one line. Waiting for the end of the connection could lose the reply if the other side closes the connection
 /// first.
-async fn hear(answer: ReadHalf<impl AsyncRead>) -> io::Result<Vec<u8>> {
+async fn read_reply(answer: ReadHalf<impl AsyncRead>) -> io::Result<Vec<u8>> {
     let mut said = Vec::new();
     BufReader::new(answer).read_until(b'\n', &mut said).await?;
     Ok(said)

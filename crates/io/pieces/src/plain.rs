@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use crate::{
-    Broken, PIECE_BYTES, PieceHeader,
+    PIECE_BYTES, PieceHeader, TransferError,
     file::{ZEROS_READ_MAX, is_zero},
     read_piece,
 };
@@ -21,7 +21,7 @@ pub async fn cut(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     silence: Duration,
-) -> Result<(), Broken> {
+) -> Result<(), TransferError> {
     const WHOLE: usize = PieceHeader::BYTES + PIECE_BYTES;
     let mut both = Vec::<u8>::with_capacity(WHOLE);
     let mut holes = 0;
@@ -31,7 +31,7 @@ pub async fn cut(
         while both.len() < WHOLE {
             let room = (WHOLE - both.len()) as u64;
             let read = timeout(silence, (&mut from).take(room).read_buf(&mut both)).await;
-            if read.map_err(io::Error::from).and_then(|read| read).map_err(Broken::Sender)? == 0 {
+            if read.map_err(io::Error::from).and_then(|read| read).map_err(TransferError::Sender)? == 0 {
                 break;
             }
         }
@@ -43,9 +43,9 @@ pub async fn cut(
         let header = PieceHeader { holes, bytes: u32::try_from(piece.len()).expect("a piece is no longer") };
         both[..PieceHeader::BYTES].copy_from_slice(&header.to_bytes());
         let written = timeout(silence, to.write_all(&both)).await;
-        written.map_err(io::Error::from).and_then(|written| written).map_err(Broken::Taker)?;
+        written.map_err(io::Error::from).and_then(|written| written).map_err(TransferError::Taker)?;
         if header.bytes == 0 {
-            return to.flush().await.map_err(Broken::Taker);
+            return to.flush().await.map_err(TransferError::Taker);
         }
         holes = 0;
     }
@@ -53,7 +53,7 @@ pub async fn cut(
 
 /// Converts a file in pieces to a plain stream including its zeros.
 #[derive(Debug)]
-pub struct Joined<S> {
+pub struct PlainReader<S> {
     from: S,
     silence: Duration,
     /// The last received piece, and the number of all-zero pieces that must still be returned before it.
@@ -62,7 +62,7 @@ pub struct Joined<S> {
     is_over: bool,
 }
 
-impl<S: AsyncRead + Unpin> Joined<S> {
+impl<S: AsyncRead + Unpin> PlainReader<S> {
     /// Creates the stream. It fails if nothing arrives for `silence`.
     pub const fn new(from: S, silence: Duration) -> Self {
         Self { from, silence, piece: Vec::new(), holes: 0, is_over: false }
@@ -106,7 +106,7 @@ mod tests {
         for length in [0, 7, 2 * PIECE_BYTES, 5 * PIECE_BYTES, file.len()] {
             let (near, far) = tokio::io::duplex(4096);
             let joining = async {
-                let (mut joined, mut whole) = (Joined::new(far, SILENCE), Vec::new());
+                let (mut joined, mut whole) = (PlainReader::new(far, SILENCE), Vec::new());
                 while let Some(more) = joined.next().await.expect("it comes") {
                     whole.extend(more);
                 }
@@ -122,6 +122,6 @@ mod tests {
     async fn whoever_sends_nothing_is_given_up() {
         let (_silent, from) = tokio::io::duplex(1);
         let given_up = cut(from, tokio::io::sink(), Duration::from_millis(1)).await;
-        assert!(matches!(given_up, Err(Broken::Sender(error)) if error.kind() == io::ErrorKind::TimedOut));
+        assert!(matches!(given_up, Err(TransferError::Sender(error)) if error.kind() == io::ErrorKind::TimedOut));
     }
 }

@@ -10,10 +10,10 @@
 
 mod authority;
 mod certificate;
+mod credentials;
 mod error;
 mod files;
 mod handover;
-mod held;
 mod identity;
 mod key;
 mod random;
@@ -24,8 +24,8 @@ mod verify;
 
 pub use authority::{Authority, LEEWAY, Validity};
 pub use certificate::{Certificate, Fingerprint};
+pub use credentials::NodeCredentials;
 pub use error::{PkiError, Refusal};
-pub use held::Held;
 pub use identity::NodeIdentity;
 pub use key::{NodeKey, Request};
 pub use random::random;

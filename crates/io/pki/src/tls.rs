@@ -13,8 +13,8 @@ use rustls::{
 };
 
 use crate::{
-    Fingerprint, Held, PkiError, Trust,
-    verify::{Newcomer, Nodes, Purpose},
+    Fingerprint, NodeCredentials, PkiError, Trust,
+    verify::{JoinVerifier, Nodes, Purpose},
 };
 
 /// TLS configurations for both ends of a connection.
@@ -38,17 +38,17 @@ pub fn server_name(node: Uid) -> ServerName<'static> {
 }
 
 /// Creates configurations for connections between members. Both sides are fully verified.
-pub fn peers(trust: &Trust, held: &Held, protocols: &[&[u8]]) -> Result<Side, PkiError> {
+pub fn peers(trust: &Trust, held: &NodeCredentials, protocols: &[&[u8]]) -> Result<Side, PkiError> {
     side(trust, held, Purpose::Peers, protocols)
 }
 
 /// Creates configurations for renewing a certificate. The certificate of the client may have expired or not be valid
 /// yet.
-pub fn renewing(trust: &Trust, held: &Held, protocols: &[&[u8]]) -> Result<Side, PkiError> {
+pub fn renewing(trust: &Trust, held: &NodeCredentials, protocols: &[&[u8]]) -> Result<Side, PkiError> {
     side(trust, held, Purpose::Renewal, protocols)
 }
 
-fn side(trust: &Trust, held: &Held, purpose: Purpose, protocols: &[&[u8]]) -> Result<Side, PkiError> {
+fn side(trust: &Trust, held: &NodeCredentials, purpose: Purpose, protocols: &[&[u8]]) -> Result<Side, PkiError> {
     let provider = provider();
     let nodes = Arc::new(Nodes::new(trust.clone(), purpose, &provider).map_err(PkiError::crypto)?);
     let builder = ServerConfig::builder_with_provider(provider.clone());
@@ -62,7 +62,7 @@ fn side(trust: &Trust, held: &Held, purpose: Purpose, protocols: &[&[u8]]) -> Re
 }
 
 /// Creates the server configuration for new nodes, which do not have a certificate yet.
-pub fn newcomers(held: &Held, protocols: &[&[u8]]) -> Result<Arc<ServerConfig>, PkiError> {
+pub fn newcomers(held: &NodeCredentials, protocols: &[&[u8]]) -> Result<Arc<ServerConfig>, PkiError> {
     let builder = ServerConfig::builder_with_provider(provider());
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(PkiError::crypto)?;
     Ok(finish_server(builder.with_no_client_auth().with_cert_resolver(held.for_servers()), protocols))
@@ -70,13 +70,13 @@ pub fn newcomers(held: &Held, protocols: &[&[u8]]) -> Result<Arc<ServerConfig>, 
 
 /// Creates the client configuration for new nodes that know the fingerprint of the authority from a token.
 pub fn joining(authority: Fingerprint, protocols: &[&[u8]]) -> Result<Arc<ClientConfig>, PkiError> {
-    newcoming(Some(authority), protocols)
+    join_config(Some(authority), protocols)
 }
 
 /// Creates the client configuration for new nodes without a token. The server proves that it has a certificate from the
 /// authority that it presents. A person must then verify the fingerprint of this authority ([`authority_shown`]).
 pub fn asking(protocols: &[&[u8]]) -> Result<Arc<ClientConfig>, PkiError> {
-    newcoming(None, protocols)
+    join_config(None, protocols)
 }
 
 /// Returns the fingerprint of the authority that a peer has sent after its own certificate.
@@ -84,9 +84,9 @@ pub fn authority_shown(shown: &[CertificateDer<'_>]) -> Option<Fingerprint> {
     shown.get(1).map(|authority| Fingerprint::of(authority))
 }
 
-fn newcoming(authority: Option<Fingerprint>, protocols: &[&[u8]]) -> Result<Arc<ClientConfig>, PkiError> {
+fn join_config(authority: Option<Fingerprint>, protocols: &[&[u8]]) -> Result<Arc<ClientConfig>, PkiError> {
     let provider = provider();
-    let verifier = Arc::new(Newcomer::new(authority, &provider));
+    let verifier = Arc::new(JoinVerifier::new(authority, &provider));
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(PkiError::crypto)?;
     let client = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();

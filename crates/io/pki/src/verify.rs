@@ -153,13 +153,13 @@ fn old_tls() -> Error {
 
 /// Verifies a member for a new node, which only knows the fingerprint of the authority from a token.
 #[derive(Debug)]
-pub(crate) struct Newcomer {
+pub(crate) struct JoinVerifier {
     /// Expected authority. With `None`, the presented authority is accepted and reported to the caller.
     authority: Option<Fingerprint>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Newcomer {
+impl JoinVerifier {
     pub(crate) fn new(authority: Option<Fingerprint>, provider: &CryptoProvider) -> Self {
         Self { authority, algorithms: provider.signature_verification_algorithms }
     }
@@ -175,7 +175,7 @@ impl Newcomer {
     }
 }
 
-impl ServerCertVerifier for Newcomer {
+impl ServerCertVerifier for JoinVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -22,7 +22,7 @@ pub(crate) const EVENTS_MAX: usize = 128;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Answer to a command: its result, or the class and description of the error.
-pub(crate) type Answer = Result<Value, (ErrorClass, String)>;
+pub(crate) type CommandResult = Result<Value, (ErrorClass, String)>;
 
 /// A command on its way to the driver. The permit is released when the answer arrives, even if the caller no longer
 /// waits for it.
@@ -31,7 +31,7 @@ pub(crate) struct Request {
     pub(crate) command: String,
     pub(crate) arguments: Value,
     pub(crate) fd: Option<OwnedFd>,
-    pub(crate) answer: oneshot::Sender<Answer>,
+    pub(crate) answer: oneshot::Sender<CommandResult>,
     pub(crate) permit: OwnedSemaphorePermit,
 }
 

@@ -16,7 +16,7 @@ use tokio::{
 use tracing::debug;
 
 use crate::{
-    client::{Answer, Request},
+    client::{CommandResult, Request},
     codec::{self, Decoder, Event, Message},
     connect::{HANDSHAKE_ID, READ_BYTES},
     error::CloseReason,
@@ -24,14 +24,14 @@ use crate::{
 
 /// A command that waits for its answer.
 #[derive(Debug)]
-struct Pending {
-    answer: oneshot::Sender<Answer>,
+struct PendingCommand {
+    answer: oneshot::Sender<CommandResult>,
     _permit: OwnedSemaphorePermit,
 }
 
 /// A command that is being sent.
 #[derive(Debug)]
-struct Outgoing {
+struct OutgoingCommand {
     line: Vec<u8>,
     written: usize,
     fd: Option<OwnedFd>,
@@ -45,8 +45,8 @@ pub struct Driver {
     requests: mpsc::Receiver<Request>,
     events: broadcast::Sender<Event>,
     /// Limited by the permits in the entries.
-    pending: BTreeMap<u64, Pending>,
-    outgoing: Option<Outgoing>,
+    pending: BTreeMap<u64, PendingCommand>,
+    outgoing: Option<OutgoingCommand>,
     last_id: u64,
 }
 
@@ -86,8 +86,8 @@ impl Driver {
     fn take(&mut self, request: Request) {
         self.last_id += 1;
         let line = codec::encode(&request.command, &request.arguments, self.last_id);
-        self.pending.insert(self.last_id, Pending { answer: request.answer, _permit: request.permit });
-        self.outgoing = Some(Outgoing { line, written: 0, fd: request.fd });
+        self.pending.insert(self.last_id, PendingCommand { answer: request.answer, _permit: request.permit });
+        self.outgoing = Some(OutgoingCommand { line, written: 0, fd: request.fd });
     }
 
     fn read(&mut self) -> Result<(), CloseReason> {
@@ -134,7 +134,7 @@ impl Driver {
         Ok(())
     }
 
-    fn answer(&mut self, id: Option<u64>, answer: Answer) {
+    fn answer(&mut self, id: Option<u64>, answer: CommandResult) {
         match id.and_then(|id| self.pending.remove(&id)) {
             // Sending fails if the caller no longer waits for the answer.
             Some(pending) => drop(pending.answer.send(answer)),
@@ -143,7 +143,7 @@ impl Driver {
     }
 }
 
-impl Outgoing {
+impl OutgoingCommand {
     fn send(&self, stream: &UnixStream) -> io::Result<usize> {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use uuid::Uuid;
 
 use crate::{
-    machine::Machine,
+    state_machine::Machine,
     store::Store,
     types::{Entry, LogId, Membership, Reply, Snapshot, SnapshotMeta, StorageError, StorageIo, Types},
 };
@@ -89,11 +89,11 @@ impl<M: Machine> Applier<M> {
         let (home, back) = oneshot::channel();
         let mut applier =
             Self { replica: Mutex::new(Some(replica)), home: Some(home), store, bytes_max, is_large, applied };
-        applier.tell_applied();
+        applier.publish_applied();
         (applier, back)
     }
 
-    fn tell_applied(&mut self) {
+    fn publish_applied(&mut self) {
         let applied = self.replica().applied.map_or(0, |log_id| log_id.index);
         self.applied.send_replace(applied);
     }
@@ -139,7 +139,7 @@ impl<M: Machine> RaftStateMachine<Types> for Applier<M> {
             replica.bytes = 0;
             self.is_large.notify_one();
         }
-        self.tell_applied();
+        self.publish_applied();
         Ok(replies)
     }
 
@@ -164,7 +164,7 @@ impl<M: Machine> RaftStateMachine<Types> for Applier<M> {
         // Write to disk first: after a crash, a machine must not be ahead of its stored log.
         self.store.save_snapshot(meta.clone(), &image).await.map_err(|error| failed(AnyError::error(error)))?;
         self.replica().restore(meta, &image).map_err(|reason| failed(AnyError::error(reason)))?;
-        self.tell_applied();
+        self.publish_applied();
         Ok(())
     }
 

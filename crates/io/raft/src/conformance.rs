@@ -9,8 +9,8 @@ use tokio::sync::watch;
 
 use crate::{
     applier::{Applier, Replica},
-    machine::Machine,
-    store::{Log, Place, SYSTEM_VFS, Store},
+    state_machine::Machine,
+    store::{Log, LogLocation, SYSTEM_VFS, Store},
     types::{StorageError, Types, Voter},
 };
 
@@ -49,7 +49,7 @@ impl StoreBuilder<Types, Log, Applier<Counter>, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, Log, Applier<Counter>), StorageError> {
         let directory = tempfile::tempdir().expect("a directory");
         let place =
-            Place { vfs: SYSTEM_VFS.to_owned(), directory: directory.path().to_owned(), node: Uid::from_u128(1) };
+            LogLocation { vfs: SYSTEM_VFS.to_owned(), directory: directory.path().to_owned(), node: Uid::from_u128(1) };
         let (store, recovered) = Store::open(place).await.expect("a new store");
         store.assume_covered();
         let log = Log::new(store.clone(), &recovered, Voter(Uid::from_u128(1)));

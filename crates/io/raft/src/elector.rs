@@ -24,8 +24,8 @@ use openraft::ServerState;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    frame::{Answer, Question},
-    links::{Heard, Links},
+    frame::{Answer, RequestBody},
+    links::{ContactState, Links},
     network::Network,
     options::Options,
     pace::Pace,
@@ -129,7 +129,7 @@ impl Elector {
         }
         if !leads {
             self.links().lock().silent = false;
-            self.put_off();
+            self.postpone_election();
         }
         if Instant::now() < self.deadline {
             return Ok(());
@@ -138,7 +138,7 @@ impl Elector {
     }
 
     /// Postpones the next election if this node still hears its leader.
-    fn put_off(&mut self) {
+    fn postpone_election(&mut self) {
         let heard = self.links().lock().leader;
         if let Some(heard) = heard.filter(|heard| heard.elapsed() < self.lease) {
             let least = heard + self.lease.mul_f64(1.3) * self.pace.factor();
@@ -225,7 +225,7 @@ impl Elector {
 
     /// Asks a voter whether it would vote for this node. The error says why it would not.
     async fn poll(&self, voter: Uid, last: Option<LogId>) -> Result<Uid, String> {
-        let asked = self.network.ask(voter, Question::Poll { last }, self.lease);
+        let asked = self.network.ask(voter, RequestBody::Poll { last }, self.lease);
         match tokio::time::timeout(self.lease, asked).await {
             Ok(Ok(Answer::Poll)) => Ok(voter),
             Ok(Ok(other)) => Err(format!("node {voter} gave an unexpected answer: {other:?}")),
@@ -262,7 +262,7 @@ impl Elector {
 /// Checks whether this voter would vote for a candidate whose log ends at `last`. `own` is the end of this voter's log.
 pub(crate) fn check_vote(
     leads: bool,
-    heard: &Heard,
+    heard: &ContactState,
     lease: Duration,
     own: Option<LogId>,
     last: Option<LogId>,

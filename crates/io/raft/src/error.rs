@@ -233,18 +233,18 @@ impl OpenError {
 }
 
 /// Reason for which the log is not available at the moment.
-pub(crate) enum Closed {
+pub(crate) enum UnavailableReason {
     Failed(String),
     Ended,
 }
 
 macro_rules! from_closed {
     ($($error:ident),*) => {$(
-        impl From<Closed> for $error {
-            fn from(closed: Closed) -> Self {
+        impl From<UnavailableReason> for $error {
+            fn from(closed: UnavailableReason) -> Self {
                 match closed {
-                    Closed::Failed(reason) => Self::Failed(reason),
-                    Closed::Ended => Self::Ended,
+                    UnavailableReason::Failed(reason) => Self::Failed(reason),
+                    UnavailableReason::Ended => Self::Ended,
                 }
             }
         }

@@ -14,11 +14,11 @@ use crate::types::{LogId, SnapshotMeta, Types, Vote, Voter, blob};
 pub(crate) struct Request {
     /// Group of the sender.
     pub(crate) group: Uid,
-    pub(crate) body: Question,
+    pub(crate) body: RequestBody,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Question {
+pub(crate) enum RequestBody {
     /// Entries from the leader; without entries, it is a heartbeat.
     Append {
         entries: AppendEntriesRequest<Types>,

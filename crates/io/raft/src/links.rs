@@ -12,14 +12,14 @@ use tokio::{sync::Notify, time::Instant};
 /// Shared record of contacts with other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
-    heard: Mutex<Heard>,
-    /// Notified when a node was added to [`Heard::waiting`].
+    heard: Mutex<ContactState>,
+    /// Notified when a node was added to [`ContactState::waiting`].
     hurried: Notify,
 }
 
 /// State of this node's contacts with other nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct ContactState {
     /// Group of this node.
     pub(crate) group: Option<Uid>,
     /// Whether this node joined its group as a learner, and no leader has addressed it as a voter since. The log that
@@ -48,7 +48,7 @@ pub(crate) struct Heard {
 }
 
 impl Links {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Heard> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ContactState> {
         self.heard.lock()
     }
 
@@ -71,7 +71,7 @@ impl Links {
     }
 }
 
-impl Heard {
+impl ContactState {
     /// Returns whether this node has heard a leader within the lease.
     pub(crate) fn hears_leader(&self, lease: Duration) -> bool {
         self.leader.is_some_and(|heard| heard.elapsed() < lease)

@@ -15,7 +15,7 @@ use openraft::{
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    frame::{self, Answer, Piece, Question, Request},
+    frame::{self, Answer, Piece, Request, RequestBody},
     links::Links,
     store::Durable,
     transport::{AnyTransport, Unreachable},
@@ -30,7 +30,7 @@ const STORED_WAIT_SHARE: u32 = 4;
 /// also contain the commit index, and such a message costs both nodes as much as entries do.
 const COMMITTED_PAUSE: Duration = Duration::from_millis(5);
 
-type Failed<E = openraft::error::Infallible> = RPCError<Voter, EmptyNode, RaftError<Voter, E>>;
+type RpcFailure<E = openraft::error::Infallible> = RPCError<Voter, EmptyNode, RaftError<Voter, E>>;
 
 /// Connections to all other nodes.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// Sends a request to a node, and records its response time.
-    pub(crate) async fn ask(&self, to: Uid, body: Question, limit: Duration) -> Result<Answer, Unreachable> {
+    pub(crate) async fn ask(&self, to: Uid, body: RequestBody, limit: Duration) -> Result<Answer, Unreachable> {
         let group = self.links.lock().group.ok_or_else(|| Unreachable("this node has no group".into()))?;
         let frame = frame::encode(&Request { group, body }).map_err(Unreachable)?;
         let asked = Instant::now();
@@ -58,22 +58,22 @@ impl Network {
 }
 
 /// Creates connections to other nodes, for one run of the openraft core.
-pub(crate) struct Lines {
+pub(crate) struct ConnectionFactory {
     pub(crate) network: Network,
     /// Position up to which the log is on this node's disk.
     pub(crate) durable: Durable,
 }
 
-impl RaftNetworkFactory<Types> for Lines {
-    type Network = Line;
+impl RaftNetworkFactory<Types> for ConnectionFactory {
+    type Network = PeerConnection;
 
-    async fn new_client(&mut self, target: Voter, _node: &EmptyNode) -> Line {
-        Line { to: target.0, network: self.network.clone(), durable: self.durable.clone(), told: None }
+    async fn new_client(&mut self, target: Voter, _node: &EmptyNode) -> PeerConnection {
+        PeerConnection { to: target.0, network: self.network.clone(), durable: self.durable.clone(), told: None }
     }
 }
 
 /// Connection to one other node.
-pub(crate) struct Line {
+pub(crate) struct PeerConnection {
     to: Uid,
     network: Network,
     durable: Durable,
@@ -81,7 +81,7 @@ pub(crate) struct Line {
     told: Option<(LogId, Instant)>,
 }
 
-impl Line {
+impl PeerConnection {
     /// Delays a message that contains only the commit index if the last one was sent a moment ago. Returns whether new
     /// entries are available, which contain the commit index too. In this case, the message is not needed.
     async fn is_overtaken(&self, message: &AppendEntriesRequest<Types>) -> bool {
@@ -104,10 +104,10 @@ impl Line {
     }
 
     /// Sends a request as leader, unless this node has stopped sending.
-    async fn say(
+    async fn send_as_leader(
         &self,
         limit: Duration,
-        body: impl FnOnce(bool, Option<u64>) -> Question,
+        body: impl FnOnce(bool, Option<u64>) -> RequestBody,
     ) -> Result<Answer, Unreachable> {
         let (silent, learner, quorum) = {
             let heard = self.network.links.lock();
@@ -123,25 +123,25 @@ impl Line {
     }
 }
 
-fn unreachable<E: std::error::Error>(reason: &Unreachable) -> Failed<E> {
+fn unreachable<E: std::error::Error>(reason: &Unreachable) -> RpcFailure<E> {
     RPCError::Unreachable(openraft::error::Unreachable::new(&AnyError::error(&reason.0)))
 }
 
 /// Creates the error for a node that is late. Unlike an unreachable node, it is contacted again without a delay.
-fn late<E: std::error::Error>(reason: &Unreachable) -> Failed<E> {
+fn late<E: std::error::Error>(reason: &Unreachable) -> RpcFailure<E> {
     RPCError::Network(openraft::error::NetworkError::new(&AnyError::error(&reason.0)))
 }
 
-fn unexpected<E: std::error::Error>(answer: &Answer) -> Failed<E> {
+fn unexpected<E: std::error::Error>(answer: &Answer) -> RpcFailure<E> {
     unreachable(&Unreachable(format!("an unexpected answer: {answer:?}")))
 }
 
-impl RaftNetwork<Types> for Line {
+impl RaftNetwork<Types> for PeerConnection {
     async fn append_entries(
         &mut self,
         mut entries: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Voter>, Failed> {
+    ) -> Result<AppendEntriesResponse<Voter>, RpcFailure> {
         if entries.entries.is_empty() && self.is_overtaken(&entries).await {
             return Ok(AppendEntriesResponse::Success);
         }
@@ -150,9 +150,9 @@ impl RaftNetwork<Types> for Line {
         let wait = if entries.entries.is_empty() { self.network.heartbeat / STORED_WAIT_SHARE } else { Duration::ZERO };
         entries.leader_commit = self.durable.as_far_as(entries.leader_commit, wait).await;
         let committed = entries.leader_commit;
-        let append = |learner, quorum_age_ms| Question::Append { entries, learner, quorum_age_ms };
+        let append = |learner, quorum_age_ms| RequestBody::Append { entries, learner, quorum_age_ms };
         let (limit, asked) = (self.patience(option.hard_ttl()), Instant::now());
-        let answer = self.say(limit, append).await;
+        let answer = self.send_as_leader(limit, append).await;
         let is_late = answer.is_err() && asked.elapsed() >= limit;
         if is_late {
             self.network.links.lock().lags.insert(self.to, limit);
@@ -172,11 +172,11 @@ impl RaftNetwork<Types> for Line {
         &mut self,
         request: InstallSnapshotRequest<Types>,
         option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<Voter>, Failed<InstallSnapshotError>> {
+    ) -> Result<InstallSnapshotResponse<Voter>, RpcFailure<InstallSnapshotError>> {
         let InstallSnapshotRequest { vote, meta, offset, data, done } = request;
         let piece = Piece { vote, meta, offset, data, done };
-        let snapshot = |learner, _age| Question::Snapshot { piece, learner };
-        match self.say(option.hard_ttl(), snapshot).await.map_err(|error| unreachable(&error))? {
+        let snapshot = |learner, _age| RequestBody::Snapshot { piece, learner };
+        match self.send_as_leader(option.hard_ttl(), snapshot).await.map_err(|error| unreachable(&error))? {
             Answer::Snapshot(vote) => Ok(InstallSnapshotResponse { vote }),
             Answer::Mismatch(mismatch) => {
                 let mismatch = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
@@ -186,8 +186,12 @@ impl RaftNetwork<Types> for Line {
         }
     }
 
-    async fn vote(&mut self, request: VoteRequest<Voter>, option: RPCOption) -> Result<VoteResponse<Voter>, Failed> {
-        let answer = self.network.ask(self.to, Question::Vote(request), option.hard_ttl()).await;
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Voter>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Voter>, RpcFailure> {
+        let answer = self.network.ask(self.to, RequestBody::Vote(request), option.hard_ttl()).await;
         match answer.map_err(|error| unreachable(&error))? {
             Answer::Vote(answer) => Ok(answer),
             other => Err(unexpected(&other)),

@@ -18,12 +18,12 @@ use crate::{
     applier::{Applier, Replica},
     elector::Elector,
     error::{FoundError, OpenError},
-    machine::Machine,
-    network::{Lines, Network},
+    network::{ConnectionFactory, Network},
     options::Options,
-    serve::Desk,
+    serve::RunningCore,
+    state_machine::Machine,
     status::{Role, Status, status_of},
-    store::{Log, Place, Recovered, Store},
+    store::{Log, LogLocation, RecoveredState, Store},
     types::{Core, LogId, Membership, SnapshotMeta, Voter},
 };
 
@@ -46,7 +46,7 @@ const MESSAGE_ENTRIES_MAX: u64 = 512;
 const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// Request to the task.
-pub(crate) enum Order {
+pub(crate) enum NodeCommand {
     Found { image: Option<Vec<u8>>, done: oneshot::Sender<Result<(), FoundError>> },
     Forget { done: oneshot::Sender<Result<(), FoundError>> },
     End { done: oneshot::Sender<()> },
@@ -58,7 +58,7 @@ pub(crate) enum State {
     /// The store is open, and openraft is starting.
     Starting,
     /// Openraft is running.
-    Running(Desk),
+    Running(RunningCore),
     /// The store has failed for this reason.
     Failed(String),
     #[default]
@@ -66,15 +66,15 @@ pub(crate) enum State {
 }
 
 /// An open store with the data recovered from it.
-pub(crate) type Opened = (Store, Recovered);
+pub(crate) type OpenStore = (Store, RecoveredState);
 
 /// Task that owns this node's part of the group.
 pub(crate) struct Node<M: Machine> {
     pub(crate) options: Arc<Options>,
-    pub(crate) place: Place,
+    pub(crate) place: LogLocation,
     pub(crate) network: Network,
     pub(crate) replica: Option<Replica<M>>,
-    pub(crate) orders: mpsc::Receiver<Order>,
+    pub(crate) orders: mpsc::Receiver<NodeCommand>,
     pub(crate) state: watch::Sender<State>,
     pub(crate) status: watch::Sender<Status>,
     /// Index of the last applied entry.
@@ -83,8 +83,8 @@ pub(crate) struct Node<M: Machine> {
 
 impl<M: Machine> Node<M> {
     /// Runs until it is told to stop.
-    pub(crate) async fn run(mut self, first: Opened) {
-        let mut opened: Result<Opened, OpenError> = Ok(first);
+    pub(crate) async fn run(mut self, first: OpenStore) {
+        let mut opened: Result<OpenStore, OpenError> = Ok(first);
         let mut pause = PAUSE_MIN;
         loop {
             let began = Instant::now();
@@ -136,11 +136,11 @@ impl<M: Machine> Node<M> {
                 Ok(Some(order)) => order,
             };
             match order {
-                Order::Found { done, .. } | Order::Forget { done } => {
-                    tell(done, Err(FoundError::Failed(reason.clone())));
+                NodeCommand::Found { done, .. } | NodeCommand::Forget { done } => {
+                    send_result(done, Err(FoundError::Failed(reason.clone())));
                 }
-                Order::End { done } => {
-                    tell(done, ());
+                NodeCommand::End { done } => {
+                    send_result(done, ());
                     return ControlFlow::Break(());
                 }
             }
@@ -149,7 +149,7 @@ impl<M: Machine> Node<M> {
 
     /// Runs openraft on an open store until it stops. Returns `Break` if the node must stop, `Continue(None)` if
     /// openraft must run again after a request, and `Continue(Some(reason))` after a failure.
-    async fn serve(&mut self, (store, recovered): Opened) -> ControlFlow<(), Option<String>> {
+    async fn serve(&mut self, (store, recovered): OpenStore) -> ControlFlow<(), Option<String>> {
         self.state.send_replace(State::Starting);
         let Some(mut replica) = self.replica.take() else { return ControlFlow::Continue(None) };
         if let Some((meta, image)) = &recovered.snapshot
@@ -180,15 +180,15 @@ impl<M: Machine> Node<M> {
             Arc::clone(&is_large),
             self.applied.clone(),
         );
-        let lines = Lines { network: self.network.clone(), durable: log.durable().clone() };
+        let lines = ConnectionFactory { network: self.network.clone(), durable: log.durable().clone() };
         let last_word = log.clone();
         let core = Core::new(me, Arc::new(self.config()), lines, log.clone(), applier).await;
         let (ended, order) = match core {
             Err(error) => (ControlFlow::Continue(Some(error.to_string())), None),
             Ok(core) => {
                 let links = Arc::clone(&self.network.links);
-                let desk = Desk { core, log, store: store.clone(), links, lease: self.options.lease };
-                self.attend(&desk, &is_large).await
+                let desk = RunningCore { core, log, store: store.clone(), links, lease: self.options.lease };
+                self.monitor_core(&desk, &is_large).await
             }
         };
         self.replica = match tokio::time::timeout(END_LIMIT, back).await {
@@ -204,7 +204,11 @@ impl<M: Machine> Node<M> {
     }
 
     /// Monitors a running core. Returns the reason for which it was stopped, and the request that stopped it.
-    async fn attend(&mut self, desk: &Desk, is_large: &Notify) -> (ControlFlow<(), Option<String>>, Option<Order>) {
+    async fn monitor_core(
+        &mut self,
+        desk: &RunningCore,
+        is_large: &Notify,
+    ) -> (ControlFlow<(), Option<String>>, Option<NodeCommand>) {
         let elector = Elector::new(desk.core.clone(), self.network.clone(), desk.log.clone(), &self.options);
         let mut elections = std::pin::pin!(elector.run());
         let (mut standing, mut numbers) = (desk.core.server_metrics(), desk.core.data_metrics());
@@ -242,9 +246,9 @@ impl<M: Machine> Node<M> {
                 }
                 order = self.orders.recv() => match order {
                     None => break (ControlFlow::Break(()), None),
-                    Some(Order::Found { done, .. }) if self.network.links.lock().group.is_some() => {
+                    Some(NodeCommand::Found { done, .. }) if self.network.links.lock().group.is_some() => {
                         let group = self.network.links.lock().group.unwrap_or_else(|| Uid::from_u128(0));
-                        tell(done, Err(FoundError::Founded(group)));
+                        send_result(done, Err(FoundError::Founded(group)));
                     }
                     Some(order) => break (ControlFlow::Continue(None), Some(order)),
                 },
@@ -257,7 +261,7 @@ impl<M: Machine> Node<M> {
     }
 
     /// Publishes the status of the core.
-    fn observe(&self, desk: &Desk) {
+    fn observe(&self, desk: &RunningCore) {
         let metrics = desk.core.metrics().borrow().clone();
         let status = {
             let mut heard = self.network.links.lock();
@@ -275,14 +279,14 @@ impl<M: Machine> Node<M> {
     }
 
     /// Executes the request that required openraft to stop.
-    async fn finish(&mut self, store: &Store, order: Option<Order>) -> Option<ControlFlow<(), Option<String>>> {
+    async fn finish(&mut self, store: &Store, order: Option<NodeCommand>) -> Option<ControlFlow<(), Option<String>>> {
         match order? {
-            Order::Found { image, done } => {
+            NodeCommand::Found { image, done } => {
                 self.state.send_replace(State::Starting);
                 let founded = self.found(store, image).await;
-                tell(done, founded);
+                send_result(done, founded);
             }
-            Order::Forget { done } => {
+            NodeCommand::Forget { done } => {
                 self.state.send_replace(State::Starting);
                 let forgotten = store.run(|disk| disk.forget()).await;
                 if forgotten.is_ok()
@@ -290,11 +294,11 @@ impl<M: Machine> Node<M> {
                 {
                     (replica.applied, replica.membership) = (None, Membership::default());
                 }
-                tell(done, forgotten.map_err(|error| FoundError::Failed(error.to_string())));
+                send_result(done, forgotten.map_err(|error| FoundError::Failed(error.to_string())));
             }
-            Order::End { done } => {
+            NodeCommand::End { done } => {
                 store.clone().close().await;
-                tell(done, ());
+                send_result(done, ());
                 return Some(ControlFlow::Break(()));
             }
         }
@@ -353,12 +357,12 @@ impl<M: Machine> Node<M> {
 }
 
 /// Opens the store for the first time.
-pub(crate) async fn open(place: &Place) -> Result<Opened, OpenError> {
+pub(crate) async fn open(place: &LogLocation) -> Result<OpenStore, OpenError> {
     Store::open(place.clone()).await
 }
 
 /// Sends the result. The receiver may no longer exist.
-fn tell<T>(done: oneshot::Sender<T>, answer: T) {
+fn send_result<T>(done: oneshot::Sender<T>, answer: T) {
     if done.send(answer).is_err() {
         tracing::debug!("the requester no longer waits for the result");
     }

@@ -24,17 +24,17 @@ use tokio::{
 
 use crate::{
     applier::Replica,
-    error::{ChangeError, Closed, FoundError, OpenError, ProposeError, ReadError},
+    error::{ChangeError, FoundError, OpenError, ProposeError, ReadError, UnavailableReason},
     links::Links,
-    machine::Machine,
     network::Network,
-    node::{self, Node, Order, State},
+    node::{self, Node, NodeCommand, State},
     options::Options,
-    serve::{self, Desk},
+    serve::{self, RunningCore},
+    state_machine::Machine,
     status::{Role, Status},
-    store::{Place, SYSTEM_VFS},
+    store::{LogLocation, SYSTEM_VFS},
     transport::{AnyTransport, Transport},
-    types::{Command, Taken, Types, Voter},
+    types::{AppendFlag, Command, Types, Voter},
 };
 
 /// Maximum number of concurrent proposals. Others wait. Callers batch their changes, so a few proposals keep the disk
@@ -69,7 +69,7 @@ pub struct Raft<M: Machine> {
 struct Shared {
     options: Arc<Options>,
     network: Network,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<NodeCommand>,
     state: watch::Receiver<State>,
     status: watch::Receiver<Status>,
     applied: watch::Receiver<u64>,
@@ -118,7 +118,7 @@ impl<M: Machine> Raft<M> {
         if options.lease < options.heartbeat * 2 {
             return Err(OpenError::Times);
         }
-        let place = Place { vfs: vfs.to_owned(), directory: options.directory.clone(), node: options.node };
+        let place = LogLocation { vfs: vfs.to_owned(), directory: options.directory.clone(), node: options.node };
         let opened = node::open(&place).await?;
         let options = Arc::new(options);
         let links = Arc::new(Links::default());
@@ -173,7 +173,7 @@ impl<M: Machine> Raft<M> {
     /// # Errors
     /// [`FoundError::Founded`] if the node already belongs to a group; see [`Raft::forget`].
     pub async fn found(&self, image: Option<Vec<u8>>) -> Result<(), FoundError> {
-        self.order(|done| Order::Found { image, done }).await?;
+        self.order(|done| NodeCommand::Found { image, done }).await?;
         let mut status = self.status();
         let leads = status.wait_for(|status| status.is_leader() || matches!(status.role, Role::Failed(_)));
         drop(timeout(FIRST_ELECTION_LIMIT, leads).await);
@@ -187,12 +187,12 @@ impl<M: Machine> Raft<M> {
     /// # Errors
     /// [`FoundError::Failed`] if the store fails.
     pub async fn forget(&self) -> Result<(), FoundError> {
-        self.order(|done| Order::Forget { done }).await
+        self.order(|done| NodeCommand::Forget { done }).await
     }
 
     async fn order<T>(
         &self,
-        order: impl FnOnce(oneshot::Sender<Result<T, FoundError>>) -> Order,
+        order: impl FnOnce(oneshot::Sender<Result<T, FoundError>>) -> NodeCommand,
     ) -> Result<T, FoundError> {
         let (done, answer) = oneshot::channel();
         self.shared.orders.send(order(done)).await.map_err(|_ended| FoundError::Ended)?;
@@ -209,7 +209,7 @@ impl<M: Machine> Raft<M> {
     /// [`ProposeError`]. The variant says whether anything was changed.
     pub async fn propose(&self, command: Vec<u8>) -> Result<M::Answer, ProposeError> {
         let _turn = self.shared.proposals.acquire().await.map_err(|_closed| ProposeError::Ended)?;
-        let desk = self.desk().map_err(ProposeError::from)?;
+        let desk = self.running_core().map_err(ProposeError::from)?;
         if self.shared.yielding.load(Ordering::Acquire) || desk.links.lock().silent {
             return Err(ProposeError::NotLeader { leader: None });
         }
@@ -218,7 +218,7 @@ impl<M: Machine> Raft<M> {
         if self.shared.status.borrow().voters.len() == 1 && !acp_io_store::has_room(directory) {
             return Err(ProposeError::Full(directory.clone()));
         }
-        let taken = Taken::watched();
+        let taken = AppendFlag::watched();
         let command = Command { bytes: command.into(), taken: taken.clone() };
         let written = timeout(self.shared.options.propose_limit, desk.core.client_write(command)).await;
         let is_taken = taken.is_set();
@@ -252,7 +252,7 @@ impl<M: Machine> Raft<M> {
 
     /// Answers a message from another voter. The caller must have authenticated the sender.
     pub async fn serve(&self, from: Uid, frame: Vec<u8>) -> Vec<u8> {
-        serve::serve(self.desk().ok(), from, &frame).await
+        serve::serve(self.running_core().ok(), from, &frame).await
     }
 
     /// Returns the index of the last applied entry. The status may be slightly older.
@@ -271,7 +271,7 @@ impl<M: Machine> Raft<M> {
     /// # Errors
     /// [`ReadError::NotLeader`] and [`ReadError::NoQuorum`].
     pub async fn read_index(&self) -> Result<u64, ReadError> {
-        let desk = self.desk().map_err(ReadError::from)?;
+        let desk = self.running_core().map_err(ReadError::from)?;
         if desk.links.lock().silent {
             return Err(ReadError::NoQuorum);
         }
@@ -310,7 +310,7 @@ impl<M: Machine> Raft<M> {
     /// # Errors
     /// [`ReadError::Failed`].
     pub async fn unapplied(&self) -> Result<Vec<Vec<u8>>, ReadError> {
-        let desk = self.desk().map_err(ReadError::from)?;
+        let desk = self.running_core().map_err(ReadError::from)?;
         let mut next = self.shared.status.borrow().applied + 1;
         let (mut log, mut commands) = (desk.log.clone(), Vec::new());
         loop {
@@ -390,8 +390,8 @@ impl<M: Machine> Raft<M> {
         voters.iter().find(missing).map_or(Ok(()), |missing| Err(ChangeError::NotLearner(*missing)))
     }
 
-    fn changing(&self) -> Result<Desk, ChangeError> {
-        let desk = self.desk().map_err(ChangeError::from)?;
+    fn changing(&self) -> Result<RunningCore, ChangeError> {
+        let desk = self.running_core().map_err(ChangeError::from)?;
         if self.shared.yielding.load(Ordering::Acquire) {
             return Err(ChangeError::Busy);
         }
@@ -401,18 +401,18 @@ impl<M: Machine> Raft<M> {
     /// Stops this node. The database is closed when this method returns.
     pub async fn shutdown(&self) {
         let (done, ended) = oneshot::channel();
-        if self.shared.orders.send(Order::End { done }).await.is_ok() {
+        if self.shared.orders.send(NodeCommand::End { done }).await.is_ok() {
             // The task may already have stopped by itself.
             drop(ended.await);
         }
     }
 
-    pub(crate) fn desk(&self) -> Result<Desk, Closed> {
+    pub(crate) fn running_core(&self) -> Result<RunningCore, UnavailableReason> {
         match &*self.shared.state.borrow() {
             State::Running(desk) => Ok(desk.clone()),
-            State::Starting => Err(Closed::Failed("the log is being opened".into())),
-            State::Failed(reason) => Err(Closed::Failed(reason.clone())),
-            State::Ended => Err(Closed::Ended),
+            State::Starting => Err(UnavailableReason::Failed("the log is being opened".into())),
+            State::Failed(reason) => Err(UnavailableReason::Failed(reason.clone())),
+            State::Ended => Err(UnavailableReason::Ended),
         }
     }
 
@@ -429,10 +429,10 @@ impl<M: Machine> Raft<M> {
     }
 }
 
-type Changed = Result<ClientWriteResponse<Types>, RaftError<Voter, ClientWriteError<Voter, EmptyNode>>>;
+type MembershipResult = Result<ClientWriteResponse<Types>, RaftError<Voter, ClientWriteError<Voter, EmptyNode>>>;
 
 /// Returns the index of the change.
-fn changed(done: Result<Changed, tokio::time::error::Elapsed>) -> Result<u64, ChangeError> {
+fn changed(done: Result<MembershipResult, tokio::time::error::Elapsed>) -> Result<u64, ChangeError> {
     match done {
         Err(_elapsed) => Err(ChangeError::Unknown("the change did not finish in time".into())),
         Ok(Ok(change)) => Ok(change.log_id.index),

@@ -11,7 +11,7 @@ use openraft::{
 
 use crate::{
     elector::check_vote,
-    frame::{Answer, Piece, Question, Request, decode, encode},
+    frame::{Answer, Piece, Request, RequestBody, decode, encode},
     links::Links,
     store::{Log, Store},
     types::{Core, LogId, Types, Voter},
@@ -22,7 +22,7 @@ const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
 /// State of a running node that is needed to answer requests.
 #[derive(Clone)]
-pub(crate) struct Desk {
+pub(crate) struct RunningCore {
     pub(crate) core: Core,
     pub(crate) log: Log,
     pub(crate) store: Store,
@@ -31,7 +31,7 @@ pub(crate) struct Desk {
 }
 
 /// Answers a message, even if it is invalid.
-pub(crate) async fn serve(desk: Option<Desk>, from: Uid, frame: &[u8]) -> Vec<u8> {
+pub(crate) async fn serve(desk: Option<RunningCore>, from: Uid, frame: &[u8]) -> Vec<u8> {
     let answer = match desk {
         Some(desk) => desk.answer(from, frame).await.unwrap_or_else(Answer::Refused),
         None => Answer::Refused("its log is not open".into()),
@@ -42,16 +42,16 @@ pub(crate) async fn serve(desk: Option<Desk>, from: Uid, frame: &[u8]) -> Vec<u8
     })
 }
 
-impl Desk {
+impl RunningCore {
     async fn answer(&self, from: Uid, frame: &[u8]) -> Result<Answer, String> {
         let Request { group, body } = decode(frame)?;
         self.check_group(from, group, &body).await?;
         match body {
-            Question::Append { entries, quorum_age_ms, .. } => self.append(from, entries, quorum_age_ms).await,
-            Question::Vote(request) => self.vote(from, request).await,
-            Question::Snapshot { piece, .. } => self.snapshot(piece).await,
-            Question::Poll { last } => self.poll(last),
-            Question::Stand => {
+            RequestBody::Append { entries, quorum_age_ms, .. } => self.append(from, entries, quorum_age_ms).await,
+            RequestBody::Vote(request) => self.vote(from, request).await,
+            RequestBody::Snapshot { piece, .. } => self.snapshot(piece).await,
+            RequestBody::Poll { last } => self.poll(last),
+            RequestBody::Stand => {
                 self.check_gives_way(from)?;
                 tracing::info!(%from, "the leader transfers its leadership: this node starts an election");
                 self.core.trigger().elect().await.map_err(|error| error.to_string())?;
@@ -66,10 +66,10 @@ impl Desk {
     ///
     /// A learner answers polls only to its leader. The leader may have made it a voter and lost its majority before it
     /// could tell: it then sends nothing until enough voters grant its poll.
-    async fn check_group(&self, from: Uid, group: Uid, body: &Question) -> Result<(), String> {
+    async fn check_group(&self, from: Uid, group: Uid, body: &RequestBody) -> Result<(), String> {
         let own = self.links.lock().group;
-        let (Question::Append { learner, .. } | Question::Snapshot { learner, .. }) = body else {
-            let is_leaders_poll = matches!(body, Question::Poll { .. })
+        let (RequestBody::Append { learner, .. } | RequestBody::Snapshot { learner, .. }) = body else {
+            let is_leaders_poll = matches!(body, RequestBody::Poll { .. })
                 && self.core.metrics().borrow().current_leader == Some(Voter(from));
             if self.links.lock().learns && !is_leaders_poll {
                 return Err("it is a learner and cannot vote".into());

@@ -7,7 +7,7 @@ use openraft::ServerState;
 use tokio::time::Instant;
 
 use crate::{
-    links::Heard,
+    links::ContactState,
     types::{LogId, Metrics, Voter},
 };
 
@@ -78,7 +78,7 @@ impl Status {
 }
 
 /// Creates the status from openraft's metrics and from the record of contacts.
-pub(crate) fn status_of(metrics: &Metrics, heard: &Heard, committed: Option<LogId>, me: Uid) -> Status {
+pub(crate) fn status_of(metrics: &Metrics, heard: &ContactState, committed: Option<LogId>, me: Uid) -> Status {
     let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
     let membership = metrics.membership_config.membership();
     let leads = metrics.state == ServerState::Leader;
@@ -103,7 +103,7 @@ pub(crate) fn status_of(metrics: &Metrics, heard: &Heard, committed: Option<LogI
     }
 }
 
-fn role_of(metrics: &Metrics, heard: &Heard) -> Role {
+fn role_of(metrics: &Metrics, heard: &ContactState) -> Role {
     match metrics.state {
         _ if heard.group.is_none() => Role::Unfounded,
         ServerState::Learner => Role::Learner,

@@ -17,7 +17,7 @@ use acp_base::Uid;
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub(crate) use self::{
-    disk::{Disk, Recovered},
+    disk::{Disk, RecoveredState},
     durable::Durable,
     log::Log,
 };
@@ -43,7 +43,7 @@ pub(crate) struct Store {
 
 /// Location of a log, and the node to which it belongs.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct LogLocation {
     pub(crate) vfs: CString,
     pub(crate) directory: PathBuf,
     pub(crate) node: Uid,
@@ -51,7 +51,7 @@ pub(crate) struct Place {
 
 impl Store {
     /// Opens the database in a new thread.
-    pub(crate) async fn open(place: Place) -> Result<(Self, Recovered), OpenError> {
+    pub(crate) async fn open(place: LogLocation) -> Result<(Self, RecoveredState), OpenError> {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
         let (opened, opening) = oneshot::channel();
         let thread = thread::Builder::new().name("raft-store".into()).spawn(move || {

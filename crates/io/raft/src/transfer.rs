@@ -10,7 +10,9 @@ use std::time::Duration;
 use acp_base::Uid;
 use tokio::time::timeout;
 
-use crate::{error::TransferError, frame::Question, links::Links, machine::Machine, raft::Raft, status::Status};
+use crate::{
+    error::TransferError, frame::RequestBody, links::Links, raft::Raft, state_machine::Machine, status::Status,
+};
 
 /// Time limit for the other voter to receive the whole log.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
@@ -24,9 +26,9 @@ const STANDS_MAX: u32 = 3;
 
 /// Guard of a transfer. While it exists, this node rejects proposals. After that, it sends again if it is still the
 /// leader.
-struct Yielding<'a>(&'a Links, &'a std::sync::atomic::AtomicBool);
+struct TransferGuard<'a>(&'a Links, &'a std::sync::atomic::AtomicBool);
 
-impl Drop for Yielding<'_> {
+impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
         {
             let mut heard = self.0.lock();
@@ -45,7 +47,7 @@ impl<M: Machine> Raft<M> {
     /// node is still the leader, unless another node was elected.
     pub async fn transfer(&self, to: Uid) -> Result<(), TransferError> {
         let own = self.options().node;
-        let desk = self.desk().map_err(TransferError::from)?;
+        let desk = self.running_core().map_err(TransferError::from)?;
         let mut status = self.status();
         {
             let now = status.borrow();
@@ -59,7 +61,7 @@ impl<M: Machine> Raft<M> {
         if self.yielding().swap(true, std::sync::atomic::Ordering::AcqRel) {
             return Err(TransferError::Busy);
         }
-        let _yielding = Yielding(&desk.links, self.yielding());
+        let _yielding = TransferGuard(&desk.links, self.yielding());
         let holds_all = |status: &Status| {
             status.peers.get(&to).is_some_and(|peer| peer.matched >= status.last_index) || !status.is_leader()
         };
@@ -76,7 +78,7 @@ impl<M: Machine> Raft<M> {
         tokio::time::sleep(lease + self.options().heartbeat / 4).await;
         let has_new = |status: &Status| status.leader.is_some_and(|leader| leader != own);
         for _ in 0..STANDS_MAX {
-            if let Err(error) = self.network().ask(to, Question::Stand, lease).await {
+            if let Err(error) = self.network().ask(to, RequestBody::Stand, lease).await {
                 tracing::warn!(%to, %error, "cannot transfer the leadership");
                 break;
             }

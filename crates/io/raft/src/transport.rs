@@ -28,15 +28,15 @@ pub trait Transport: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<u8>, Unreachable>> + Send;
 }
 
-type Called<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, Unreachable>> + Send + 'a>>;
+type CallFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<u8>, Unreachable>> + Send + 'a>>;
 
 /// Transport without its concrete type.
 pub(crate) trait AnyTransport: Send + Sync + 'static {
-    fn call(&self, to: Uid, frame: Vec<u8>, limit: Duration) -> Called<'_>;
+    fn call(&self, to: Uid, frame: Vec<u8>, limit: Duration) -> CallFuture<'_>;
 }
 
 impl<T: Transport> AnyTransport for T {
-    fn call(&self, to: Uid, frame: Vec<u8>, limit: Duration) -> Called<'_> {
+    fn call(&self, to: Uid, frame: Vec<u8>, limit: Duration) -> CallFuture<'_> {
         Box::pin(Transport::call(self, to, frame, limit))
     }
 }

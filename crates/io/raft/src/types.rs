@@ -40,9 +40,9 @@ impl fmt::Debug for Voter {
 
 /// Records whether a proposal was added to this node's log. After that, it can no longer be reported as not executed.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Taken(Option<Arc<AtomicBool>>);
+pub(crate) struct AppendFlag(Option<Arc<AtomicBool>>);
 
-impl Taken {
+impl AppendFlag {
     pub(crate) fn watched() -> Self {
         Self(Some(Arc::default()))
     }
@@ -63,7 +63,7 @@ impl Taken {
 pub(crate) struct Command {
     pub(crate) bytes: Bytes,
     /// Only set on the node that has proposed the command.
-    pub(crate) taken: Taken,
+    pub(crate) taken: AppendFlag,
 }
 
 impl Serialize for Command {
@@ -75,7 +75,7 @@ impl Serialize for Command {
 impl<'de> Deserialize<'de> for Command {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes: Vec<u8> = blob::deserialize(deserializer)?;
-        Ok(Self { bytes: bytes.into(), taken: Taken::default() })
+        Ok(Self { bytes: bytes.into(), taken: AppendFlag::default() })
     }
 }
 

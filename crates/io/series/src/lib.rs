@@ -13,7 +13,7 @@ mod read;
 mod scale;
 mod store;
 
-pub use read::{Series, Wanted};
+pub use read::{Series, SeriesQuery};
 pub use store::{Sample, Store, StoreError};
 
 /// Resolution and retention of a table, both in seconds.

@@ -9,7 +9,7 @@ use crate::{
 
 /// Parameters of a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct SeriesQuery {
     /// Name of the object, as in [`crate::Sample`].
     pub object: String,
     /// Names of the fields; an empty list selects all.
@@ -36,7 +36,7 @@ pub struct Series {
 impl Store {
     /// Returns the measurements of an object; `None` if there are none. Uses the finest resolution that still covers
     /// the whole time, and combines points until there are at most `points`.
-    pub fn read(&self, wanted: &Wanted, now: u64) -> Result<Option<Series>, StoreError> {
+    pub fn read(&self, wanted: &SeriesQuery, now: u64) -> Result<Option<Series>, StoreError> {
         let Some(known) = find(&self.connection, &wanted.object)? else { return Ok(None) };
         let span = wanted.to.saturating_sub(wanted.from).max(1);
         let has_all = |step: &&Step| wanted.from + step.kept >= now && span / step.seconds <= wanted.points.max(1) * 16;

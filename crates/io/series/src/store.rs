@@ -53,11 +53,11 @@ pub struct Sample {
 pub struct Store {
     pub(crate) connection: Connection,
     /// Cached number and field names of each object.
-    known: HashMap<String, Known>,
+    known: HashMap<String, ObjectEntry>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct ObjectEntry {
     pub(crate) id: i64,
     pub(crate) fields: Vec<String>,
 }
@@ -151,9 +151,9 @@ pub(crate) fn signed(time: u64) -> i64 {
 /// Returns the number and the fields of an object. New fields are added at the end.
 fn place<'a>(
     writing: &Transaction<'_>,
-    all: &'a mut HashMap<String, Known>,
+    all: &'a mut HashMap<String, ObjectEntry>,
     sample: &Sample,
-) -> Result<&'a Known, StoreError> {
+) -> Result<&'a ObjectEntry, StoreError> {
     if !all.contains_key(&sample.object) {
         writing.execute("INSERT OR IGNORE INTO object (name, fields) VALUES (?, '')", [&sample.object])?;
         let found = find(writing, &sample.object)?.unwrap_or_default();
@@ -173,11 +173,11 @@ fn place<'a>(
     Ok(known)
 }
 
-pub(crate) fn find(connection: &Connection, object: &str) -> Result<Option<Known>, StoreError> {
+pub(crate) fn find(connection: &Connection, object: &str) -> Result<Option<ObjectEntry>, StoreError> {
     let mut statement = connection.prepare_cached("SELECT id, fields FROM object WHERE name = ?")?;
     let found = statement.query_row([object], |row| {
         let fields: String = row.get(1)?;
-        Ok(Known { id: row.get(0)?, fields: fields.lines().map(str::to_owned).collect() })
+        Ok(ObjectEntry { id: row.get(0)?, fields: fields.lines().map(str::to_owned).collect() })
     });
     Ok(found.optional()?)
 }

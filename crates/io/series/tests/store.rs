@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use acp_io_series::{STEPS, Sample, Series, Store, StoreError, Wanted};
+use acp_io_series::{STEPS, Sample, Series, SeriesQuery, Store, StoreError};
 
 const BEGIN: u64 = 43_200 * 40_000;
 
@@ -10,8 +10,8 @@ fn sample(value: f64) -> Sample {
     Sample { object: "web".to_owned(), values: vec![("cpu_percent".to_owned(), value)] }
 }
 
-fn wanted(from: u64, to: u64, points: u64) -> Wanted {
-    Wanted { object: "web".to_owned(), fields: Vec::new(), from, to, points }
+fn wanted(from: u64, to: u64, points: u64) -> SeriesQuery {
+    SeriesQuery { object: "web".to_owned(), fields: Vec::new(), from, to, points }
 }
 
 fn cpu(series: &Series) -> Vec<Option<[i64; 2]>> {
@@ -48,7 +48,7 @@ fn what_was_measured_is_read_finely_at_first_and_coarsely_for_long() {
     assert_eq!((hour.step, cpu(&hour)), (600, vec![Some([20, 30]), None, Some([20, 30])]));
     let older = read(BEGIN, BEGIN + 1_800, 10);
     assert_eq!((older.step, cpu(&older)), (900, vec![Some([20, 30]); 2]), "what is fine is kept for a day at most");
-    let unknown = Wanted { object: "nobody".to_owned(), ..wanted(0, 1, 1) };
+    let unknown = SeriesQuery { object: "nobody".to_owned(), ..wanted(0, 1, 1) };
     assert_eq!(store.read(&unknown, now).expect("it reads"), None);
     let pages = std::fs::metadata(&path).expect("it is there").len();
     assert!(pages < 200_000, "{pages} bytes for one object");
@@ -89,7 +89,7 @@ fn an_object_goes_with_its_last_row_and_may_come_back() {
     };
     assert_eq!(names(), ["db", "web"], "one was measured a day later, and one is again");
     store.write(later + 10, &[of("old")]).expect("it writes");
-    let wanted = Wanted { object: "old".to_owned(), ..wanted(later, later + 20, 2) };
+    let wanted = SeriesQuery { object: "old".to_owned(), ..wanted(later, later + 20, 2) };
     let back = store.read(&wanted, later + 20).expect("it reads").expect("it is known");
     assert_eq!(cpu(&back), [None, Some([10, 10])]);
 }
@@ -108,7 +108,7 @@ fn what_cannot_be_written_mixes_up_nobody() {
     let other = Sample { object: "db".to_owned(), values };
     store.write(BEGIN, &[other, sample(20.0)]).expect("there is room again");
     let read = |object: &str| {
-        let wanted = Wanted { object: object.to_owned(), ..wanted(BEGIN, BEGIN + 10, 1) };
+        let wanted = SeriesQuery { object: object.to_owned(), ..wanted(BEGIN, BEGIN + 10, 1) };
         let fields = store.read(&wanted, BEGIN + 10).expect("it reads").expect("it is known").fields;
         let value = |points: &[[Option<f64>; 2]]| points[0][0].map(|value| format!("{value:.0}"));
         fields.into_iter().map(|(name, points)| (name, value(&points).unwrap_or_default())).collect::<Vec<_>>()
@@ -125,7 +125,7 @@ fn fields_come_later_and_a_foreign_file_is_left_alone() {
     store.write(BEGIN, &[sample(1.0)]).expect("it writes");
     let more = Sample { values: vec![("load_1".to_owned(), 2.0)], ..sample(0.0) };
     store.write(BEGIN + STEPS[0].seconds, &[more]).expect("it writes");
-    let wanted = Wanted { fields: vec!["load_1".to_owned()], ..wanted(BEGIN, BEGIN + 20, 10) };
+    let wanted = SeriesQuery { fields: vec!["load_1".to_owned()], ..wanted(BEGIN, BEGIN + 20, 10) };
     let series = store.read(&wanted, BEGIN + 20).expect("it reads").expect("it is known");
     let points: Vec<bool> = series.fields[0].1.iter().map(|[average, _]| average.is_some()).collect();
     assert_eq!(points, [false, true]);

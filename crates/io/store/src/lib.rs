@@ -14,10 +14,10 @@
 
 mod compact;
 mod error;
+mod free_space;
 mod reader;
 mod recover;
 mod reserve;
-mod room;
 mod rows;
 mod schema;
 mod store;
@@ -26,9 +26,9 @@ mod witness;
 mod writer;
 
 pub use error::StoreError;
+pub use free_space::{full_percent, has_room};
 pub use reserve::reserve as reserve_write_ahead_log;
-pub use room::{full_percent, has_room};
-pub use rows::{Anchor, Chain, Page, Recovered, Retention, Row, Snapshot, Verified};
+pub use rows::{Anchor, Chain, Page, RecoveredState, Retention, Row, Snapshot, VerifyReport};
 pub use schema::keep_private;
-pub use store::{Appending, Store};
+pub use store::{PendingAppend, Store};
 pub use wal::inspect as inspect_write_ahead_log;

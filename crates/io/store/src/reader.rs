@@ -8,7 +8,7 @@ use crate::{
     error::StoreError,
     recover::{anchor, base, entry, snapshot},
     rows::{Anchor, Chain, Page, Retention, Snapshot, to_sql},
-    writer::Done,
+    writer::ResultSender,
 };
 
 /// Maximum number of entries per page, and the size in bytes after which a page ends. They limit the memory that a
@@ -20,13 +20,13 @@ const PAGE_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) enum Query {
     /// Reads entries from `from` up to and including `to`.
-    Entries { from: u64, to: u64, done: Done<Page> },
+    Entries { from: u64, to: u64, done: ResultSender<Page> },
     /// Reads the newest snapshot up to this index; `None` if the log begins at its first entry.
-    Before { index: u64, done: Done<Option<Snapshot>> },
+    Before { index: u64, done: ResultSender<Option<Snapshot>> },
     /// Returns the oldest position for which the state is available.
-    Anchor { done: Done<Anchor> },
+    Anchor { done: ResultSender<Anchor> },
     /// Finds the newest entry that may be deleted.
-    Cut { retention: Retention, now_ms: u64, done: Done<Option<Anchor>> },
+    Cut { retention: Retention, now_ms: u64, done: ResultSender<Option<Anchor>> },
 }
 
 /// Processes requests in order until the store is closed.

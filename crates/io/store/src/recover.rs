@@ -4,11 +4,11 @@ use rusqlite::{Connection, OptionalExtension, Row as SqlRow};
 
 use crate::{
     error::StoreError,
-    rows::{Anchor, Chain, Recovered, Row, Snapshot, from_sql, to_sql},
+    rows::{Anchor, Chain, RecoveredState, Row, Snapshot, from_sql, to_sql},
 };
 
 /// Reads the newest snapshot, and verifies the hash chain of all entries after it.
-pub(crate) fn recover(connection: &Connection, chain: Chain) -> Result<Recovered, StoreError> {
+pub(crate) fn recover(connection: &Connection, chain: Chain) -> Result<RecoveredState, StoreError> {
     let snapshot = snapshot(connection, chain, u64::MAX)?;
     let base = base(connection)?;
     let start = match &snapshot {
@@ -19,7 +19,7 @@ pub(crate) fn recover(connection: &Connection, chain: Chain) -> Result<Recovered
         agrees(connection, &start)?;
     }
     let last = verify_after(connection, chain, start)?;
-    Ok(Recovered { snapshot, last })
+    Ok(RecoveredState { snapshot, last })
 }
 
 /// Returns the position before the first stored entry.

@@ -10,7 +10,7 @@ use std::{
     path::Path,
 };
 
-use crate::room;
+use crate::free_space;
 
 /// Size of the preallocated file. SQLite starts a checkpoint after the commit that reaches 1,000 pages. Each page has a
 /// header of 24 bytes.
@@ -33,7 +33,7 @@ pub fn reserve(log: &Path) {
 
 fn write(log: &Path) -> io::Result<()> {
     let mut file = File::options().write(true).create(true).truncate(false).mode(0o600).open(log)?;
-    let is_spare = log.parent().is_none_or(|directory| room::free_bytes(directory) >= ROOM_LEFT * BYTES);
+    let is_spare = log.parent().is_none_or(|directory| free_space::free_bytes(directory) >= ROOM_LEFT * BYTES);
     if file.metadata()?.len() > 0 || !is_spare {
         return Ok(());
     }

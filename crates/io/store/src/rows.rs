@@ -42,7 +42,7 @@ pub struct Snapshot {
 
 /// Verified content of a store when it is opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredState {
     /// Newest snapshot.
     pub snapshot: Option<Snapshot>,
     /// Last entry; index 0 in an empty store.
@@ -69,7 +69,7 @@ pub struct Retention {
 
 /// Result of verifying the whole log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifyReport {
     /// First stored entry; greater than `last` if there are none.
     pub first: u64,
     /// Last valid entry.

@@ -16,10 +16,10 @@ use crate::{
     error::StoreError,
     reader::{self, Query},
     recover::{agrees_if_kept, follow, recover},
-    rows::{Anchor, Chain, Page, Recovered, Retention, Row, Snapshot, Verified},
+    rows::{Anchor, Chain, Page, RecoveredState, Retention, Row, Snapshot, VerifyReport},
     schema, wal,
     witness::{self, Witness},
-    writer::{Command, Done, Writer},
+    writer::{Command, ResultSender, Writer},
 };
 
 /// Maximum number of queued requests per thread. There are only a few callers, and a longer queue would only hide a
@@ -50,7 +50,7 @@ impl Store {
     /// [`StoreError::Newer`] and [`StoreError::Foreign`] if the database was written by another version or program, the
     /// data-loss variants if it is corrupted, and errors of the operating system. The files of a rejected database are
     /// not changed.
-    pub fn open(directory: &Path, chain: Chain) -> Result<(Self, Recovered), StoreError> {
+    pub fn open(directory: &Path, chain: Chain) -> Result<(Self, RecoveredState), StoreError> {
         Self::open_through(schema::SYSTEM_VFS, directory, chain)
     }
 
@@ -59,7 +59,7 @@ impl Store {
     ///
     /// # Errors
     /// Same as [`Store::open`].
-    pub fn open_through(vfs: &CStr, directory: &Path, chain: Chain) -> Result<(Self, Recovered), StoreError> {
+    pub fn open_through(vfs: &CStr, directory: &Path, chain: Chain) -> Result<(Self, RecoveredState), StoreError> {
         std::fs::create_dir_all(directory).map_err(StoreError::io("create the database's directory"))?;
         wal::inspect(&directory.join(schema::FILE), &directory.join(schema::LOG_FILE))?;
         let witnessed = witness::read(directory, chain)?;
@@ -79,7 +79,7 @@ impl Store {
         directory: &Path,
         chain: Chain,
         (writer, reader): (Connection, Connection),
-        recovered: &Recovered,
+        recovered: &RecoveredState,
     ) -> Result<Self, StoreError> {
         let (commands, command_queue) = mpsc::channel(QUEUE_MAX);
         let (queries, query_queue) = mpsc::channel(QUEUE_MAX);
@@ -115,8 +115,8 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Closed`].
-    pub async fn begin_append(&self, rows: Vec<Row>) -> Result<Appending, StoreError> {
-        self.begin(|done| Command::Append { rows, done }).await.map(Appending)
+    pub async fn begin_append(&self, rows: Vec<Row>) -> Result<PendingAppend, StoreError> {
+        self.begin(|done| Command::Append { rows, done }).await.map(PendingAppend)
     }
 
     /// Stores the reasons for which entries were rejected.
@@ -204,7 +204,7 @@ impl Store {
     ///
     /// # Errors
     /// Errors of the disk. An invalid chain is not an error but part of the result.
-    pub async fn verify(&self) -> Result<Verified, StoreError> {
+    pub async fn verify(&self) -> Result<VerifyReport, StoreError> {
         let mut attempts = 0;
         loop {
             match self.verify_once().await {
@@ -228,19 +228,19 @@ impl Store {
         files.iter().filter_map(|file| std::fs::metadata(file).ok()).map(|metadata| metadata.len()).sum()
     }
 
-    async fn verify_once(&self) -> Result<Verified, StoreError> {
+    async fn verify_once(&self) -> Result<VerifyReport, StoreError> {
         let base = self.base().await?;
         let first = base.index + 1;
         let mut last = base;
         loop {
             let page = self.read(last.index + 1, u64::MAX).await?;
             if page.rows.is_empty() {
-                return Ok(Verified { first, last, broken_at: None });
+                return Ok(VerifyReport { first, last, broken_at: None });
             }
             for row in page.rows {
                 match follow(self.chain, last, &row) {
                     Ok(next) => last = next,
-                    Err(_broken) => return Ok(Verified { first, last, broken_at: Some(last.index + 1) }),
+                    Err(_broken) => return Ok(VerifyReport { first, last, broken_at: Some(last.index + 1) }),
                 }
             }
         }
@@ -250,18 +250,21 @@ impl Store {
         self.read(u64::MAX, u64::MAX).await.map(|page| page.base)
     }
 
-    async fn query<T>(&self, query: impl FnOnce(Done<T>) -> Query) -> Result<T, StoreError> {
+    async fn query<T>(&self, query: impl FnOnce(ResultSender<T>) -> Query) -> Result<T, StoreError> {
         let (done, answer) = oneshot::channel();
         let queries = self.queries.as_ref().ok_or(StoreError::Closed)?;
         queries.send(query(done)).await.map_err(|_unsent| StoreError::Closed)?;
         answer.await.map_err(|_ended| StoreError::Closed)?
     }
 
-    async fn command<T>(&self, command: impl FnOnce(Done<T>) -> Command) -> Result<T, StoreError> {
+    async fn command<T>(&self, command: impl FnOnce(ResultSender<T>) -> Command) -> Result<T, StoreError> {
         self.begin(command).await?.await.map_err(|_ended| StoreError::Closed)?
     }
 
-    async fn begin<T>(&self, command: impl FnOnce(Done<T>) -> Command) -> Result<Answer<T>, StoreError> {
+    async fn begin<T>(
+        &self,
+        command: impl FnOnce(ResultSender<T>) -> Command,
+    ) -> Result<ResultReceiver<T>, StoreError> {
         let (done, answer) = oneshot::channel();
         let commands = self.commands.as_ref().ok_or(StoreError::Closed)?;
         commands.send(command(done)).await.map_err(|_unsent| StoreError::Closed)?;
@@ -269,13 +272,13 @@ impl Store {
     }
 }
 
-type Answer<T> = oneshot::Receiver<Result<T, StoreError>>;
+type ResultReceiver<T> = oneshot::Receiver<Result<T, StoreError>>;
 
 /// An append in progress. It continues even if this value is dropped.
 #[derive(Debug)]
-pub struct Appending(Answer<()>);
+pub struct PendingAppend(ResultReceiver<()>);
 
-impl Appending {
+impl PendingAppend {
     /// Waits until the batch is on stable storage or has failed. Call it only once. Cancel-safe.
     ///
     /// # Errors
@@ -311,7 +314,7 @@ fn writable(database: &Path) -> Result<(), StoreError> {
 fn reaches(
     connection: &Connection,
     directory: &Path,
-    recovered: &Recovered,
+    recovered: &RecoveredState,
     (index, hash): (u64, [u8; 32]),
 ) -> Result<(), StoreError> {
     let last = recovered.last;

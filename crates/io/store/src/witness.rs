@@ -90,7 +90,7 @@ fn write(directory: &Path, text: &str) -> io::Result<()> {
 
 /// Position that the witness should contain.
 #[derive(Debug, Default)]
-struct Wanted {
+struct TargetPosition {
     at: Anchor,
     closing: bool,
 }
@@ -98,14 +98,14 @@ struct Wanted {
 #[derive(Debug, Default)]
 struct Shared {
     directory: PathBuf,
-    wanted: Mutex<Wanted>,
+    wanted: Mutex<TargetPosition>,
     changed: Condvar,
     /// Locked while the file is written or deleted.
     file: Mutex<()>,
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Wanted> {
+    fn lock(&self) -> MutexGuard<'_, TargetPosition> {
         self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -118,7 +118,7 @@ impl Witness {
     /// Starts the thread that writes the witness of the store in this directory. The current position of the store is
     /// `at`.
     pub(crate) fn start(directory: &Path, chain: Chain, at: Anchor) -> io::Result<(Self, JoinHandle<()>)> {
-        let wanted = Mutex::new(Wanted { at, closing: false });
+        let wanted = Mutex::new(TargetPosition { at, closing: false });
         let shared = Arc::new(Shared { directory: directory.to_owned(), wanted, ..Shared::default() });
         let own = Arc::clone(&shared);
         let thread = thread::Builder::new().name("cdb-witness".into()).spawn(move || run(chain, &own))?;
@@ -154,7 +154,7 @@ impl Witness {
 fn run(chain: Chain, shared: &Shared) {
     let (mut written, mut failing) = (Anchor::default(), false);
     loop {
-        let is_idle = |wanted: &mut Wanted| !wanted.closing && (wanted.at == written || wanted.at.index == 0);
+        let is_idle = |wanted: &mut TargetPosition| !wanted.closing && (wanted.at == written || wanted.at.index == 0);
         let due = shared.changed.wait_while(shared.lock(), is_idle).unwrap_or_else(PoisonError::into_inner);
         let lagged = shared.changed.wait_timeout_while(due, LAG, |wanted| !wanted.closing);
         drop(lagged.unwrap_or_else(PoisonError::into_inner));

@@ -12,17 +12,17 @@ use crate::{
     witness::Witness,
 };
 
-pub(crate) type Done<T> = oneshot::Sender<Result<T, StoreError>>;
+pub(crate) type ResultSender<T> = oneshot::Sender<Result<T, StoreError>>;
 
 /// Request to the writer.
 #[derive(Debug)]
 pub(crate) enum Command {
-    Append { rows: Vec<Row>, done: Done<()> },
-    Refuse { refusals: Vec<(u64, String)>, done: Done<()> },
-    Snapshot { snapshot: Snapshot, done: Done<()> },
-    Anchor { snapshot: Snapshot, done: Done<()> },
-    Trim { up_to: u64, done: Done<u64> },
-    Reset { snapshot: Snapshot, done: Done<()> },
+    Append { rows: Vec<Row>, done: ResultSender<()> },
+    Refuse { refusals: Vec<(u64, String)>, done: ResultSender<()> },
+    Snapshot { snapshot: Snapshot, done: ResultSender<()> },
+    Anchor { snapshot: Snapshot, done: ResultSender<()> },
+    Trim { up_to: u64, done: ResultSender<u64> },
+    Reset { snapshot: Snapshot, done: ResultSender<()> },
 }
 
 /// The only connection that writes, and the position that it has reached.

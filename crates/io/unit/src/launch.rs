@@ -1,6 +1,6 @@
 //! Launch description of a unit's process, which the framework passes to a shim.
 //!
-//! It is passed in an inherited anonymous file and not on the command line, because the environment may contain
+//! The description is passed in an inherited anonymous file, not on the command line: the environment may contain
 //! secrets. The format consists of `key=value` records that end with NUL, which neither a path nor an argument can
 //! contain. A list is a repeated key.
 
@@ -79,13 +79,13 @@ pub struct Launch {
 /// A launch description cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// It is not UTF-8.
+    /// The description is not UTF-8.
     #[error("the launch description is not valid UTF-8")]
     NoText,
-    /// It has another header: it was written by another version.
+    /// The description has another header: it was written by another version.
     #[error("the launch description does not begin with {HEADER}")]
     Header,
-    /// It ends within a record.
+    /// The description ends within a record.
     #[error("the launch description is incomplete")]
     CutOff,
     /// A record is invalid. Contains its key.

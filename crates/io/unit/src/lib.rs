@@ -42,4 +42,4 @@ pub use notify::{Notification, bind_notify, receive_notification};
 #[cfg(feature = "supervise")]
 pub use process::{Process, wait_for_end, wait_for_record};
 #[cfg(feature = "supervise")]
-pub use spawn::{SpawnError, Spawned, spawn};
+pub use spawn::{SpawnError, SpawnedUnit, spawn};

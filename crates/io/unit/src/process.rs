@@ -11,7 +11,7 @@ use rustix::{
 };
 use tokio::io::unix::AsyncFd;
 
-use crate::{procfs, readiness, record::Ended};
+use crate::{procfs, readiness, record::ExitRecord};
 
 /// Time limit for a shim to record the end of its program. After that, the result is unknown. The shim only has to
 /// write one small file, and a supervisor reports the end of a unit within a second.
@@ -104,18 +104,18 @@ impl Process {
 
 /// Waits until the main process of a unit has ended, and returns the record of its shim. Returns `None` if there is no
 /// record and no shim that could write it.
-pub async fn wait_for_end(main: &Process, shim: Option<&Process>, records: &Path) -> Option<Ended> {
+pub async fn wait_for_end(main: &Process, shim: Option<&Process>, records: &Path) -> Option<ExitRecord> {
     main.ended().await;
     wait_for_record(main.pid, main.start, shim, records).await
 }
 
 /// Waits for the record about a process that has ended, as long as its shim is running.
-pub async fn wait_for_record(pid: u32, start: u64, shim: Option<&Process>, records: &Path) -> Option<Ended> {
+pub async fn wait_for_record(pid: u32, start: u64, shim: Option<&Process>, records: &Path) -> Option<ExitRecord> {
     let deadline = tokio::time::Instant::now() + RECORD_WAIT;
     loop {
         // Check this before the record, because a shim writes the record before it ends.
         let is_last = shim.is_none_or(Process::has_ended) || tokio::time::Instant::now() >= deadline;
-        let ended = Ended::read(records).filter(|ended| (ended.pid, ended.start) == (pid, start));
+        let ended = ExitRecord::read(records).filter(|ended| (ended.pid, ended.start) == (pid, start));
         if ended.is_some() || is_last {
             return ended;
         }

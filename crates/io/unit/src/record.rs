@@ -17,7 +17,7 @@ const VERSION: u64 = 1;
 
 /// A running process and its shim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Started {
+pub struct StartRecord {
     /// Process ID of the unit's main process.
     pub pid: u32,
     /// Start time of the main process, see [`crate::procfs::start_time`].
@@ -32,7 +32,7 @@ pub struct Started {
 
 /// Result of a main process: an exit status or a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ended {
+pub struct ExitRecord {
     /// Process ID.
     pub pid: u32,
     /// Start time of the process.
@@ -43,7 +43,7 @@ pub struct Ended {
     pub signal: Option<i32>,
 }
 
-impl Started {
+impl StartRecord {
     /// Writes the record.
     ///
     /// # Errors
@@ -69,7 +69,7 @@ impl Started {
     }
 }
 
-impl Ended {
+impl ExitRecord {
     /// Writes the record.
     ///
     /// # Errors
@@ -159,17 +159,17 @@ mod tests {
     fn records_are_read_as_written_and_cleared() {
         let directory = tempfile::tempdir().expect("a directory");
         let directory = directory.path();
-        assert_eq!((Started::read(directory), Ended::read(directory)), (None, None));
-        let started = Started { pid: 7, start: 99, shim_pid: 6, shim_start: 98, boot: "b".into() };
+        assert_eq!((StartRecord::read(directory), ExitRecord::read(directory)), (None, None));
+        let started = StartRecord { pid: 7, start: 99, shim_pid: 6, shim_start: 98, boot: "b".into() };
         started.write(directory).expect("written");
-        assert_eq!(Started::read(directory), Some(started));
+        assert_eq!(StartRecord::read(directory), Some(started));
         for (status, signal) in [(Some(3), None), (None, Some(9))] {
-            let ended = Ended { pid: 7, start: 99, status, signal };
+            let ended = ExitRecord { pid: 7, start: 99, status, signal };
             ended.write(directory).expect("written");
-            assert_eq!(Ended::read(directory), Some(ended));
+            assert_eq!(ExitRecord::read(directory), Some(ended));
         }
         clear(directory).expect("cleared");
-        assert_eq!((Started::read(directory), Ended::read(directory)), (None, None));
+        assert_eq!((StartRecord::read(directory), ExitRecord::read(directory)), (None, None));
         clear(directory).expect("nothing to clear is no error");
     }
 
@@ -193,6 +193,6 @@ mod tests {
     fn a_damaged_record_is_none() {
         let directory = tempfile::tempdir().expect("a directory");
         fs::write(directory.path().join(PID_FILE), "pid=seven\n").expect("written");
-        assert_eq!(Started::read(directory.path()), None);
+        assert_eq!(StartRecord::read(directory.path()), None);
     }
 }

@@ -21,7 +21,7 @@ use tokio::{io::AsyncReadExt as _, net::UnixStream, time::timeout};
 use crate::{
     Process,
     launch::{DESCRIPTORS_MAX, Launch},
-    record::{self, Ended},
+    record::{self, ExitRecord},
 };
 
 /// Time limit for a shim to start the program. The shim only needs a few system calls, but the host may be busy.
@@ -49,7 +49,7 @@ pub enum SpawnError {
     GaveUp(String),
     /// The program was started but has already ended, with this result. The shim does not write anything else.
     #[error("it ended immediately")]
-    Ended(Option<Ended>),
+    Ended(Option<ExitRecord>),
     /// The shim could not start the program, for this reason.
     #[error("{0}")]
     Refused(String),
@@ -57,7 +57,7 @@ pub enum SpawnError {
 
 /// A started unit.
 #[derive(Debug)]
-pub struct Spawned {
+pub struct SpawnedUnit {
     /// Main process.
     pub main: Process,
     /// Shim, which is a child of this process.
@@ -75,7 +75,7 @@ pub async fn spawn(
     environment: &[(String, String)],
     launch: &Launch,
     descriptors: &[BorrowedFd<'_>],
-) -> Result<Spawned, SpawnError> {
+) -> Result<SpawnedUnit, SpawnError> {
     if descriptors.len() > DESCRIPTORS_MAX {
         return Err(SpawnError::TooManyDescriptors(descriptors.len()));
     }
@@ -170,16 +170,16 @@ fn interpret(text: &str) -> Result<Report, SpawnError> {
 impl Report {
     /// Opens both processes. If the program has already ended, waits until the shim has ended too, because then its
     /// record exists.
-    async fn open(self, child: &mut Child, records: &Path) -> Result<Spawned, SpawnError> {
+    async fn open(self, child: &mut Child, records: &Path) -> Result<SpawnedUnit, SpawnError> {
         let lost = |error: io::Error| SpawnError::GaveUp(format!("process {} cannot be watched: {error}", self.pid));
         acp_io_failpoint::point("framework.start.shim-started").map_err(|injected| lost(injected.into()))?;
         let main = Process::open(self.pid, self.start).map_err(lost)?;
         let shim = Process::open(self.shim_pid, self.shim_start).map_err(lost)?;
         if let (Some(main), Some(shim)) = (main, shim) {
-            return Ok(Spawned { main, shim });
+            return Ok(SpawnedUnit { main, shim });
         }
         wait(child).await;
-        Err(SpawnError::Ended(Ended::read(records)))
+        Err(SpawnError::Ended(ExitRecord::read(records)))
     }
 }
 

@@ -61,7 +61,7 @@ struct Ledger {
 struct Holder {
     uid: u32,
     bytes: [usize; Purpose::COUNT],
-    fate: Arc<Fate>,
+    fate: Arc<EvictionFlag>,
 }
 
 impl Holder {
@@ -72,7 +72,7 @@ impl Holder {
 
 /// Whether a connection was selected to be closed.
 #[derive(Debug, Default)]
-struct Fate {
+struct EvictionFlag {
     is_chosen: AtomicBool,
     wake: Notify,
 }
@@ -162,7 +162,7 @@ pub struct Account {
     budget: Arc<Budget>,
     uid: u32,
     id: u64,
-    fate: Arc<Fate>,
+    fate: Arc<EvictionFlag>,
 }
 
 impl Account {

@@ -25,5 +25,5 @@ pub use reader::{ReadError, Reader};
 pub use request_id::{current_request, for_request};
 pub use socket::{Peer, connect, split};
 pub use stream::Listener;
-pub use upgraded::Upgraded;
+pub use upgraded::UpgradedStream;
 pub use writer::{Writer, limit_send_buffer};

@@ -5,9 +5,9 @@ use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    IncomingCall, IncomingReply, Upgraded, Writer,
+    IncomingCall, IncomingReply, UpgradedStream, Writer,
     frames::{DESCRIPTORS_MAX, Frames, Overflow},
-    socket::Held,
+    socket::MemoryUse,
     stream::Stream,
 };
 
@@ -60,11 +60,11 @@ pub struct Reader {
     frames: Frames,
     /// Time at which the first bytes of the current message arrived.
     begun: Option<Instant>,
-    held: Held,
+    held: MemoryUse,
 }
 
 impl Reader {
-    pub(crate) fn new(stream: Arc<Stream>, message_bytes_max: usize, held: Held) -> Self {
+    pub(crate) fn new(stream: Arc<Stream>, message_bytes_max: usize, held: MemoryUse) -> Self {
         Self { stream, frames: Frames::new(message_bytes_max), begun: None, held }
     }
 
@@ -162,9 +162,9 @@ impl Reader {
     ///
     /// # Panics
     /// If the writer belongs to another connection.
-    pub fn into_upgraded(self, writer: Writer) -> Upgraded {
+    pub fn into_upgraded(self, writer: Writer) -> UpgradedStream {
         drop(writer);
         let stream = Arc::into_inner(self.stream).expect("reader and writer were the only owners");
-        Upgraded::new(self.frames.into_rest(), stream)
+        UpgradedStream::new(self.frames.into_rest(), stream)
     }
 }

@@ -48,20 +48,20 @@ pub fn connect(path: &Path, message_bytes_max: usize) -> io::Result<(Reader, Wri
 
 fn halves(stream: Stream, message_bytes_max: usize, account: Option<Arc<Account>>) -> (Reader, Writer) {
     let stream = Arc::new(stream);
-    let receiving = Held::new(account.clone(), Purpose::Receiving);
-    let sending = Held::new(account, Purpose::Sending);
+    let receiving = MemoryUse::new(account.clone(), Purpose::Receiving);
+    let sending = MemoryUse::new(account, Purpose::Sending);
     (Reader::new(Arc::clone(&stream), message_bytes_max, receiving), Writer::new(stream, sending))
 }
 
 /// Memory use of one half of a connection. Changes are reported to the account.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct MemoryUse {
     account: Option<Arc<Account>>,
     purpose: Purpose,
     bytes: usize,
 }
 
-impl Held {
+impl MemoryUse {
     fn new(account: Option<Arc<Account>>, purpose: Purpose) -> Self {
         Self { account, purpose, bytes: 0 }
     }

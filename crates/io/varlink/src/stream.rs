@@ -61,7 +61,7 @@ impl Stream {
     pub(crate) async fn spoken(&self) {
         // The readiness in the runtime may be outdated, so check the socket itself.
         while self.readable().await.is_ok() {
-            if !is_nothing(&self.socket.try_io(Interest::READABLE, |socket| look(socket.as_fd()))) {
+            if !is_nothing(&self.socket.try_io(Interest::READABLE, |socket| peek(socket.as_fd()))) {
                 break;
             }
         }
@@ -69,12 +69,12 @@ impl Stream {
 
     /// Returns whether the connection is open and no data is waiting. Does not wait.
     pub(crate) fn is_silent(&self) -> bool {
-        is_nothing(&look(self.socket.get_ref().as_fd()))
+        is_nothing(&peek(self.socket.get_ref().as_fd()))
     }
 
     /// Returns whether the peer has closed the connection and all data was received. Does not wait.
     pub(crate) fn is_over(&self) -> bool {
-        let looked = look(self.socket.get_ref().as_fd());
+        let looked = peek(self.socket.get_ref().as_fd());
         !is_nothing(&looked) && looked.unwrap_or(0) == 0
     }
 
@@ -181,7 +181,7 @@ fn watch(socket: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
 }
 
 /// Checks whether data can be received, without removing it. Returns zero at the end of the stream.
-fn look(socket: BorrowedFd<'_>) -> io::Result<usize> {
+fn peek(socket: BorrowedFd<'_>) -> io::Result<usize> {
     let mut byte = [0_u8];
     let (_bytes, count) = rustix::net::recv(socket, &mut byte, RecvFlags::PEEK | RecvFlags::DONTWAIT)?;
     Ok(count)

@@ -12,19 +12,19 @@ use crate::stream::Stream;
 
 /// Stream of raw bytes in both directions. It starts with the bytes that the peer sent before the reply to the upgrade.
 #[derive(Debug)]
-pub struct Upgraded {
+pub struct UpgradedStream {
     early: Vec<u8>,
     taken: usize,
     stream: Stream,
 }
 
-impl Upgraded {
+impl UpgradedStream {
     pub(crate) fn new(early: Vec<u8>, stream: Stream) -> Self {
         Self { early, taken: 0, stream }
     }
 }
 
-impl AsyncRead for Upgraded {
+impl AsyncRead for UpgradedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -45,7 +45,7 @@ impl AsyncRead for Upgraded {
     }
 }
 
-impl AsyncWrite for Upgraded {
+impl AsyncWrite for UpgradedStream {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }

@@ -9,7 +9,7 @@ use std::{
 
 use serde::Serialize;
 
-use crate::{socket::Held, stream::Stream};
+use crate::{socket::MemoryUse, stream::Stream};
 
 /// Sends messages.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub struct Writer {
     buffer: Vec<u8>,
     /// Whether sending a message was cancelled. No other message can be sent after that.
     is_midway: bool,
-    held: Held,
+    held: MemoryUse,
 }
 
 /// Buffer size that the writer keeps between messages, in bytes. Small messages reuse the buffer. The memory of a large
@@ -36,7 +36,7 @@ pub fn limit_send_buffer(socket: &impl AsFd) -> io::Result<()> {
 }
 
 impl Writer {
-    pub(crate) fn new(stream: Arc<Stream>, held: Held) -> Self {
+    pub(crate) fn new(stream: Arc<Stream>, held: MemoryUse) -> Self {
         Self { stream, buffer: Vec::new(), is_midway: false, held }
     }
 

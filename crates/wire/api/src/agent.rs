@@ -19,12 +19,12 @@ interface! {
     /// Returns this node's identity, cluster, certificate and connections.
     Once GetStatus(Empty) -> AgentStatus, Read, [], node => GET getAgent "/agent";
     /// Creates a new cluster with this node as its first member.
-    Once InitCluster(InitClusterRequest) -> Joined, Admin, [], node;
+    Once InitCluster(InitClusterRequest) -> JoinReply, Admin, [], node;
     /// Returns the data with which this node registers at a control plane. The hub on this node needs it when it
     /// restores a cluster.
     Once Introduce(IntroduceRequest) -> Newcomer, Internal, ["hub"];
     /// Joins this node to the cluster of the given member.
-    Once JoinCluster(JoinClusterRequest) -> Joined, Admin, [], node;
+    Once JoinCluster(JoinClusterRequest) -> JoinReply, Admin, [], node;
     /// Checks what [`JoinCluster`] would do. Changes nothing.
     Once PlanJoin(JoinClusterRequest) -> JoinPlan, Admin, [], node;
     /// Requests membership without a token, and waits until an operator of the cluster has approved or rejected it. The
@@ -32,7 +32,7 @@ interface! {
     Stream RequestJoin(RequestJoinRequest) -> RequestJoinReply, Admin, [], node;
     /// Returns this node to its cluster with a new certificate after it was removed, restored from an old disk, or away
     /// for too long. Its systems are kept.
-    Once Rejoin(JoinClusterRequest) -> Joined, Admin, [], node;
+    Once Rejoin(JoinClusterRequest) -> JoinReply, Admin, [], node;
     /// Removes this node from its cluster. Its systems, networks and volumes stay as they are.
     Once LeaveCluster(LeaveClusterRequest) -> Empty, Admin, [], node;
     /// Connects the caller to a service on this or another node. After the reply, the connection is the socket of that
@@ -184,12 +184,12 @@ pub struct RequestJoinReply {
     pub fingerprint: String,
     /// Present with `admitted` and `already_joined`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub joined: Option<Joined>,
+    pub joined: Option<JoinReply>,
 }
 
 /// See [`InitCluster`] and [`JoinCluster`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct Joined {
+pub struct JoinReply {
     /// The cluster.
     pub cluster: Cluster,
     /// This node in it.

@@ -6,21 +6,21 @@ use acp_base::{ByteSize, Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::jobs::Started;
+use crate::jobs::StartedJob;
 
 interface! {
     /// Backups of the systems on this node. Repositories are declared objects; the backups of a system in a repository are
     /// a reported object of kind `backup`.
     "acp.backup";
     /// Backs up a system now. The backup is kept until you delete it, or for the given time.
-    Once CreateBackup(CreateBackupRequest) -> Started, Operate, [], backup repository system
+    Once CreateBackup(CreateBackupRequest) -> StartedJob, Operate, [], backup repository system
         => POST createBackup "/backups/{repository}/{system}/create" "backup create";
     /// Lists the complete backups of a system, oldest first.
     Once ListBackups(BackupsRequest) -> ListBackupsReply, Read, [], backup repository system
         => GET listBackups "/backups/{repository}/{system}";
     /// Restores a backup. If the system exists, its disks are restored in place, and their current state is kept as
     /// snapshot `before-revert` for a week. Otherwise, or with a new name, a system is created on this node.
-    Once RestoreBackup(RestoreBackupRequest) -> Started, Write, [], backup repository system
+    Once RestoreBackup(RestoreBackupRequest) -> StartedJob, Write, [], backup repository system
         => POST restoreBackup "/backups/{repository}/{system}/restore";
     /// Returns what a restore would do with each disk. Changes nothing.
     Once PlanRestore(RestoreBackupRequest) -> RestorePlan, Read, [], backup repository system

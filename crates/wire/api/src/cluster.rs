@@ -15,13 +15,16 @@ use zlink::introspect::Type;
 
 use crate::{Empty, daemons::OWNERS};
 
-pub use domain::{AskRelayRequest, Domain, DomainLink, DomainPeer, Refused, RelayKnown, RelayReply, RelayRequest, Way};
+pub use domain::{
+    AskRelayRequest, DatagramRoute, Domain, DomainLink, DomainPeer, RejectedDatagrams, RelayPosition, RelayReply,
+    RelayRequest,
+};
 pub use failover::{DisarmRequest, Failover, FloatingSystem, UnheardNode, VouchRequest};
 pub use history::{GetAtReply, GetAtRequest, ListAtReply, ListAtRequest, PastObject, UndoRequest};
 pub use log::{LogEntry, ReadLogReply, ReadLogRequest, VerifyLogReply};
 pub use placement::{
-    Drain, GetDrainRequest, GiveSystemRequest, Going, Homeless, Outcome, PastMove, RankNodesReply, RankNodesRequest,
-    RankedNode, Staying, WhatIfReply, WhatIfRequest,
+    Drain, GetDrainRequest, GiveSystemRequest, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest,
+    RankedNode, RemainingSystem, UnplaceableSystems, WhatIfReply, WhatIfRequest,
 };
 pub use replica::{
     Checkpoint, ControllerKey, FollowReply, FollowRequest, JoinLogReply, JoinLogRequest, Lease, ListLeasesReply,

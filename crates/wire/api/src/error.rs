@@ -18,7 +18,7 @@ pub const NAME: &str = "acp.error";
 pub struct Parameters {
     /// Message: what failed, why, and what to do.
     pub message: String,
-    /// Who must act: `caller`, `operator`, `circumstances` or `acp`.
+    /// The party that must act: `caller`, `operator`, `circumstances` or `acp`.
     pub blame: String,
     /// Whether anything has changed: `none`, `partial` or `unknown`.
     pub changed: String,

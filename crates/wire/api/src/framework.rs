@@ -207,12 +207,12 @@ pub struct Host {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 pub struct ListReplacedReply {
     /// The guard and the framework first, then the units in start order.
-    pub processes: Vec<Replaced>,
+    pub processes: Vec<OutdatedProcess>,
 }
 
 /// A process whose program was replaced on disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct Replaced {
+pub struct OutdatedProcess {
     /// Name of the unit; `framework` for the framework and its guard.
     pub unit: String,
     /// Role of the process.

@@ -1,11 +1,11 @@
 //! `acp.hub`: control plane: the cluster log, members and permissions.
 
 mod datagrams;
+mod node_watch;
 mod nodes;
 mod quorum;
 mod rings;
 mod session;
-mod view;
 
 use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
@@ -14,18 +14,18 @@ use zlink::introspect::Type;
 use crate::{Empty, Scope};
 
 pub use datagrams::{SyncKey, SyncKeysReply, SyncKeysRequest};
+pub use node_watch::{NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodesReply};
 pub use nodes::{
-    DEFAULT_DOMAIN, DomainRequest, JoinAnswer, JoinAsked, JoinOutcome, ListRequestsReply, ListRolesReply, NodePlan,
-    NodeRequest, ReaddressRequest, RejoinReply, RenameRequest, RequestJoinRequest, Role, RoleRequest, Verdict,
+    DEFAULT_DOMAIN, DomainRequest, JoinAnswer, JoinOutcome, ListRequestsReply, ListRolesReply, NodePlan, NodeRequest,
+    PendingJoinRequest, ReaddressRequest, RejoinReply, RenameRequest, RequestJoinRequest, Role, RoleRequest, Verdict,
 };
 pub use quorum::{
     Backup as BackupReply, BackupRequest, FoundReply, FoundRequest, PrepareReply, PrepareRequest, Proposal,
-    ProposeReply, ProposeRequest, Proposed, QuorumStatus, RaftRequest, ReadIndexReply, RecoverRequest, RestoreRequest,
-    TransferRequest, UpgradePlan, VoterStatus, VotersRequest,
+    ProposalResult, ProposeReply, ProposeRequest, QuorumStatus, RaftRequest, ReadIndexReply, RecoverRequest,
+    RestoreRequest, TransferRequest, UpgradePlan, VoterStatus, VotersRequest,
 };
-pub use rings::{Judgement, ReportRingRequest, RingState, RingStateKind, Standing};
+pub use rings::{Judgement, MemberLiveness, ReportRingRequest, RingState, RingStateKind};
 pub use session::{HeldLease, LeaseAnswer, RenewSessionReply, RenewSessionRequest};
-pub use view::{NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodesReply};
 
 interface! {
     /// Control plane: the cluster log, members and permissions. It runs on the controllers. Calls from any node are
@@ -108,13 +108,13 @@ interface! {
     /// Sets the units and the nodes of a role.
     Once SetRole(RoleRequest) -> Empty, Admin, [], role name => POST setRole "/roles/{name}" "role set";
     /// Creates a new cluster with this node as its first member. Fails if there is one.
-    Once InitCluster(InitClusterRequest) -> Admitted, Internal, ["agent"];
+    Once InitCluster(InitClusterRequest) -> AdmissionReply, Internal, ["agent"];
     /// Admits a node with a join token. A repeated call with the same key gets the same answer.
-    Once Join(JoinRequest) -> Admitted, Internal, ["newcomer"];
+    Once Join(JoinRequest) -> AdmissionReply, Internal, ["newcomer"];
     /// Returns what [`Join`] would do. Changes nothing.
     Once PlanJoin(JoinRequest) -> JoinPlan, Internal, ["newcomer"];
     /// Renews a member's certificate, for the key that it joined with.
-    Once RenewCertificate(RenewCertificateRequest) -> Certified, Internal, ["agent", "node", "renewal"];
+    Once RenewCertificate(RenewCertificateRequest) -> RenewCertificateReply, Internal, ["agent", "node", "renewal"];
     /// Sends the directory, then each new version. A member is online while it has this watch.
     Stream WatchDirectory(WatchDirectoryRequest) -> WatchDirectoryReply, Internal, ["agent", "node"];
     /// Removes the calling node from the cluster. The last controller cannot leave while there are other members. When
@@ -280,7 +280,7 @@ pub struct Newcomer {
 
 /// See [`InitCluster`] and [`Join`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct Admitted {
+pub struct AdmissionReply {
     /// The node's certificate, DER in hexadecimal digits.
     pub certificate: String,
     /// The current directory.
@@ -326,7 +326,7 @@ pub struct RenewCertificateRequest {
 
 /// See [`RenewCertificate`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct Certified {
+pub struct RenewCertificateReply {
     /// The certificate, DER in hexadecimal digits.
     pub certificate: String,
 }

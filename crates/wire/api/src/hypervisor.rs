@@ -9,29 +9,29 @@ use acp_wire_model::{
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::{Empty, jobs::Started};
+use crate::{Empty, jobs::StartedJob};
 
 interface! {
     /// Virtual machines and containers of a node. Read them as objects of kind `system`.
     "acp.hypervisor";
     /// Starts a system. It also starts again with its node.
-    Once StartSystem(SystemRequest) -> Started, Operate, [], system name => POST startSystem "/systems/{name}/start" "system start";
+    Once StartSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST startSystem "/systems/{name}/start" "system start";
     /// Powers off a system at once, like pulling the plug. Data that the guest has not written to its disks is lost.
-    Once StopSystem(SystemRequest) -> Started, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "--yes system stop";
+    Once StopSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "--yes system stop";
     /// Shuts down a system, by asking its guest to power off.
-    Once ShutdownSystem(ShutdownSystemRequest) -> Started, Operate, [], system name
+    Once ShutdownSystem(ShutdownSystemRequest) -> StartedJob, Operate, [], system name
         => POST shutdownSystem "/systems/{name}/shutdown" "system shutdown";
     /// Restarts a system, by asking its guest to shut down. A system that is off is started.
-    Once RestartSystem(ShutdownSystemRequest) -> Started, Operate, [], system name
+    Once RestartSystem(ShutdownSystemRequest) -> StartedJob, Operate, [], system name
         => POST restartSystem "/systems/{name}/restart" "system restart";
     /// Resets a system at once, like pressing the reset button. Data that the guest has not written to its disks is lost.
-    Once ResetSystem(SystemRequest) -> Started, Operate, [], system name => POST resetSystem "/systems/{name}/reset" "--yes system reset";
+    Once ResetSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST resetSystem "/systems/{name}/reset" "--yes system reset";
     /// Pauses a system. It stays in memory.
-    Once PauseSystem(SystemRequest) -> Started, Operate, [], system name => POST pauseSystem "/systems/{name}/pause" "system pause";
+    Once PauseSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST pauseSystem "/systems/{name}/pause" "system pause";
     /// Resumes a paused system. The guest agent sets the clock of the guest; without the agent, the clock is behind.
-    Once ResumeSystem(SystemRequest) -> Started, Operate, [], system name => POST resumeSystem "/systems/{name}/resume" "system resume";
+    Once ResumeSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST resumeSystem "/systems/{name}/resume" "system resume";
     /// Deletes a system. This also deletes the disks that were created for it.
-    Once DeleteSystem(DeleteSystemRequest) -> Started, Write, [], system name
+    Once DeleteSystem(DeleteSystemRequest) -> StartedJob, Write, [], system name
         => DELETE deleteSystem "/systems/{name}" "--yes system delete";
     /// Takes a snapshot of all disks of a system. A running guest continues. The snapshot includes unwritten data if it
     /// contains the memory, or if the guest agent has flushed it.
@@ -44,10 +44,10 @@ interface! {
     Once SetVariables(SetVariablesRequest) -> Empty, Internal, ["backup"];
     /// Reverts the disks of a system to a snapshot. The current state is kept as `before-revert` for seven days. If the
     /// snapshot contains the guest's memory, this also starts the system, which continues at that moment.
-    Once RevertSystem(RevertSystemRequest) -> Started, Write, ["backup"], system name
+    Once RevertSystem(RevertSystemRequest) -> StartedJob, Write, ["backup"], system name
         => POST revertSystem "/systems/{name}/revert" "--yes system revert";
     /// Migrates a system with its disks to another node. A running guest is migrated live.
-    Once MoveSystem(MoveSystemRequest) -> Started, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
+    Once MoveSystem(MoveSystemRequest) -> StartedJob, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
     /// Returns everything that prevents the migration of a system to another node. Changes nothing. Fails if the system is busy with an operation
     /// that can take hours.
     Once PlanMove(MoveSystemRequest) -> PlanMoveReply, Read, [], system name => POST planMove "/systems/{name}/move-plan";

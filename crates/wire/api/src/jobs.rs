@@ -47,7 +47,7 @@ pub struct JobReply {
 /// Reply of a method that starts a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Started {
+pub struct StartedJob {
     /// Id of the job; absent if nothing is left to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<Uid>,
@@ -56,7 +56,7 @@ pub struct Started {
     pub notes: Vec<String>,
 }
 
-impl Started {
+impl StartedJob {
     /// Creates the reply for this job, without notes.
     pub fn new(job: impl Into<Option<Uid>>) -> Self {
         Self { job: job.into(), notes: Vec::new() }

@@ -136,7 +136,7 @@ pub struct Trouble {
     pub cause: Option<Cause>,
     /// Objects that are affected as a consequence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub with: Vec<Affected>,
+    pub with: Vec<AffectedObjects>,
     /// Commands that fix it, in this order; empty: none is known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remedy: Vec<Step>,
@@ -145,7 +145,7 @@ pub struct Trouble {
 /// Objects that are affected by another object's problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Affected {
+pub struct AffectedObjects {
     /// Their kind.
     pub kind: Kind,
     /// Their number.

@@ -28,13 +28,13 @@ pub struct OpenTapRequest {
     pub process: Option<u32>,
     /// Spec of a system that is being migrated to this node, because it is still declared on its old node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub coming: Option<Coming>,
+    pub coming: Option<IncomingSystem>,
 }
 
 /// A system that is being migrated to this node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct Coming {
+pub struct IncomingSystem {
     /// Its name.
     pub name: Name,
     /// Its current spec.

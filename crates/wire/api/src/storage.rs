@@ -15,7 +15,7 @@ use acp_wire_model::{
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::{Empty, jobs::Started, worker::ReadReply};
+use crate::{Empty, jobs::StartedJob, worker::ReadReply};
 
 pub use image::{
     CatalogueReply, FetchImageRequest, ImageRequest, ImportImageRequest, KnownImage, ReadImageRequest,
@@ -38,9 +38,9 @@ interface! {
     /// returns it and changes nothing.
     Once CreateVolume(CreateVolumeRequest) -> VolumeReply, Write, ["hypervisor"], volume pool volume => POST createVolume "/volumes" "volume create";
     /// Clones a volume in its pool: as a full copy, or immediately as a linked clone.
-    Once CloneVolume(CloneVolumeRequest) -> Started, Write, ["hypervisor"], volume pool volume => POST cloneVolume "/volumes/{pool}/{volume}/clone";
+    Once CloneVolume(CloneVolumeRequest) -> StartedJob, Write, ["hypervisor"], volume pool volume => POST cloneVolume "/volumes/{pool}/{volume}/clone";
     /// Copies or moves an unused volume to another pool or node.
-    Once CopyVolume(CopyVolumeRequest) -> Started, Write, [], volume pool volume => POST copyVolume "/volumes/{pool}/{volume}/copy";
+    Once CopyVolume(CopyVolumeRequest) -> StartedJob, Write, [], volume pool volume => POST copyVolume "/volumes/{pool}/{volume}/copy";
     /// Uploads a new volume in parts without holes, in the format of `acp-io-pieces`. The last message is a
     /// `WriteVolumeEnd` in JSON.
     Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["storage", "node"], volume pool volume;
@@ -92,7 +92,7 @@ interface! {
     /// Imports an image: from `url`, by name from the node's catalogue, or from a snapshot. A call on the same node can also
     /// contain a file descriptor. The job detects the format, rejects invalid images and those that refer to files outside
     /// the pool, and declares the image at its end.
-    Once ImportImage(ImportImageRequest) -> Started, Write, [], image name => POST importImage "/images";
+    Once ImportImage(ImportImageRequest) -> StartedJob, Write, [], image name => POST importImage "/images";
     /// Uploads and imports an image in parts without holes, for callers that cannot send a file descriptor. The last
     /// message is the same as for `WriteVolume`.
     Upgrade UploadImage(UploadImageRequest) -> Empty, Write, [], image name;
@@ -104,7 +104,7 @@ interface! {
     /// Opens an image for the CD drive of a system, for reading. The reply contains the file descriptor.
     Once OpenImage(ImageRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
     /// Copies an image from a node that has it, or downloads it again from its source. Does nothing if this node has it.
-    Once FetchImage(FetchImageRequest) -> Started, Write, ["hypervisor", "node"], image name => POST fetchImage "/images/{name}/fetch";
+    Once FetchImage(FetchImageRequest) -> StartedJob, Write, ["hypervisor", "node"], image name => POST fetchImage "/images/{name}/fetch";
     /// Sends this node's copy of an image to another node, in parts without holes. Fails with `ResourceExhausted` while
     /// others are served.
     Upgrade ReadImage(ReadImageRequest) -> Empty, Internal, ["storage", "node"];

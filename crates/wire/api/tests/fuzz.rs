@@ -1,4 +1,4 @@
-//! Any error of a peer as a failure: told again, it is the same failure.
+//! Converts random errors of a peer to failures. A failure must survive a round trip unchanged.
 
 use acp_wire_api::error::{error_name, parameters, to_failure};
 use serde_json::Value;
@@ -26,7 +26,7 @@ fn any_request_is_read_or_refused_and_unknown_keys_are_never_taken() {
         let Ok(text) = std::str::from_utf8(bytes) else { return };
         for method in methods.iter().filter(|method| (method.reads)(text).is_ok()) {
             taken.borrow_mut().insert(method.name);
-            // A list passes for a struct's fields in their order here; the chassis refuses it before.
+            // Serde accepts a list as the fields of a struct in order; the daemon library rejects it earlier.
             let Ok(Value::Object(mut request)) = serde_json::from_str(text) else { continue };
             request.insert(UNKNOWN.to_owned(), Value::Bool(true));
             let more = Value::Object(request).to_string();

@@ -18,7 +18,7 @@ use crate::{
 pub enum Severity {
     /// No problem.
     Healthy,
-    /// It can wait.
+    /// The problem is not urgent.
     Warning,
     /// Something does not work.
     Error,

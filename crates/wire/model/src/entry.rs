@@ -173,13 +173,13 @@ impl Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeStanding {
-    /// It has a session with the control plane. Also the initial value.
+    /// The member has a session with the control plane. Also the initial value.
     Online,
-    /// It has a session and responds, but the other nodes cannot reach it.
+    /// The member has a session and responds, but the other nodes cannot reach it.
     Isolated,
-    /// It has no session, but it is alive or its death is not proven.
+    /// The member has no session, but it is alive or its death is not proven.
     Unmanaged,
-    /// It has no session, no contact to other nodes, and does not respond.
+    /// The member has no session, no contact to other nodes, and does not respond.
     Down,
 }
 

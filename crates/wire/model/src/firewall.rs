@@ -7,7 +7,7 @@ use zlink::introspect::Type;
 use crate::{
     Kind,
     peer::Peer,
-    resource::{Home, Named, NoStats, Resource, Within},
+    resource::{BoundedU32, Home, Named, NoStats, Resource},
 };
 
 /// Spec of a firewall.
@@ -33,7 +33,7 @@ pub struct Rule {
     /// Direction: `in` for traffic to the guests, `out` for traffic that they send. Default: `in`.
     #[serde(default, skip_serializing_if = "Direction::is_in")]
     pub direction: Direction,
-    /// What to do with matching packets. Default: `accept`.
+    /// Action for matching packets. Default: `accept`.
     #[serde(default, skip_serializing_if = "Action::is_accept")]
     pub action: Action,
     /// Protocol. Default: all.
@@ -41,7 +41,7 @@ pub struct Rule {
     pub protocol: Option<Protocol>,
     /// Destination port. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub port: Option<Within<1, 65535>>,
+    pub port: Option<BoundedU32<1, 65535>>,
     /// The other side: a subnet such as `192.168.1.0/24`, an address, or the name of a firewall for all its guests.
     /// Default: everybody.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,7 +7,7 @@ use zlink::introspect::Type;
 use crate::{
     Kind,
     host_name::HostName,
-    resource::{Claim, Home, NoStats, Resource, Within},
+    resource::{BoundedU32, Claim, Home, NoStats, Resource},
 };
 
 /// Spec of an ingress.
@@ -27,7 +27,7 @@ pub struct IngressSpec {
     pub systems: Vec<Name>,
     /// HTTP port of the systems. Default: 80.
     #[serde(default = "http")]
-    pub port: Within<1, 65535>,
+    pub port: BoundedU32<1, 65535>,
     /// Use HTTPS with the certificate in this directory of the nodes, which contains `fullchain.pem` and `privkey.pem`,
     /// as created by certbot. The user `acp-nginx` must be able to read them. Default: HTTP only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -38,8 +38,8 @@ fn root() -> String {
     "/".to_owned()
 }
 
-fn http() -> Within<1, 65535> {
-    Within::new(80).expect("it is a port")
+fn http() -> BoundedU32<1, 65535> {
+    BoundedU32::new(80).expect("it is a port")
 }
 
 /// Status of an ingress on a node.

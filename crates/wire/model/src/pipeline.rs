@@ -7,7 +7,7 @@ use zlink::introspect::Type;
 use crate::{
     Kind,
     message::Filter,
-    resource::{Home, Named, Resource, Secret, Within},
+    resource::{BoundedU32, Home, Named, Resource, Secret},
 };
 
 /// Spec of a pipeline.
@@ -24,7 +24,7 @@ pub struct PipelineSpec {
     pub run: Option<String>,
     /// Interval between runs. Default: the command runs continuously.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub every_s: Option<Within<1, 604_800>>,
+    pub every_s: Option<BoundedU32<1, 604_800>>,
     /// Type of the messages that the command prints. Each line is a complete message or the body of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gives: Option<Name>,
@@ -58,13 +58,13 @@ pub struct PipelineSpec {
     pub restart: Restart,
     /// Maximum number of restarts of a failing program. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub restarts_max: Option<Within<1, 1_000_000>>,
+    pub restarts_max: Option<BoundedU32<1, 1_000_000>>,
     /// Time without messages after which a source on a dashboard counts as silent. Default: 60 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub silent_s: Option<Within<1, 604_800>>,
+    pub silent_s: Option<BoundedU32<1, 604_800>>,
     /// Interval of heartbeats to an external monitoring service, which alerts you when they stop. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alive_s: Option<Within<10, 604_800>>,
+    pub alive_s: Option<BoundedU32<10, 604_800>>,
     /// Environment variables of the program. `@FILE` reads a value from a file.
     #[serde(default)]
     pub environment: Named<Secret>,
@@ -73,7 +73,7 @@ pub struct PipelineSpec {
     pub memory_bytes: Option<u64>,
     /// Processor limit in percent of one processor. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cpu_percent: Option<Within<1, 100_000>>,
+    pub cpu_percent: Option<BoundedU32<1, 100_000>>,
 }
 
 const fn yes() -> bool {
@@ -104,10 +104,10 @@ pub enum Form {
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum Start {
-    /// It starts with the node.
+    /// The pipeline starts with the node.
     #[default]
     WithNode,
-    /// It must be started manually after each start of the node.
+    /// The pipeline must be started manually after each start of the node.
     ByHand,
 }
 
@@ -141,7 +141,7 @@ pub enum PipelineState {
     Running,
     /// Its program has completed.
     Done,
-    /// It fails; the reason says why. It is retried according to its restart policy.
+    /// The pipeline fails; the reason says why. It is retried according to its restart policy.
     Failed,
 }
 

@@ -7,7 +7,7 @@ use zlink::introspect::Type;
 use crate::{
     Kind,
     keep::{Keep, text_or_number},
-    resource::{NoStats, Resource, Within},
+    resource::{BoundedU32, NoStats, Resource},
 };
 
 /// Spec of a schedule.
@@ -23,7 +23,7 @@ pub struct ScheduleSpec {
     pub backup: Option<Name>,
     /// Interval, for example `1h` or `1d`.
     #[serde(default = "day")]
-    pub every_s: Within<60, 31_536_000>,
+    pub every_s: BoundedU32<60, 31_536_000>,
     /// Time of the day in UTC, for example `02:30`. With an interval of less than a day, the intervals start at this
     /// time.
     #[serde(default = "midnight")]
@@ -34,8 +34,8 @@ pub struct ScheduleSpec {
     pub keep: Keep,
 }
 
-const fn day() -> Within<60, 31_536_000> {
-    Within::new(86_400).expect("it is between them")
+const fn day() -> BoundedU32<60, 31_536_000> {
+    BoundedU32::new(86_400).expect("it is between them")
 }
 
 fn midnight() -> String {

@@ -22,7 +22,7 @@ pub struct VolumeStatus {
     pub allocated_bytes: ByteSize,
     /// Backing file of a linked clone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub backing: Option<Backing>,
+    pub backing: Option<BackingFile>,
     /// The node that stores it; absent if all nodes of its pool see it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Name>,
@@ -62,7 +62,7 @@ impl Extent {
 /// Backing file of a linked clone: an image or a volume of the same pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Backing {
+pub struct BackingFile {
     /// `image` or `volume`.
     pub kind: crate::Kind,
     /// Its name.

@@ -1,4 +1,4 @@
-//! Any JSON as what is kept on disk and in slots: what is read is written as the same.
+//! Parses random JSON as the types that are stored on disk and in slots. Parsed values must survive a round trip.
 
 use std::fmt::Debug;
 
@@ -14,7 +14,7 @@ use acp_wire_model::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-/// What JSON of any shape may take in memory for each of its bytes: a list of zeros becomes as many values.
+/// Maximum memory use per byte of arbitrary JSON: a list of zeros becomes as many values.
 const FACTOR: usize = 100;
 
 fn same<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {

@@ -8,10 +8,10 @@ use std::{
     process::{Command, Output},
 };
 
-/// Folders of other programs than daemons: what outlives them is as small as can be, a user calls the command, the worker for
-/// backups is built apart, and this one is all daemons.
+/// Folders without a daemon of this program: the shim outlives daemons and must be small, `acpctl` is for users,
+/// `acp` is this program itself, and the backup worker is built separately.
 const APART: [&str; 4] = ["shim", "acpctl", "acp", "backup-worker"];
-/// Those that are not the main program of their service.
+/// Daemons that are not the main program of their service.
 const SECOND: [&str; 2] = ["acp-pipeline", "acp-storage-worker"];
 
 /// A directory with the program in it; removed when dropped.

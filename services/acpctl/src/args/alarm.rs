@@ -12,7 +12,7 @@ pub enum AlarmVerb {
         /// The alarms.
         #[command(flatten)]
         alarms: NamesArg,
-        /// Who takes care of it, or what is being done
+        /// A note, for example who handles the alarm or what is being done
         #[arg(long, default_value = "seen")]
         note: String,
     },

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr};
 use acp_base::Name;
 use clap::{Args, Subcommand};
 
-use super::{Wait, Where};
+use super::{ListFilter, Wait};
 
 /// Commands for repositories. Others are the same for all kinds.
 #[derive(Clone, Debug, Subcommand)]
@@ -27,7 +27,7 @@ pub enum BackupVerb {
         name: Option<BackupName>,
         /// Filters and fields.
         #[command(flatten)]
-        which: Where,
+        which: ListFilter,
     },
     /// Restore a system from a backup: in place, or as a new system
     Restore(RestoreArgs),

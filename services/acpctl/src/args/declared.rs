@@ -8,7 +8,7 @@ use acp_base::{ByteSize, Name};
 use acp_wire_model::{
     Kind,
     notes::{NOTES, Notes},
-    resource::About,
+    resource::KindInfo,
 };
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _, error::ErrorKind, value_parser};
 use serde_json::{Map, Value, json};
@@ -17,7 +17,7 @@ use zlink::{
     introspect::Type as _,
 };
 
-use super::{Span, Where, duration::as_given, limits::Limits, notes, short, verbs::Verb};
+use super::{ListFilter, Span, duration::as_given, limits::Limits, notes, short, verbs::Verb};
 use crate::output::now_ms;
 
 /// Removes the full stop, because clap's help texts have none.
@@ -25,7 +25,7 @@ pub(super) fn sentence(text: &str) -> String {
     text.trim().trim_end_matches('.').to_owned()
 }
 
-pub(super) fn verbs(command: Command, about: &'static About) -> Command {
+pub(super) fn verbs(command: Command, about: &'static KindInfo) -> Command {
     let (kind, plural) = (about.kind.name(), about.plural);
     let one = || name_arg().help(format!("The {kind}"));
     let some = || one().help(format!("The {plural}")).num_args(1..).action(ArgAction::Append);
@@ -56,7 +56,7 @@ pub(super) fn verbs(command: Command, about: &'static About) -> Command {
     let rename = Command::new("rename").about(format!("Rename {}", about.kind.one())).arg(one()).arg(to);
     command
         .subcommand(rename)
-        .subcommand(Where::augment_args(Command::new("list")).about(format!("List {plural}")))
+        .subcommand(ListFilter::augment_args(Command::new("list")).about(format!("List {plural}")))
         .subcommand(Command::new("show").about(format!("Show {plural}")).arg(some()))
         .subcommand(delete)
 }
@@ -254,7 +254,7 @@ fn part_of<'a>(part: &'a Type<'a>, key: &'a str) -> Option<(String, &'a str, &'a
     Some((field.name().to_string(), name, inner.inner()))
 }
 
-pub(super) fn read_verb(about: &'static About, matches: &ArgMatches) -> Result<Verb, clap::Error> {
+pub(super) fn read_verb(about: &'static KindInfo, matches: &ArgMatches) -> Result<Verb, clap::Error> {
     let (verb, matches) = matches.subcommand().ok_or_else(|| clap::Error::new(ErrorKind::MissingSubcommand))?;
     let names = || matches.get_many::<Name>("name").into_iter().flatten().cloned().collect::<Vec<_>>();
     let name = || matches.get_one::<Name>("name").cloned().expect("clap requires it");
@@ -269,14 +269,14 @@ pub(super) fn read_verb(about: &'static About, matches: &ArgMatches) -> Result<V
         "set" => {
             let mut patch = given(about, matches);
             for field in matches.get_many::<String>("unset").into_iter().flatten() {
-                take_away(about, &mut patch, field)?;
+                unset_field(about, &mut patch, field)?;
             }
             if patch.as_object().is_none_or(Map::is_empty) {
                 return Err(wrong(ErrorKind::MissingRequiredArgument, "nothing to change: give a setting, or --unset"));
             }
             Verb::Set { names: names(), patch, is_waiting: !is_set("no_wait") }
         }
-        "list" => Verb::List(Where::from_arg_matches(matches)?),
+        "list" => Verb::List(ListFilter::from_arg_matches(matches)?),
         "show" => Verb::Show(names().iter().map(Name::to_string).collect()),
         "rename" => {
             Verb::Rename { name: name(), to: matches.get_one::<Name>("to").cloned().expect("clap requires it") }
@@ -290,7 +290,7 @@ pub(super) fn wrong(kind: ErrorKind, text: impl std::fmt::Display) -> clap::Erro
 }
 
 /// Sets a field or a part to null in the patch, which removes it.
-pub(super) fn take_away(about: &'static About, patch: &mut Value, wanted: &str) -> Result<(), clap::Error> {
+pub(super) fn unset_field(about: &'static KindInfo, patch: &mut Value, wanted: &str) -> Result<(), clap::Error> {
     let (head, part) = wanted.split_once('.').map_or((wanted, None), |(head, part)| (head, Some(part)));
     let is_note = fields(Notes::TYPE).any(|field| flag_name(field) == head);
     let patch = if is_note { &mut patch[NOTES] } else { patch };
@@ -355,7 +355,7 @@ pub(super) fn given_fields(fields: impl Iterator<Item = &'static Field<'static>>
 }
 
 /// Returns the fields of the spec that were given on the command line.
-fn given(about: &'static About, matches: &ArgMatches) -> Value {
+fn given(about: &'static KindInfo, matches: &ArgMatches) -> Value {
     let mut spec = given_fields(fields(about.spec), matches);
     short::take(&mut spec, matches);
     notes::take(&mut spec, matches);

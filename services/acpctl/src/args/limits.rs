@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use acp_wire_model::resource::About;
+use acp_wire_model::resource::KindInfo;
 use serde_json::Value;
 
 /// Limits of a spec that are in its schema, but not in its type.
@@ -14,7 +14,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    pub(super) fn of(about: &About) -> Self {
+    pub(super) fn of(about: &KindInfo) -> Self {
         let mut known = Vec::new();
         let schema = (about.schema)(&mut known);
         let to_json = |schema| serde_json::to_value(schema).expect("a schema is JSON");

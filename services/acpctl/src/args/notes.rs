@@ -6,14 +6,14 @@ use acp_base::Name;
 use acp_wire_model::{
     merge,
     notes::{NOTES, Notes},
-    resource::{About, Resource},
+    resource::{KindInfo, Resource},
 };
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use serde_json::{Value, json};
 use zlink::introspect::Type as _;
 
 use super::{
-    declared::{fields, flag, given_fields, take_away},
+    declared::{fields, flag, given_fields, unset_field},
     limits::Limits,
 };
 
@@ -70,9 +70,9 @@ impl<K: Resource> FromArgMatches for NotesArgs<K> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut patch = json!({});
         take(&mut patch, matches);
-        let about = About::of(K::KIND).expect("a kind with a spec is declared");
+        let about = KindInfo::of(K::KIND).expect("a kind with a spec is declared");
         for field in matches.get_many::<String>("unset").into_iter().flatten() {
-            take_away(about, &mut patch, field)?;
+            unset_field(about, &mut patch, field)?;
         }
         Ok(Self(patch, PhantomData))
     }

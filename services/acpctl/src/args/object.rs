@@ -3,7 +3,7 @@
 use acp_wire_model::Kind;
 use clap::Subcommand;
 
-use super::Where;
+use super::ListFilter;
 
 /// Commands for objects.
 #[derive(Clone, Debug, Subcommand)]
@@ -41,7 +41,7 @@ pub enum ObjectVerb {
         kind: Kind,
         /// Selects objects.
         #[command(flatten)]
-        which: Where,
+        which: ListFilter,
         /// List their configuration at this index of the log
         #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "fields")]
         at: Option<u64>,

@@ -63,7 +63,7 @@ pub enum ImageVerb {
         name: Name,
         /// The system, or one of its snapshots
         #[arg(long, value_name = "SYSTEM[@SNAPSHOT]")]
-        from: SystemThen,
+        from: SystemAtSnapshot,
         /// Whether to wait.
         #[command(flatten)]
         wait: Wait,
@@ -172,14 +172,14 @@ impl From<DiskFormatArg> for DiskFormat {
 
 /// A system, either in its present state or at a snapshot: `SYSTEM[@SNAPSHOT]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SystemThen {
+pub struct SystemAtSnapshot {
     /// Name of the system.
     pub system: Name,
     /// Name of the snapshot. `None` means the present state.
     pub snapshot: Option<Name>,
 }
 
-impl FromStr for SystemThen {
+impl FromStr for SystemAtSnapshot {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {

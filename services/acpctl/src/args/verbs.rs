@@ -3,13 +3,13 @@
 use acp_base::Name;
 use acp_wire_model::{
     Kind,
-    resource::{ABOUT, About},
+    resource::{ABOUT, KindInfo},
 };
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _};
 use serde_json::Value;
 
 use super::{
-    Where,
+    ListFilter,
     declared::{read_verb, sentence, verbs},
 };
 
@@ -44,7 +44,7 @@ pub enum Verb {
         to: Name,
     },
     /// Lists the objects that meet all conditions.
-    List(Where),
+    List(ListFilter),
     /// Shows objects.
     Show(Vec<String>),
     /// Deletes objects.
@@ -68,7 +68,7 @@ fn common(kind: Kind) -> &'static [&'static str] {
         Kind::Backup => &["show"],
         // The deletion of a system is declared with its method.
         Kind::System => &["create", "set", "rename", "list", "show"],
-        _ if kind == Kind::Alarm || About::of(kind).is_none() => &["list", "show"],
+        _ if kind == Kind::Alarm || KindInfo::of(kind).is_none() => &["list", "show"],
         _ => &["create", "set", "rename", "list", "show", "delete"],
     }
 }
@@ -76,7 +76,7 @@ fn common(kind: Kind) -> &'static [&'static str] {
 /// Returns the help text of a kind, such as `Manage pools: storage for volumes and images`. Abbreviations such as DNS
 /// keep their capitals.
 fn described(kind: Kind) -> String {
-    let Some(about) = About::of(kind) else { return format!("Show the {kind}s of all nodes") };
+    let Some(about) = KindInfo::of(kind) else { return format!("Show the {kind}s of all nodes") };
     let mut text = sentence(about.about);
     let is_word = !text.get(1..2).is_some_and(|second| second.chars().all(char::is_uppercase));
     if let Some(first) = text.get_mut(..1).filter(|_| is_word) {
@@ -109,7 +109,7 @@ fn commands(kind: Kind) -> Vec<Command> {
         }
         None => {
             let names = Arg::new("name").value_name("NAME").required(true).num_args(1..).help(format!("The {kind}s"));
-            let list = Where::augment_args(Command::new("list")).about(format!("List {kind}s"));
+            let list = ListFilter::augment_args(Command::new("list")).about(format!("List {kind}s"));
             vec![list, Command::new("show").about(format!("Show {kind}s")).arg(names)]
         }
     }
@@ -122,9 +122,9 @@ pub(super) fn read(matches: &ArgMatches) -> Result<Option<KindCommand>, clap::Er
     if !common(kind).contains(&verb) {
         return Ok(None);
     }
-    let verb = match About::of(kind) {
+    let verb = match KindInfo::of(kind) {
         Some(about) => read_verb(about, matches)?,
-        None if verb == "list" => Verb::List(Where::from_arg_matches(arguments)?),
+        None if verb == "list" => Verb::List(ListFilter::from_arg_matches(arguments)?),
         None => Verb::Show(arguments.get_many("name").into_iter().flatten().cloned().collect()),
     };
     Ok(Some(KindCommand { kind, verb }))

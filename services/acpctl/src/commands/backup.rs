@@ -7,7 +7,7 @@ use acp_wire_model::{Kind, Object, notes::NOTES, repository::BackupStatus, resou
 use serde_json::json;
 
 use crate::{
-    args::{BackupName, BackupPattern, RestoreArgs, Where},
+    args::{BackupName, BackupPattern, ListFilter, RestoreArgs},
     columns,
     output::to_value,
     session::Session,
@@ -23,7 +23,7 @@ const EXPORTED: &str = "key-exported";
 const BACKUP: &str = "backup";
 
 /// Prints the systems with backups, or all backups of one system.
-pub(super) async fn list(session: &mut Session, name: Option<BackupName>, which: &Where) -> Result<u8, Failure> {
+pub(super) async fn list(session: &mut Session, name: Option<BackupName>, which: &ListFilter) -> Result<u8, Failure> {
     match name {
         None => super::list(session, Kind::Backup, which).await,
         Some(name) => list_one(session, name).await,

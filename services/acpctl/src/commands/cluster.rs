@@ -7,7 +7,7 @@ mod upgrade;
 use acp_base::Failure;
 use acp_wire_api::{
     Empty,
-    agent::{AgentStatus, GetStatus, InitCluster, InitClusterRequest, Joined},
+    agent::{AgentStatus, GetStatus, InitCluster, InitClusterRequest, JoinReply},
 };
 
 use crate::{args::ClusterVerb, error, output::to_value, root_key, session::Session};
@@ -62,7 +62,7 @@ pub(super) fn is_root_here(session: &Session) -> bool {
 pub(super) fn entered(
     session: &mut Session,
     before: &AgentStatus,
-    joined: &Joined,
+    joined: &JoinReply,
     sentence: &str,
 ) -> Result<u8, Failure> {
     session.out.done(sentence, &to_value(joined)?)?;

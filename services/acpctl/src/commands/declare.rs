@@ -4,9 +4,9 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Failure, Name, Uid};
-use acp_client::{JOB_LIMIT, Settled, in_words};
+use acp_client::{AppliedObject, JOB_LIMIT, in_words};
 use acp_wire_api::cluster::WriteReply;
-use acp_wire_model::{Kind, resource::About};
+use acp_wire_model::{Kind, resource::KindInfo};
 use serde_json::{Value, json};
 
 use super::{in_turn, list, show, snapshot, system};
@@ -116,7 +116,7 @@ pub(super) fn fields(name: &Name, written: &WriteReply) -> Value {
 }
 
 async fn delete(session: &mut Session, kind: Kind, names: Vec<Name>) -> Result<u8, Failure> {
-    let leaves = About::of(kind).map_or("", |about| about.leaves);
+    let leaves = KindInfo::of(kind).map_or("", |about| about.leaves);
     let leaves = if leaves.is_empty() { String::new() } else { format!("; {leaves}") };
     let all = names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
     session.check_known(kind, &names).await?;
@@ -145,7 +145,7 @@ pub(super) async fn settle(
     // Copying an image to other nodes takes much longer.
     let usual = if kind == Kind::Image { JOB_LIMIT } else { PATIENCE };
     let patience = session.timeout().unwrap_or(usual);
-    let Settled { object, away } = session.acp().objects().settled(kind, uid, version, patience).await?;
+    let AppliedObject { object, away } = session.acp().objects().settled(kind, uid, version, patience).await?;
     if kind == Kind::Schedule && session.out.is_for_people() {
         let reasons: BTreeSet<&str> = object.slots.iter().filter_map(|slot| slot.data["reason"].as_str()).collect();
         reasons.iter().filter(|reason| !reason.is_empty()).for_each(|reason| crate::error::say(reason));

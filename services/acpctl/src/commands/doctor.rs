@@ -78,6 +78,6 @@ async fn ask(session: &Session, name: Name) -> (Name, Result<Domain, Failure>) {
 fn row(from: &Name, needed: Option<u32>, peer: &DomainPeer) -> Value {
     let mut row = domain::row(peer);
     row["from"] = json!(from);
-    row["problem"] = json!(acp_client::way_problem(peer, needed));
+    row["problem"] = json!(acp_client::path_problem(peer, needed));
     row
 }

@@ -6,7 +6,7 @@ use acp_base::{Failure, Name};
 use acp_client::home::CLUSTER;
 use acp_wire_api::{
     Empty,
-    cluster::{Domain, DomainLink, DomainPeer, GetDomain, Way},
+    cluster::{DatagramRoute, Domain, DomainLink, DomainPeer, GetDomain},
 };
 use serde_json::{Value, json};
 
@@ -63,9 +63,9 @@ fn summaries(domain: &Domain) -> Vec<Value> {
     let by = |way| domain.peers.iter().filter(|peer| peer.way == way).count();
     let own = json!({
         "name": domain.name,
-        "nodes": domain.peers.len() - by(Way::Relay) + 1,
-        "multicast": by(Way::Multicast),
-        "unicast": by(Way::Unicast),
+        "nodes": domain.peers.len() - by(DatagramRoute::Relay) + 1,
+        "multicast": by(DatagramRoute::Multicast),
+        "unicast": by(DatagramRoute::Unicast),
         "relays": names(&domain.relays),
         "node": domain.node,
         "trouble": domain.trouble,

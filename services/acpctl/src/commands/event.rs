@@ -40,10 +40,10 @@ async fn list(session: &mut Session, from: Option<StartArg>, limit: u32) -> Resu
         Some(StartArg(start)) => session.acp().events().list(start, limit).await?,
         None => session.acp().events().newest(limit).await?,
     };
-    let mut teller = EventFormatter::new(session.acp());
+    let mut formatter = EventFormatter::new(session.acp());
     let mut rows = Vec::with_capacity(events.len());
     for event in &events {
-        rows.push(row(event, &teller.tell(event).await)?);
+        rows.push(row(event, &formatter.describe_event(event).await)?);
     }
     session.out.list(&rows, COLUMNS)?;
     if session.out.is_for_people() {
@@ -63,7 +63,7 @@ async fn follow(session: &mut Session, from: Option<StartArg>) -> Result<u8, Fai
     let mut terminate = signal(SignalKind::terminate()).map_err(broken)?;
     // If no daemon is running, fail at once. If they are only restarting, the watch waits for them.
     session.service(CLUSTER)?;
-    let mut teller = EventFormatter::new(session.acp());
+    let mut formatter = EventFormatter::new(session.acp());
     let mut watch = session.acp().events().follow(start);
     let mut cursor = None;
     let mut is_told = false;
@@ -77,7 +77,7 @@ async fn follow(session: &mut Session, from: Option<StartArg>) -> Result<u8, Fai
             Ok(events) => {
                 is_told = false;
                 for event in &events {
-                    let what = teller.tell(event).await;
+                    let what = formatter.describe_event(event).await;
                     session.out.item(&line(event, &what), &row(event, &what)?)?;
                     cursor = Some(event.cursor.clone());
                 }
@@ -136,7 +136,7 @@ fn line(event: &Event, what: &str) -> String {
 
 async fn undo(session: &mut Session, index: u64) -> Result<u8, Failure> {
     let event = session.acp().events().get(index).await?;
-    let what = EventFormatter::new(session.acp()).tell(&event).await;
+    let what = EventFormatter::new(session.acp()).describe_event(&event).await;
     if let Some(why) = &event.refused {
         return Err(Failure::precondition(format!(
             "event {index} ({what}) was refused, so there is nothing to undo: {why}"

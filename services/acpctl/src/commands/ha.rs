@@ -22,15 +22,15 @@ const HUB_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
     let status = session.call::<GetFailover>(CLUSTER, Empty {}).await?;
-    if let Some(why) = unable(session).await? {
+    if let Some(why) = failover_obstacle(session).await? {
         error::say(&format!("failover does not work at the moment, and this information may be outdated: {why}"));
     }
-    session.out.done(&told(&status), &to_value(&status)?)?;
+    session.out.done(&describe_failover(&status), &to_value(&status)?)?;
     Ok(crate::DONE)
 }
 
 /// Returns why failover is impossible although it is enabled, or `None` if it is possible.
-async fn unable(session: &Session) -> Result<Option<String>, Failure> {
+async fn failover_obstacle(session: &Session) -> Result<Option<String>, Failure> {
     let hub = session.acp().on(None).service(HUB)?.deadline(HUB_LIMIT);
     Ok(match hub.call::<hub::GetStatus>(Empty {}).await {
         Ok(status) => Some(status.degraded).filter(|why| !why.is_empty()),
@@ -38,7 +38,7 @@ async fn unable(session: &Session) -> Result<Option<String>, Failure> {
     })
 }
 
-fn told(status: &Failover) -> String {
+fn describe_failover(status: &Failover) -> String {
     let Failover { disarmed_until_ms, systems, .. } = status;
     let mut lines = vec![match disarmed_until_ms {
         Some(until) => {
@@ -59,12 +59,12 @@ fn told(status: &Failover) -> String {
     lines.extend(
         idle.map(|system| format!("  {} on {}: it is not running; see: acpctl why {0}", system.name, system.node)),
     );
-    lines.extend(unheard(status));
+    lines.extend(describe_unreachable(status));
     lines.join("\n")
 }
 
 /// Describes the nodes that may not have learned yet that leases are enforced again, and the consequence.
-fn unheard(status: &Failover) -> Vec<String> {
+fn describe_unreachable(status: &Failover) -> Vec<String> {
     let lines = status.unheard.iter().map(|UnheardNode { node, systems }| {
         let what = if *systems == 1 { "its system starts".to_owned() } else { format!("its {systems} systems start") };
         format!(

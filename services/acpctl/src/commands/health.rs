@@ -1,11 +1,11 @@
 //! `acpctl health`: shows the health score, the problems that reduce it, and their remedies.
 
-mod alone;
+mod local_fallback;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, by_reason, listed};
-use acp_wire_api::monitor::{Affected, GetScore, Line, Score, ScoreRequest, Severity, Step, Trouble};
+use acp_wire_api::monitor::{AffectedObjects, GetScore, Line, Score, ScoreRequest, Severity, Step, Trouble};
 
 use crate::{
     args::HealthArgs,
@@ -29,7 +29,7 @@ pub(super) async fn run(session: &mut Session, args: HealthArgs) -> Result<u8, F
     let asked = monitor.call::<GetScore>(ScoreRequest { kind: args.kind }).await;
     let alone = match &asked {
         Err(why) if matches!(why.code, Code::Unavailable | Code::DeadlineExceeded) => {
-            alone::ask(session, args.kind).await.ok()
+            local_fallback::ask(session, args.kind).await.ok()
         }
         _ => None,
     };
@@ -116,7 +116,7 @@ fn since(trouble: &Trouble, now_ms: u64) -> String {
     }
 }
 
-fn affected(Affected { kind, count }: &Affected) -> String {
+fn affected(AffectedObjects { kind, count }: &AffectedObjects) -> String {
     if *count == 1 { format!("1 {kind}") } else { format!("{count} {kind}s") }
 }
 
@@ -164,7 +164,7 @@ mod tests {
         };
         let step = |command: &str| Step { command: command.to_owned(), host: None, post: None };
         let away = Trouble {
-            with: vec![Affected { kind: Kind::System, count: 41 }],
+            with: vec![AffectedObjects { kind: Kind::System, count: 41 }],
             remedy: vec![step("acpctl node park n3")],
             ..trouble("n3", "n3", "it is down: no session")
         };

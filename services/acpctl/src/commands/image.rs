@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::{declare, in_turn, volume::deliver_file};
 use crate::{
-    args::{ImageVerb, SystemThen},
+    args::{ImageVerb, SystemAtSnapshot},
     session::Session,
     wait,
 };
@@ -65,7 +65,7 @@ pub(super) async fn run(session: &mut Session, verb: ImageVerb) -> Result<u8, Fa
             let (started, _none) = session.service("storage")?.call_fds::<ImportImage>(request, fds).await?;
             wait::conclude(session, "storage", started, wait, &done).await
         }
-        ImageVerb::Publish { name, from: SystemThen { system, snapshot }, wait } => {
+        ImageVerb::Publish { name, from: SystemAtSnapshot { system, snapshot }, wait } => {
             session.go_to_system(&system).await?;
             let done = format!("image {name} is made of system {system}");
             let started = session.patient().systems().publish(&system, snapshot, name).await?;

@@ -18,7 +18,7 @@ pub(super) async fn prepare(session: &Session, name: &Name, spec: &mut Value) ->
         spec["cloud"]["password"] = json!(password::hash(&secret::password(Path::new(file))?)?);
     }
     if !allow_caller(spec) && session.out.is_for_people() && is_from_elsewhere(session, spec).await {
-        error::say(&nobody(name));
+        error::say(&no_login_warning(name));
     }
     Ok(())
 }
@@ -68,7 +68,7 @@ fn own_keys() -> Vec<String> {
     texts.flat_map(|text| key_lines(&text)).filter(|line| line.contains(" AAAA")).collect()
 }
 
-fn nobody(name: &Name) -> String {
+fn no_login_warning(name: &Name) -> String {
     format!(
         "nobody can log in to {name} unless its image says so: there is no key in ~/.ssh. ssh-keygen makes one for the next system; \
          --key names another, and --password-file - asks for a password"

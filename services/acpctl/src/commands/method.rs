@@ -28,7 +28,7 @@ type Fields = Map<String, Value>;
 
 /// Request with its reply.
 #[derive(Clone, Debug)]
-struct Answer {
+struct CompletedCall {
     /// Connection to the node that has replied.
     acp: Connection,
     request: Fields,
@@ -103,7 +103,7 @@ async fn ask(
     kind: &str,
     mut request: Fields,
     wait: Wait,
-) -> Result<Answer, Failure> {
+) -> Result<CompletedCall, Failure> {
     if let ([field], true) = (method.target.fields(), has_ids(method)) {
         let id = full_id(session, method, kind, request[*field].as_str().unwrap_or_default()).await?;
         request.insert((*field).to_owned(), id.into());
@@ -118,7 +118,7 @@ async fn ask(
     let Some(system) = system.and_then(|system| system.parse::<Name>().ok()) else {
         let acp = session.acp().clone();
         let reply = call(session, &acp, method, &body).await?;
-        return Ok(Answer { acp, request, reply });
+        return Ok(CompletedCall { acp, request, reply });
     };
     let patience = if wait.no_wait { Duration::ZERO } else { ELSEWHERE_MAX };
     let call = async |acp: &Connection| match call(session, acp, method, &body).await {
@@ -130,7 +130,7 @@ async fn ask(
         replied => replied,
     };
     match session.at_home(&system, call).await {
-        Ok((acp, reply)) => Ok(Answer { acp, request, reply }),
+        Ok((acp, reply)) => Ok(CompletedCall { acp, request, reply }),
         Err(failure) => Err(session.acp().systems().explain(&system, failure).await),
     }
 }
@@ -141,7 +141,7 @@ async fn conclude(
     method: &MethodDescription,
     verb: Verb,
     kind: &str,
-    Answer { acp, mut request, reply }: Answer,
+    CompletedCall { acp, mut request, reply }: CompletedCall,
     wait: Wait,
 ) -> Result<u8, Failure> {
     if let Some(field) = method.list() {

@@ -1,8 +1,8 @@
 //! `acpctl node`: manages the members of the cluster.
 
-mod ask;
 mod drain;
 mod join;
+mod join_request;
 mod members;
 mod watch;
 
@@ -15,7 +15,7 @@ use acp_wire_api::{
 use acp_wire_model::{Kind, merge, notes::NOTES};
 use serde_json::{Value, json};
 
-use self::drain::How;
+use self::drain::DrainOptions;
 use super::{
     cluster::{AGENT, HUB, is_root_here},
     conditions_on, declare, in_turn,
@@ -41,12 +41,14 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Fai
         NodeVerb::Remove { nodes, plan: false } => remove(session, &nodes.names).await,
         NodeVerb::Remove { nodes, plan: true } => in_turn(session, Kind::Node, &nodes.names, plan_remove).await,
         NodeVerb::Drain { nodes, plan: true, .. } => in_turn(session, Kind::Node, &nodes.names, drain::plan).await,
-        NodeVerb::Drain { nodes, stop, wait, .. } => drain::run(session, &nodes.names, How { stop, wait }).await,
+        NodeVerb::Drain { nodes, stop, wait, .. } => {
+            drain::run(session, &nodes.names, DrainOptions { stop, wait }).await
+        }
         NodeVerb::Undrain(nodes) => in_turn(session, Kind::Node, &nodes.names, drain::end).await,
         NodeVerb::Set { words, notes } => set(session, words, notes.0).await,
         NodeVerb::Park { nodes, drain, stop } => {
             if drain {
-                let drained = drain::run(session, &nodes.names, How { stop, wait: Wait::default() }).await?;
+                let drained = drain::run(session, &nodes.names, DrainOptions { stop, wait: Wait::default() }).await?;
                 if drained != crate::DONE {
                     return Ok(drained);
                 }

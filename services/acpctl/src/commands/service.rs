@@ -22,7 +22,7 @@ use crate::{args::ServiceVerb, columns, output::to_value, session::Session};
 pub(super) const FRAMEWORK: &str = "framework";
 
 pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result<u8, Failure> {
-    let result = obey(session, verb).await;
+    let result = run_verb(session, verb).await;
     match (result, session.service(CLUSTER)) {
         (Err(failure), Ok(cluster)) => {
             let message = units::in_words(cluster, &failure.message).await;
@@ -32,7 +32,7 @@ pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result<u8, 
     }
 }
 
-async fn obey(session: &mut Session, verb: ServiceVerb) -> Result<u8, Failure> {
+async fn run_verb(session: &mut Session, verb: ServiceVerb) -> Result<u8, Failure> {
     match verb {
         ServiceVerb::List => {
             let mut units = session.call::<ListUnits>(FRAMEWORK, Empty {}).await?.units;

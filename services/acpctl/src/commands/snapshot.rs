@@ -1,7 +1,7 @@
 //! Commands of systems that use snapshots: clones and reinstallations.
 
 use acp_base::{Failure, Name, Uid};
-use acp_client::Rebuilt;
+use acp_client::RebuildResult;
 use acp_wire_api::{
     cluster::{Selector, SelectorOp},
     storage::{DeleteSnapshot, DeleteSnapshotRequest},
@@ -48,7 +48,7 @@ pub(super) async fn clone(session: &mut Session, name: &Name, to: Name, snapshot
 
 pub(super) async fn rebuild(session: &mut Session, name: &Name, image: Option<Name>) -> Result<u8, Failure> {
     session.go_to_system(name).await?;
-    let Rebuilt { written, image, before } = session.acp().systems().rebuild(name, image).await?;
+    let RebuildResult { written, image, before } = session.acp().systems().rebuild(name, image).await?;
     declare::settle(session, Kind::System, written.uid, written.index, true).await?;
     let sentence = format!(
         "system {name} starts from {image} next time; its old disk is kept as volume {before}; to delete it: acpctl volume delete {before}"

@@ -67,7 +67,7 @@ struct Node {
 }
 
 impl Node {
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         self.cause.is_none() && self.problems.is_empty()
     }
 }
@@ -81,7 +81,7 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
     } else {
         session.out.object(&as_value(&node)?)?;
     }
-    Ok(if node.is_well() { crate::DONE } else { NOT_WELL })
+    Ok(if node.is_healthy() { crate::DONE } else { NOT_WELL })
 }
 
 async fn ask(session: &Session) -> Result<Node, Failure> {
@@ -338,7 +338,7 @@ fn summary(states: Option<&BTreeMap<String, u64>>) -> String {
 fn as_value(node: &Node) -> Result<Value, Failure> {
     let problems: Vec<&String> = node.cause.iter().map(|cause| &cause.text).chain(&node.problems).collect();
     Ok(json!({
-        "ok": node.is_well(),
+        "ok": node.is_healthy(),
         "problems": problems,
         "cluster": to_value(&node.cluster)?,
         "agent": to_value(&node.agent)?,

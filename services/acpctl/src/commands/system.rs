@@ -45,14 +45,14 @@ pub(super) async fn run(session: &mut Session, verb: SystemVerb) -> Result<u8, F
         _ => None,
     };
     let acp = session.acp().clone();
-    match (obey(session, verb).await, only) {
+    match (run_verb(session, verb).await, only) {
         (Err(failure), Some(name)) => Err(acp.systems().explain(&name, failure).await),
         (result, _) => result,
     }
 }
 
 /// Runs a command. Commands that change a system are executed on its node. Reading works on every node.
-async fn obey(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure> {
+async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure> {
     match verb {
         SystemVerb::Move { name, node, plan, wait } => {
             let node = match node {
@@ -129,7 +129,7 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
             let set = async |session: &mut Session, name: &Name| {
                 let (written, done) = declare::change(session, Kind::System, name, &patch, is_waiting).await?;
                 let status: Option<SystemStatus> = session.get(Kind::System, name.as_str()).await?.status_as();
-                let later = status.map(|status| later(&status)).unwrap_or_default();
+                let later = status.map(|status| pending_changes(&status)).unwrap_or_default();
                 session.out.done(&format!("system {name} {done}{later}"), &declare::fields(name, &written))?;
                 Ok(crate::DONE)
             };
@@ -149,7 +149,7 @@ async fn start(session: &mut Session, name: &Name, done: &str) -> Result<u8, Fai
 }
 
 /// Describes the settings that a running guest only gets with its next start, with the present values.
-fn later(status: &SystemStatus) -> String {
+fn pending_changes(status: &SystemStatus) -> String {
     let now = |field: &str| match field {
         "cpus" => status.cpus_now.map(|cpus| cpus.to_string()),
         "memory" => status.memory_now_bytes.map(|memory| memory.to_string()),
@@ -211,7 +211,7 @@ async fn log(session: &mut Session, name: &Name, bytes: u32, follow: bool) -> Re
     let system = session.get(Kind::System, name.as_str()).await?;
     let mut plain = StripStr::new();
     let Ok(vmm) = console::monitor(session, &system) else {
-        let text = last_words(session, &system, bytes).await?;
+        let text = console_log_tail(session, &system, bytes).await?;
         say_output(session, &mut plain, &text)?;
         if follow {
             error::say(&format!("[acp: system {name} is not running: there is no new output]"));
@@ -245,7 +245,7 @@ fn say_output(session: &mut Session, plain: &mut StripStr, text: &str) -> Result
 
 /// Returns the end of the console log of a stopped system. The framework keeps this log, because it has opened it for
 /// QEMU.
-async fn last_words(session: &Session, system: &Object, bytes: u32) -> Result<String, Failure> {
+async fn console_log_tail(session: &Session, system: &Object, bytes: u32) -> Result<String, Failure> {
     let (name, log) = (format!("{}@{}", template(system), system.uid.simple()), Some(CONSOLE_LOG.to_owned()));
     let request = ReadLogRequest { name, lines: LINES_MAX, follow: false, log };
     let mut replies = session.service(service::FRAMEWORK)?.stream::<ReadLog>(request).await?.bounded();

@@ -3,8 +3,8 @@
 use std::{fs::File, io, os::unix::fs::OpenOptionsExt as _, path::Path, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Failure, Name};
-use acp_io_client::Upgraded;
-use acp_io_pieces::{Broken, deliver, send, take};
+use acp_io_client::UpgradedStream;
+use acp_io_pieces::{TransferError, deliver, send, take};
 use acp_wire_api::storage::{
     CloneVolume, CloneVolumeRequest, CopyVolume, CopyVolumeRequest, PACK_MAX, ReadVolume, VolumeRequest, WriteVolume,
     WriteVolumeEnd, WriteVolumeRequest,
@@ -91,14 +91,14 @@ pub(super) async fn deliver_file(
     what: &str,
     file: &Arc<File>,
     ByteSize(total): ByteSize,
-    stream: Upgraded,
+    stream: UpgradedStream,
 ) -> Result<(), Failure> {
     let progress = Progress::new();
     let say = |sent| {
         progress.count(what, sent, total);
         Ok(())
     };
-    let sending = move |to| async move { send(file, 0, to, say).await.map_err(Broken::Taker) };
+    let sending = move |to| async move { send(file, 0, to, say).await.map_err(TransferError::Taker) };
     let said = deliver(stream, CHECK_MAX, sending).await;
     WriteVolumeEnd::read(&said.map_err(|error| Failure::unavailable(format!("the upload failed: {error}")))?)
 }

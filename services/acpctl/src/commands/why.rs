@@ -3,7 +3,7 @@
 use acp_base::{Code, Failure, Name, listed};
 use acp_client::home::CLUSTER;
 use acp_wire_api::cluster::{
-    Homeless, Outcome, RankNodes, RankNodesReply, RankNodesRequest, WhatIf, WhatIfReply, WhatIfRequest,
+    Outcome, RankNodes, RankNodesReply, RankNodesRequest, UnplaceableSystems, WhatIf, WhatIfReply, WhatIfRequest,
 };
 
 use crate::{
@@ -19,7 +19,7 @@ const NAMED_MAX: usize = 20;
 
 pub(super) async fn run(session: &mut Session, name: &Name) -> Result<u8, Failure> {
     let reply = session.call::<RankNodes>(CLUSTER, RankNodesRequest { name: name.clone() }).await?;
-    session.out.done(&because(name, &reply), &to_value(&reply)?)?;
+    session.out.done(&describe_ranking(name, &reply), &to_value(&reply)?)?;
     Ok(crate::DONE)
 }
 
@@ -31,7 +31,7 @@ pub(super) async fn best_other(session: &Session, name: &Name) -> Result<Name, F
     best.map(|ranked| ranked.name).ok_or_else(none)
 }
 
-fn because(name: &Name, RankNodesReply { node, moves, nodes }: &RankNodesReply) -> String {
+fn describe_ranking(name: &Name, RankNodesReply { node, moves, nodes }: &RankNodesReply) -> String {
     let mut lines = vec![format!("system {name} is on {node}")];
     let now = now_ms();
     lines.extend(moves.iter().map(|one| {
@@ -51,13 +51,13 @@ pub(super) async fn what_if(session: &mut Session, change: String) -> Result<u8,
     let reply = session.call::<WhatIf>(CLUSTER, WhatIfRequest { change }).await?;
     let WhatIfReply { outcomes } = &reply;
     let is_alright = outcomes.iter().flat_map(|outcome| &outcome.stays).all(|stay| stay.is_pinned);
-    session.out.done(&outcomes.iter().map(thought).collect::<Vec<_>>().join("\n"), &to_value(&reply)?)?;
+    session.out.done(&outcomes.iter().map(describe_outcome).collect::<Vec<_>>().join("\n"), &to_value(&reply)?)?;
     Ok(if is_alright { crate::DONE } else { NO_PLACE })
 }
 
 /// Renders the result of a simulation. Systems with the same new node, or with the same reason to stay, are on one
 /// line.
-fn thought(Outcome { change, goes, stays }: &Outcome) -> String {
+fn describe_outcome(Outcome { change, goes, stays }: &Outcome) -> String {
     let mut lines = vec![format!("{change}:")];
     let mut nodes: Vec<&Name> = goes.iter().map(|going| &going.to).collect();
     nodes.sort_unstable();
@@ -66,7 +66,7 @@ fn thought(Outcome { change, goes, stays }: &Outcome) -> String {
         let there: Vec<&Name> = goes.iter().filter(|going| going.to == *node).map(|going| &going.system).collect();
         lines.push(format!("  {} on {node}: {}", there.len(), listed(&there, NAMED_MAX)));
     }
-    lines.extend(stays.iter().map(|Homeless { systems, why, is_pinned }| {
+    lines.extend(stays.iter().map(|UnplaceableSystems { systems, why, is_pinned }| {
         let how = match (is_pinned, systems.len()) {
             (true, 1) => "waits",
             (true, _) => "wait",
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn what_keeps_systems_away_is_said_with_them() {
-        let stay = |systems: [&str; 2], why: &str, is_pinned| Homeless {
+        let stay = |systems: [&str; 2], why: &str, is_pinned| UnplaceableSystems {
             systems: systems.iter().filter_map(|name| name.parse().ok()).collect(),
             why: why.to_owned(),
             is_pinned,
@@ -95,6 +95,6 @@ mod tests {
         let stays = vec![stay(["new-1", "new-2"], "n1 is drained", false), stay(["web", ""], "pinned to n2", true)];
         let outcome = Outcome { change: "lose n2".to_owned(), goes: Vec::new(), stays };
         let expected = "lose n2:\n  new-1, new-2 have no place: n1 is drained\n  web waits: pinned to n2";
-        assert_eq!(thought(&outcome), expected);
+        assert_eq!(describe_outcome(&outcome), expected);
     }
 }

@@ -21,7 +21,7 @@ const CHUNKS_MAX: usize = 4;
 
 /// An event of the standard input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Typed {
+pub(super) enum InputEvent {
     /// Input for the guest.
     Bytes(Vec<u8>),
     /// Last input for the guest, after which the operator left.
@@ -56,10 +56,10 @@ impl Keyboard {
     }
 
     /// Returns the next event. Cancel-safe.
-    pub(super) async fn read(&mut self) -> io::Result<Typed> {
+    pub(super) async fn read(&mut self) -> io::Result<InputEvent> {
         match self.chunks.recv().await {
             Some(chunk) => chunk.map(|bytes| sort(bytes, self.is_terminal)),
-            None => Ok(Typed::End),
+            None => Ok(InputEvent::End),
         }
     }
 }
@@ -89,16 +89,16 @@ fn read() -> io::Result<Vec<u8>> {
     }
 }
 
-fn sort(mut bytes: Vec<u8>, is_terminal: bool) -> Typed {
+fn sort(mut bytes: Vec<u8>, is_terminal: bool) -> InputEvent {
     if bytes.is_empty() {
-        return Typed::End;
+        return InputEvent::End;
     }
     match bytes.iter().position(|byte| is_terminal && *byte == LEAVE) {
         Some(at) => {
             bytes.truncate(at);
-            Typed::Leave(bytes)
+            InputEvent::Leave(bytes)
         }
-        None => Typed::Bytes(bytes),
+        None => InputEvent::Bytes(bytes),
     }
 }
 
@@ -108,10 +108,10 @@ mod tests {
 
     #[test]
     fn only_a_terminal_has_a_key_that_leaves() {
-        assert_eq!(sort(b"ls\n".to_vec(), true), Typed::Bytes(b"ls\n".to_vec()));
-        assert_eq!(sort(b"ab\x1dcd".to_vec(), true), Typed::Leave(b"ab".to_vec()));
-        assert_eq!(sort(b"\x1d".to_vec(), true), Typed::Leave(vec![]));
-        assert_eq!(sort(b"ab\x1dcd".to_vec(), false), Typed::Bytes(b"ab\x1dcd".to_vec()));
-        assert_eq!(sort(vec![], true), Typed::End);
+        assert_eq!(sort(b"ls\n".to_vec(), true), InputEvent::Bytes(b"ls\n".to_vec()));
+        assert_eq!(sort(b"ab\x1dcd".to_vec(), true), InputEvent::Leave(b"ab".to_vec()));
+        assert_eq!(sort(b"\x1d".to_vec(), true), InputEvent::Leave(vec![]));
+        assert_eq!(sort(b"ab\x1dcd".to_vec(), false), InputEvent::Bytes(b"ab\x1dcd".to_vec()));
+        assert_eq!(sort(vec![], true), InputEvent::End);
     }
 }

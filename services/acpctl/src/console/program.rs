@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, stdin, stdout};
 
 use acp_base::{Failure, Name};
-use acp_client::Upgraded;
+use acp_client::UpgradedStream;
 use acp_wire_api::vmm::AttachProgram;
 use acp_wire_model::{
     Kind,
@@ -16,7 +16,7 @@ use tokio::{
 
 use super::{CHUNK_BYTES, USUAL_SIZE, keyboard_failure, monitor};
 use crate::{
-    console::keyboard::{Keyboard, Typed},
+    console::keyboard::{InputEvent, Keyboard},
     error,
     session::Session,
     terminal::{self, RawMode},
@@ -41,7 +41,7 @@ fn size() -> TerminalSize {
     TerminalSize { rows, columns }
 }
 
-async fn converse(session: &mut Session, io: Upgraded) -> Result<u8, Failure> {
+async fn converse(session: &mut Session, io: UpgradedStream) -> Result<u8, Failure> {
     let (mut output, mut input) = tokio::io::split(io);
     let broken = |error: std::io::Error| Failure::internal(format!("cannot use the terminal: {error}"));
     let mut keyboard = Keyboard::open_whole().map_err(broken)?;
@@ -67,8 +67,8 @@ async fn converse(session: &mut Session, io: Upgraded) -> Result<u8, Failure> {
                 continue;
             }
             typed = keyboard.read(), if is_typing && outgoing.is_empty() => match typed.map_err(|error| keyboard_failure(&error))? {
-                Typed::Bytes(bytes) | Typed::Leave(bytes) => Frame::Bytes(bytes),
-                Typed::End => {
+                InputEvent::Bytes(bytes) | InputEvent::Leave(bytes) => Frame::Bytes(bytes),
+                InputEvent::End => {
                     is_typing = false;
                     Frame::InputEnds
                 }

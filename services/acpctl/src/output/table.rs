@@ -48,7 +48,7 @@ impl Column {
     }
 
     /// Returns whether the column contains a reason, which can be long.
-    pub(crate) fn is_why(&self) -> bool {
+    pub(crate) fn is_reason(&self) -> bool {
         self.below().is_some()
     }
 
@@ -83,14 +83,14 @@ pub(crate) fn now_ms() -> u64 {
 
 /// Properties of the output device.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Paper {
+pub(super) struct OutputDevice {
     pub(super) has_colour: bool,
     /// Number of columns of the terminal. `None` if the output is not a terminal.
     pub(super) width: Option<usize>,
 }
 
 /// Renders a table. The heading is also printed without rows.
-pub(super) fn render(rows: &[Value], columns: &[Column], paper: Paper) -> String {
+pub(super) fn render(rows: &[Value], columns: &[Column], paper: OutputDevice) -> String {
     let now = now_ms();
     // Only show the age if a row is stale, and tags if a row has some.
     let is_shown = |column: &&Column| match column.2 {
@@ -234,7 +234,7 @@ a-rather-long-name  up        -
 b                   degraded  dnsmasq is äway
 c                   ?         -
 ";
-        assert_eq!(render(&rows, &COLUMNS, Paper::default()), expected);
+        assert_eq!(render(&rows, &COLUMNS, OutputDevice::default()), expected);
     }
 
     #[test]
@@ -251,7 +251,7 @@ lan      degraded
    not exist
 default  up
 ";
-        let render = |width| render(&rows, &columns, Paper { has_colour: false, width: Some(width) });
+        let render = |width| render(&rows, &columns, OutputDevice { has_colour: false, width: Some(width) });
         assert_eq!(render(26), expected);
         assert!(render(80).contains("VLAN  REASON"), "there is room");
     }
@@ -273,7 +273,7 @@ INDEX  WHAT
    refused: it exists
    already
 ";
-        assert_eq!(render(&rows, &columns, Paper { has_colour: false, width: Some(27) }), expected);
+        assert_eq!(render(&rows, &columns, OutputDevice { has_colour: false, width: Some(27) }), expected);
     }
 
     #[test]
@@ -283,24 +283,24 @@ INDEX  WHAT
         let rows =
             [json!({"name": "a", "spec": {"notes": {"tags": {"prod": "", "age_ms": "7"}}}}), json!({"name": "b"})];
         let expected = "NAME  TAGS           AGE\na     age_ms=7,prod  7\nb     -              -\n";
-        assert_eq!(render(&rows, &columns, Paper::default()), expected);
-        assert_eq!(render(&rows[1..], &columns[..2], Paper::default()), "NAME\nb\n");
+        assert_eq!(render(&rows, &columns, OutputDevice::default()), expected);
+        assert_eq!(render(&rows[1..], &columns[..2], OutputDevice::default()), "NAME\nb\n");
     }
 
     #[test]
     fn colours_do_not_count_as_width() {
         let rows = [json!({"name": "a", "status": {"state": "up"}})];
         let expected = "\x1b[1mNAME\x1b[0m  \x1b[1mSTATE\x1b[0m  \x1b[1mREASON\x1b[0m\na     \x1b[32mup\x1b[0m     -\n";
-        assert_eq!(render(&rows, &COLUMNS, Paper { has_colour: true, width: None }), expected);
+        assert_eq!(render(&rows, &COLUMNS, OutputDevice { has_colour: true, width: None }), expected);
     }
 
     #[test]
     fn how_old_a_word_is_stands_there_when_it_is_old() {
         let columns = [COLUMNS[0], Column("HEARD", "/age_ms", Style::Age)];
         let row = |age_ms: u64| json!({"name": "a", "stats": {}, "age_ms": age_ms});
-        assert_eq!(render(&[row(1_000)], &columns, Paper::default()), "NAME\na\n");
+        assert_eq!(render(&[row(1_000)], &columns, OutputDevice::default()), "NAME\na\n");
         assert_eq!(
-            render(&[row(1_000), row(90_000)], &columns, Paper::default()),
+            render(&[row(1_000), row(90_000)], &columns, OutputDevice::default()),
             "NAME  HEARD\na     1s\na     1m30s stale\n"
         );
     }
@@ -310,11 +310,11 @@ INDEX  WHAT
         let columns = [Column::of("CPUS", "/spec/cpus"), Column::of("MEMORY", "/spec/memory_bytes")];
         let status = json!({"memory_now_bytes": 64 << 20});
         let rows = [json!({"spec": {"cpus": 2, "memory_bytes": 96 << 20}, "status": status})];
-        assert_eq!(render(&rows, &columns, Paper::default()), "CPUS  MEMORY\n2     96MiB (now 64MiB)\n");
+        assert_eq!(render(&rows, &columns, OutputDevice::default()), "CPUS  MEMORY\n2     96MiB (now 64MiB)\n");
     }
 
     #[test]
     fn an_empty_list_has_its_heading() {
-        assert_eq!(render(&[], &COLUMNS, Paper::default()), "NAME  STATE  REASON\n");
+        assert_eq!(render(&[], &COLUMNS, OutputDevice::default()), "NAME  STATE  REASON\n");
     }
 }

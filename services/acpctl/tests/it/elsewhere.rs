@@ -8,7 +8,7 @@ use std::{
 
 use acp_base::{Code, Failure};
 use acp_dev_nodes::{LIMIT, Nodes};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::Router;
 use acp_io_pieces::take;
 use acp_wire_api::{
@@ -224,7 +224,7 @@ async fn a_file_of_this_node_is_sent_there_and_an_address_is_passed_on() {
     router
         .once_fds::<ImportImage, _, _>(|call| std::future::ready(Err(Failure::not_found(call.fds.len().to_string()))));
     router.upgrade::<UploadImage, _, _, _, _>(|call| async move {
-        Ok((Empty {}, move |mut stream: Upgraded| async move {
+        Ok((Empty {}, move |mut stream: UpgradedStream| async move {
             let file = Arc::new(tempfile::tempfile().expect("a file"));
             let taken = take(&mut stream, &file, LIMIT, |_bytes| {}).await.expect("it comes whole");
             let message = format!("{taken} of {} bytes of {} came", call.request.file_bytes.bytes(), call.request.name);

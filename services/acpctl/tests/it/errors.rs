@@ -7,7 +7,7 @@ use acp_io_daemon::Router;
 use acp_wire_api::{
     Method,
     hypervisor::{DeleteSystem, StartSystem},
-    jobs::Started,
+    jobs::StartedJob,
 };
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ async fn every_code_has_its_exit_status_and_its_sentence() {
     // The simulated daemon fails with the code whose number is in the name of the system.
     router.once::<StartSystem, _, _>(|call| {
         let number = call.request.name.as_str().trim_start_matches("code").parse::<usize>().expect("a number");
-        std::future::ready(Err::<Started, _>(Failure::new(Code::ALL[number], "this is why")))
+        std::future::ready(Err::<StartedJob, _>(Failure::new(Code::ALL[number], "this is why")))
     });
     node.add("hypervisor", acp_wire_api::hypervisor::interface(), &[StartSystem::NAME], router);
     for (number, code) in Code::ALL.into_iter().enumerate() {
@@ -71,7 +71,7 @@ async fn nothing_is_destroyed_without_a_yes() {
     let mut routes = router.with(&counts);
     routes.once::<DeleteSystem, _>(|counted, _call| {
         *counted.lock().expect("no panic").entry("delete").or_default() += 1;
-        std::future::ready(Ok(Started::default()))
+        std::future::ready(Ok(StartedJob::default()))
     });
     node.add("hypervisor", acp_wire_api::hypervisor::interface(), &[DeleteSystem::NAME], router);
     for line in [

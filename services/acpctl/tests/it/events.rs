@@ -44,11 +44,11 @@ fn log() -> Vec<LogEntry> {
     ]
 }
 
-type Heard = Arc<Mutex<Vec<Value>>>;
+type RequestLog = Arc<Mutex<Vec<Value>>>;
 
-fn node() -> (Node, Heard) {
+fn node() -> (Node, RequestLog) {
     let mut node = Node::new();
-    let heard = Heard::default();
+    let heard = RequestLog::default();
     let mut router = Router::new();
     let mut routes = router.with(&heard);
     routes.stream::<ReadLog, _>(|noted, call, sink| {

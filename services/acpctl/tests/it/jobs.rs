@@ -13,7 +13,7 @@ use acp_io_daemon::Router;
 use acp_wire_api::{
     Method,
     hypervisor::StartSystem,
-    jobs::{Get, JobReply, JobRequest, Started, Watch},
+    jobs::{Get, JobReply, JobRequest, StartedJob, Watch},
     storage::ImportImage,
 };
 use acp_wire_model::{
@@ -48,7 +48,7 @@ pub(crate) fn add_hypervisor(node: &mut Node) -> Arc<AtomicU32> {
     let mut router = Router::new();
     router.once::<StartSystem, _, _>(|call| {
         let number = if call.request.name.as_str() == "demo" { 1 } else { 2 };
-        std::future::ready(Ok(Started::new(Uid::from_u128(number))))
+        std::future::ready(Ok(StartedJob::new(Uid::from_u128(number))))
     });
     let mut routes = router.with(&watches);
     routes.stream::<Watch, _>(|counted, call, sink| {

@@ -8,19 +8,19 @@ use std::{
 use acp_base::{Code, Failure, Uid};
 use acp_io_failpoint::point;
 use acp_wire_api::{
-    agent::{InitClusterRequest, IntroduceRequest, Joined},
+    agent::{InitClusterRequest, IntroduceRequest, JoinReply},
     hub::{
-        self, Admitted, InitCluster, Newcomer, RenewCertificate, RenewCertificateRequest, WatchDirectory,
+        self, AdmissionReply, InitCluster, Newcomer, RenewCertificate, RenewCertificateRequest, WatchDirectory,
         WatchDirectoryRequest,
     },
 };
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 
-use super::{Terms, check_hash, join::port, listen, must_be_alone, newcomer, settle};
+use super::{JoinTerms, check_hash, join::port, listen, must_be_alone, newcomer, settle};
 use crate::{dial, limits::HUB_LIMIT, node::Node, socket};
 
 /// Lets this node's hub create a cluster.
-pub(crate) async fn init(node: Arc<Node>, request: InitClusterRequest) -> Result<Joined, Failure> {
+pub(crate) async fn init(node: Arc<Node>, request: InitClusterRequest) -> Result<JoinReply, Failure> {
     let _changing = node.changing.lock().await;
     must_be_alone(&node).await?;
     check_hash(request.root_key_hash.as_ref())?;
@@ -31,7 +31,7 @@ pub(crate) async fn init(node: Arc<Node>, request: InitClusterRequest) -> Result
         cluster: request.name,
         node: newcomer(&node, None, address, root_key_hash.clone()).await?,
     };
-    let mut terms = Terms { me: ask.node.uid, address, root_key_hash, token: None, has_entered: true };
+    let mut terms = JoinTerms { me: ask.node.uid, address, root_key_hash, token: None, has_entered: true };
     let id = "init";
     let mut hub = socket::connect(&node, "hub", None).await?;
     let admitted = match hub.call::<InitCluster>(&ask, id, HUB_LIMIT).await {
@@ -68,13 +68,13 @@ fn address(node: &Node, asked: Option<&str>, port: u16) -> Result<SocketAddr, Fa
 }
 
 /// Returns the address of this node in the cluster's directory.
-fn known_address(admitted: &Admitted, me: Uid) -> Option<SocketAddr> {
+fn known_address(admitted: &AdmissionReply, me: Uid) -> Option<SocketAddr> {
     admitted.directory.nodes.iter().find(|member| member.uid == me)?.address.parse().ok()
 }
 
 /// Returns the existing cluster with this name if this node's hub already has its log. This happens if an earlier call
 /// was interrupted, or after a restore. Returns `None` if the hub has another log or does not know the node.
-async fn again(node: &Node, ask: &hub::InitClusterRequest) -> Result<Option<Admitted>, Failure> {
+async fn again(node: &Node, ask: &hub::InitClusterRequest) -> Result<Option<AdmissionReply>, Failure> {
     let mut hub = socket::connect(node, "hub", None).await?;
     hub.ask::<WatchDirectory>(&WatchDirectoryRequest { known: None, epoch: String::new() }).await?;
     let watched = tokio::time::timeout(HUB_LIMIT, hub.next::<WatchDirectory>()).await;
@@ -87,7 +87,7 @@ async fn again(node: &Node, ask: &hub::InitClusterRequest) -> Result<Option<Admi
     let mut hub = socket::connect(node, "hub", None).await?;
     let request = RenewCertificateRequest { signing_request: ask.node.signing_request.clone() };
     let certificate = hub.call::<RenewCertificate>(&request, "init", HUB_LIMIT).await?.certificate;
-    Ok(Some(Admitted { certificate, directory }))
+    Ok(Some(AdmissionReply { certificate, directory }))
 }
 
 /// Parses an address. If it contains no port, the port of this node is added.

@@ -7,13 +7,13 @@ use acp_io_failpoint::point;
 use acp_io_link::{Class, Link, dial_to_join};
 use acp_io_pki::Fingerprint;
 use acp_wire_api::{
-    agent::{JoinClusterRequest, Joined},
-    hub::{Admitted, Join, JoinPlan, JoinRequest, Newcomer, PlanJoin},
+    agent::{JoinClusterRequest, JoinReply},
+    hub::{AdmissionReply, Join, JoinPlan, JoinRequest, Newcomer, PlanJoin},
 };
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::{Terms, check_hash, finish, init::with_port, listen, must_be_alone, newcomer, settle};
+use super::{JoinTerms, check_hash, finish, init::with_port, listen, must_be_alone, newcomer, settle};
 use crate::{config::PORT_DEFAULT, context::Context, dial, limits::HUB_LIMIT, local_call::LocalCall, node::Node};
 
 /// A join token: `acpt.<fingerprint of the authority>.<secret>`.
@@ -51,7 +51,7 @@ pub(crate) async fn plan(node: Arc<Node>, request: JoinClusterRequest) -> Result
 }
 
 /// Joins a cluster. If this node has already joined with the same token, it returns the same reply.
-pub(crate) async fn join(node: Arc<Node>, request: JoinClusterRequest) -> Result<Joined, Failure> {
+pub(crate) async fn join(node: Arc<Node>, request: JoinClusterRequest) -> Result<JoinReply, Failure> {
     let _changing = node.changing.lock().await;
     let token = Token::read(&request.token)?;
     check_hash(request.root_key_hash.as_ref())?;
@@ -69,20 +69,20 @@ pub(crate) async fn join(node: Arc<Node>, request: JoinClusterRequest) -> Result
 
 /// Asks the hub to admit this node with the token.
 pub(super) async fn admit(
-    asking: &mut Asking,
+    asking: &mut JoinAttempt,
     token: Token,
     root_key_hash: Option<String>,
-) -> Result<(Admitted, Terms), Failure> {
+) -> Result<(AdmissionReply, JoinTerms), Failure> {
     let join = JoinRequest { token: token.secret, node: asking.newcomer.clone() };
     let admitted = asking.hub.call::<Join>(&join, "join", HUB_LIMIT).await?;
     point("agent.join.admitted")?;
     is_of(&admitted, token.authority)?;
     let (me, address) = (asking.newcomer.uid, asking.address);
-    Ok((admitted, Terms { me, address, root_key_hash, token: Some(token.hash), has_entered: false }))
+    Ok((admitted, JoinTerms { me, address, root_key_hash, token: Some(token.hash), has_entered: false }))
 }
 
 /// Checks that the answer comes from the cluster with this authority.
-pub(super) fn is_of(admitted: &Admitted, expected: Fingerprint) -> Result<(), Failure> {
+pub(super) fn is_of(admitted: &AdmissionReply, expected: Fingerprint) -> Result<(), Failure> {
     let authority = acp_base::from_hex(&admitted.directory.authority).map(|der| Fingerprint::of(&der));
     if authority == Some(expected) {
         return Ok(());
@@ -99,7 +99,7 @@ pub(super) const fn port(node: &Node) -> u16 {
 }
 
 /// A connection to the hub, and the data that this node sends.
-pub(super) struct Asking {
+pub(super) struct JoinAttempt {
     pub(super) hub: LocalCall,
     pub(super) newcomer: Newcomer,
     pub(super) address: SocketAddr,
@@ -111,13 +111,13 @@ pub(super) async fn ask(
     token: &Token,
     request: &JoinClusterRequest,
     port: u16,
-) -> Result<Asking, Failure> {
+) -> Result<JoinAttempt, Failure> {
     let member = dial::parse(&request.member)?;
     let stream = dial_to_join(member, token.authority).await.map_err(|error| error.failure(&at(member)))?;
     let address = own_address(node, &stream, request.address.as_deref(), port)?;
     let hub = converse(node, stream, member).await?;
     let newcomer = newcomer(node, request.name.clone(), address, request.root_key_hash.clone()).await?;
-    Ok(Asking { hub, newcomer, address })
+    Ok(JoinAttempt { hub, newcomer, address })
 }
 
 /// Describes a member that is only known by its address, for messages.

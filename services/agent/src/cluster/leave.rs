@@ -12,7 +12,7 @@ use tokio::{task::JoinSet, time::timeout};
 
 use crate::{
     database, dial,
-    hub_session::{limit, speak},
+    hub_session::{connect_hub, limit},
     limits::{HUB_LIMIT, PAUSE_MIN},
     member::Member,
     node::Node,
@@ -36,9 +36,9 @@ pub(crate) async fn leave(node: Arc<Node>, request: LeaveClusterRequest) -> Resu
     let told = if request.force {
         let late =
             |_late| Err(Failure::unavailable(format!("the control plane did not answer within {FORCED_LIMIT:?}")));
-        timeout(FORCED_LIMIT, tell(&node, &member)).await.unwrap_or_else(late)
+        timeout(FORCED_LIMIT, notify_control_plane(&node, &member)).await.unwrap_or_else(late)
     } else {
-        tell(&node, &member).await
+        notify_control_plane(&node, &member).await
     };
     match told {
         Ok(()) => {}
@@ -64,7 +64,7 @@ pub(crate) async fn leave(node: Arc<Node>, request: LeaveClusterRequest) -> Resu
 async fn part(node: &Arc<Node>) -> Result<Empty, Failure> {
     let parted = database::part(node).await;
     if parted.is_err() {
-        node.context.spawn("parting", database::keep_parting(Arc::clone(node)));
+        node.context.spawn("parting", database::retry_leave_log(Arc::clone(node)));
     }
     parted.map(|()| Empty {}).map_err(|failure| {
         let text =
@@ -75,10 +75,10 @@ async fn part(node: &Arc<Node>) -> Result<Empty, Failure> {
 
 /// Informs the hub. The connection may be closed before the answer arrives, because the node is no longer a member. The
 /// next attempt shows this.
-async fn tell(node: &Node, member: &Arc<Member>) -> Result<(), Failure> {
+async fn notify_control_plane(node: &Node, member: &Arc<Member>) -> Result<(), Failure> {
     let started = Instant::now();
     loop {
-        let told = match speak(node, member).await {
+        let told = match connect_hub(node, member).await {
             Ok(mut hub) => hub.call::<Leave>(&Empty {}, "leave", HUB_LIMIT).await.map(drop),
             Err(failure) => Err(failure),
         };

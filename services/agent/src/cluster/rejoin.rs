@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use acp_base::Failure;
-use acp_wire_api::agent::{JoinClusterRequest, Joined};
+use acp_wire_api::agent::{JoinClusterRequest, JoinReply};
 
 use super::{
     check_hash,
@@ -16,7 +16,7 @@ use super::{
 use crate::{adopt::is_of_earlier_epoch, node::Node};
 
 /// Asks the node's cluster to admit it again, and lets its cluster service continue from the current state.
-pub(crate) async fn rejoin(node: Arc<Node>, request: JoinClusterRequest) -> Result<Joined, Failure> {
+pub(crate) async fn rejoin(node: Arc<Node>, request: JoinClusterRequest) -> Result<JoinReply, Failure> {
     let _changing = node.changing.lock().await;
     let token = Token::read(&request.token)?;
     check_hash(request.root_key_hash.as_ref())?;

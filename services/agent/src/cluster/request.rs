@@ -18,7 +18,7 @@ use tokio::{net::TcpStream, time::Instant};
 use tokio_rustls::client::TlsStream;
 
 use super::{
-    Terms, check_hash,
+    JoinTerms, check_hash,
     join::{at, converse, is_of, own_address, port},
     must_be_alone, newcomer, settle, whole,
 };
@@ -45,7 +45,7 @@ pub(crate) async fn request(
         let _changing = node.changing.lock().await;
         must_be_alone(&node).await?;
     }
-    let mut asked = Asked::new(&node, &request, Instant::now() + wait).await?;
+    let mut asked = PendingJoin::new(&node, &request, Instant::now() + wait).await?;
     let answer = loop {
         match asked.once(&node, &sink).await {
             Ok(answer) => break answer,
@@ -61,7 +61,7 @@ pub(crate) async fn request(
 }
 
 /// A join request in progress.
-struct Asked {
+struct PendingJoin {
     member: SocketAddr,
     authority: Fingerprint,
     /// The connection from which the authority is known. It is used for the first attempt.
@@ -71,7 +71,7 @@ struct Asked {
     until: Instant,
 }
 
-impl Asked {
+impl PendingJoin {
     async fn new(node: &Node, request: &RequestJoinRequest, until: Instant) -> Result<Self, Failure> {
         let member = dial::parse(&request.member)?;
         let known = request.fingerprint.as_ref().map(|text| {
@@ -150,7 +150,7 @@ impl Asked {
         let _changing = node.changing.lock().await;
         must_be_alone(&node).await?;
         let (me, address) = (self.newcomer.uid, self.address);
-        let terms = Terms { me, address, root_key_hash, token: None, has_entered: false };
+        let terms = JoinTerms { me, address, root_key_hash, token: None, has_entered: false };
         let joined = settle(&node, admitted, None, terms).await?;
         Ok(RequestJoinReply { joined: Some(joined), ..reply })
     }

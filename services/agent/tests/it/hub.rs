@@ -18,8 +18,8 @@ use acp_io_pki::{Authority, Fingerprint, Request, Validity};
 use acp_wire_api::{
     Empty, Scope,
     hub::{
-        self as api, Admitted, Certified, Cluster, Directory, JoinAnswer, JoinOutcome, JoinPlan, Key, Member, Newcomer,
-        Role, WatchDirectoryReply,
+        self as api, AdmissionReply, Cluster, Directory, JoinAnswer, JoinOutcome, JoinPlan, Key, Member, Newcomer,
+        RenewCertificateReply, Role, WatchDirectoryReply,
     },
     principal::PrincipalKind,
 };
@@ -219,7 +219,7 @@ impl Hub {
             node,
             online: false,
             verdict: api::Verdict::Offline,
-            judged: Some(api::Judgement { standing: api::Standing::Down, for_ms, evidence: String::new() }),
+            judged: Some(api::Judgement { standing: api::MemberLiveness::Down, for_ms, evidence: String::new() }),
             for_ms: Some(for_ms),
         };
         let nodes = members.map(presence).collect();
@@ -297,7 +297,7 @@ impl Hub {
         router
     }
 
-    fn init(&self, request: api::InitClusterRequest) -> Result<Admitted, Failure> {
+    fn init(&self, request: api::InitClusterRequest) -> Result<AdmissionReply, Failure> {
         let mut state = self.0.state.lock();
         if state.directory.is_some() {
             return Err(Failure::precondition("there is a cluster here already"));
@@ -311,7 +311,7 @@ impl Hub {
         self.admit(&request.node, true)
     }
 
-    fn join(&self, call: &Call<api::Join>) -> Result<Admitted, Failure> {
+    fn join(&self, call: &Call<api::Join>) -> Result<AdmissionReply, Failure> {
         let kind = call.caller.principal().map(|principal| principal.kind);
         assert_eq!(kind, Some(PrincipalKind::Newcomer), "a newcomer calls");
         if !self.0.state.lock().tokens.contains(&call.request.token) {
@@ -328,7 +328,7 @@ impl Hub {
         Ok(JoinPlan { cluster: directory.cluster, nodes, clashes, root_key: request.node.root_key_hash.is_some() })
     }
 
-    fn admit(&self, node: &Newcomer, controller: bool) -> Result<Admitted, Failure> {
+    fn admit(&self, node: &Newcomer, controller: bool) -> Result<AdmissionReply, Failure> {
         let request = Request::read(bytes(&node.signing_request)).expect("a request");
         let member = Member {
             uid: node.uid,
@@ -359,7 +359,7 @@ impl Hub {
             directory.nodes.push(member);
             directory.keys.extend(key);
         });
-        Ok(Admitted { certificate: self.sign(&request, node.uid), directory: self.directory() })
+        Ok(AdmissionReply { certificate: self.sign(&request, node.uid), directory: self.directory() })
     }
 
     fn sign(&self, request: &Request, node: Uid) -> String {
@@ -379,7 +379,7 @@ impl Hub {
         caller.node().or_else(own).expect("a node calls")
     }
 
-    fn renew(&self, call: &Call<api::RenewCertificate>) -> Result<Certified, Failure> {
+    fn renew(&self, call: &Call<api::RenewCertificate>) -> Result<RenewCertificateReply, Failure> {
         let node = self.caller(&call.caller);
         let request = Request::read(bytes(&call.request.signing_request)).expect("a request");
         let directory = self.directory();
@@ -390,7 +390,7 @@ impl Hub {
         }
         let kind = call.caller.principal().map_or(PrincipalKind::Node, |principal| principal.kind);
         self.0.renewals.lock().push(kind);
-        Ok(Certified { certificate: self.sign(&request, node) })
+        Ok(RenewCertificateReply { certificate: self.sign(&request, node) })
     }
 
     fn leave(&self, caller: &Caller) -> Result<Empty, Failure> {

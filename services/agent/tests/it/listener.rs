@@ -5,8 +5,8 @@ use std::{net::SocketAddr, time::Duration};
 use acp_base::{Code, Uid};
 use acp_dev_wait::wait_for_async;
 use acp_io_daemon::{Tasks, new_uid};
-use acp_io_link::{Class, Dialer, Link, LinkError, Opening, Unwelcome};
-use acp_io_pki::{Authority, Held, NodeKey, Trust, Validity};
+use acp_io_link::{CertificateRejection, Class, ConversationHeader, Dialer, Link, LinkError};
+use acp_io_pki::{Authority, NodeCredentials, NodeKey, Trust, Validity};
 use acp_wire_api::Scope;
 use rustls::pki_types::UnixTime;
 use serde_json::json;
@@ -18,18 +18,18 @@ use tokio::{
 use crate::world::{Host, LIMIT, cluster};
 
 /// A client with a certificate of a given authority.
-struct Somebody {
+struct TlsClient {
     dialer: Dialer,
     tasks: Tasks,
 }
 
-impl Somebody {
+impl TlsClient {
     /// Creates a client that trusts the cluster of `host`, and whose certificate is signed by `authority`.
     fn new(host: &Host, authority: &Authority, cluster: Uid, node: Uid, validity: Validity) -> Self {
         let ours = host.hub.authority();
         let key = NodeKey::generate().expect("a key");
         let certificate = authority.sign(&key.request().expect("made"), node, validity).expect("signed");
-        let held = Held::new(&key, certificate, authority.certificate()).expect("its own");
+        let held = NodeCredentials::new(&key, certificate, authority.certificate()).expect("its own");
         let trust = Trust::new(cluster, ours.certificate().clone()).expect("an authority");
         Self { dialer: Dialer::new(trust, held), tasks: Tasks::default() }
     }
@@ -48,11 +48,11 @@ fn now() -> Validity {
     Validity::of_node(UnixTime::now())
 }
 
-fn member(host: &Host) -> Somebody {
-    Somebody::new(host, &host.hub.authority(), host.hub.directory().cluster.uid, new_uid(), now())
+fn member(host: &Host) -> TlsClient {
+    TlsClient::new(host, &host.hub.authority(), host.hub.directory().cluster.uid, new_uid(), now())
 }
 
-fn unwelcome(result: Result<Link, LinkError>) -> Unwelcome {
+fn unwelcome(result: Result<Link, LinkError>) -> CertificateRejection {
     match result {
         Err(LinkError::Unwelcome(unwelcome)) => unwelcome,
         other => panic!("{other:?}"),
@@ -65,31 +65,31 @@ async fn invalid_certificates_are_rejected_with_the_reason() {
     let (ours, cluster) = (n1.hub.authority(), n1.hub.directory().cluster.uid);
     let ago = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs() - 100_000));
     let over = Validity { now: ago, life: Duration::from_secs(10) };
-    let expired = Somebody::new(&n1, &ours, cluster, new_uid(), over);
-    assert_eq!(unwelcome(expired.link(&n1, Class::Calls).await), Unwelcome::Expired);
+    let expired = TlsClient::new(&n1, &ours, cluster, new_uid(), over);
+    assert_eq!(unwelcome(expired.link(&n1, Class::Calls).await), CertificateRejection::Expired);
     let ahead = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs() + 100_000));
-    let early = Somebody::new(&n1, &ours, cluster, new_uid(), Validity::of_node(ahead));
-    assert_eq!(unwelcome(early.link(&n1, Class::Calls).await), Unwelcome::Expired);
+    let early = TlsClient::new(&n1, &ours, cluster, new_uid(), Validity::of_node(ahead));
+    assert_eq!(unwelcome(early.link(&n1, Class::Calls).await), CertificateRejection::Expired);
 
     let directory = tempfile::tempdir().expect("a directory");
     let theirs = Authority::ensure(directory.path(), cluster, UnixTime::now()).expect("another authority of that name");
-    let stranger = Somebody::new(&n1, &theirs, cluster, new_uid(), now());
-    assert_eq!(unwelcome(stranger.link(&n1, Class::Calls).await), Unwelcome::Stranger);
+    let stranger = TlsClient::new(&n1, &theirs, cluster, new_uid(), now());
+    assert_eq!(unwelcome(stranger.link(&n1, Class::Calls).await), CertificateRejection::Stranger);
 
     let gone = new_uid();
-    let removed = Somebody::new(&n1, &ours, cluster, gone, now());
+    let removed = TlsClient::new(&n1, &ours, cluster, gone, now());
     let link = removed.link(&n1, Class::Calls).await.expect("a member yet");
     n1.hub.remove(gone);
     tokio::time::timeout(LIMIT, link.ended()).await.expect("its link is cut at once");
     for class in [Class::Calls, Class::Control, Class::Renewal] {
-        assert_eq!(unwelcome(removed.link(&n1, class).await), Unwelcome::Removed);
+        assert_eq!(unwelcome(removed.link(&n1, class).await), CertificateRejection::Removed);
     }
 }
 
 #[tokio::test]
 async fn each_connection_class_has_its_own_purpose() {
     let (n1, _others) = cluster(&[]).await;
-    let opening = |service: &str, context| Opening { service: service.to_owned(), instance: None, context };
+    let opening = |service: &str, context| ConversationHeader { service: service.to_owned(), instance: None, context };
     let somebody = member(&n1);
     let denied = |result: Result<_, LinkError>| match result {
         Err(LinkError::Denied(failure)) => failure.code,

@@ -13,11 +13,11 @@ use std::{
 use acp_agent::{Agent, Config};
 use acp_base::{Failure, Name, Uid};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::{Client, ServiceClient, Upgraded};
+use acp_io_client::{Client, ServiceClient, UpgradedStream};
 use acp_io_daemon::{Context, Daemon, Identities, Router};
 use acp_wire_api::{
     Empty,
-    agent::{self as api, AgentStatus, InitClusterRequest, JoinClusterRequest, Joined, OpenReply, OpenRequest},
+    agent::{self as api, AgentStatus, InitClusterRequest, JoinClusterRequest, JoinReply, OpenReply, OpenRequest},
     storage::{DeleteImage, ImageRequest},
     vmm::{AttachConsole, AttachConsoleReply},
 };
@@ -56,18 +56,18 @@ pub(crate) struct Host {
     pub(crate) address: Option<String>,
     pub(crate) service: Arc<Service>,
     pub(crate) client: Client,
-    agent: Option<Running>,
+    agent: Option<RunningAgent>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct RunningAgent {
     context: Context,
     /// Stops the runtime with all its tasks immediately.
     killed: CancellationToken,
     thread: std::thread::JoinHandle<()>,
 }
 
-impl Running {
+impl RunningAgent {
     fn end(self) {
         self.killed.cancel();
         self.thread.join().expect("the agent panicked, see above");
@@ -144,7 +144,7 @@ impl Host {
                 }
             });
         });
-        self.agent = Some(Running { context, killed, thread });
+        self.agent = Some(RunningAgent { context, killed, thread });
     }
 
     /// Ends the agent immediately, as `kill -9` does.
@@ -181,7 +181,7 @@ impl Host {
         self.status().await.node
     }
 
-    pub(crate) async fn init(&self) -> Result<Joined, Failure> {
+    pub(crate) async fn init(&self) -> Result<JoinReply, Failure> {
         let name = "c1".parse().expect("a name");
         let request = InitClusterRequest { name, address: None, root_key_hash: None };
         self.agent().call::<api::InitCluster>(request).await
@@ -192,11 +192,11 @@ impl Host {
         JoinClusterRequest { member, token, name: None, address: Some(self.ip.to_string()), root_key_hash: None }
     }
 
-    pub(crate) async fn join(&self, through: &Self, token: &str) -> Result<Joined, Failure> {
+    pub(crate) async fn join(&self, through: &Self, token: &str) -> Result<JoinReply, Failure> {
         self.agent().call::<api::JoinCluster>(self.joining(through, token)).await
     }
 
-    pub(crate) async fn open(&self, request: OpenRequest) -> Result<(OpenReply, Upgraded), Failure> {
+    pub(crate) async fn open(&self, request: OpenRequest) -> Result<(OpenReply, UpgradedStream), Failure> {
         self.agent().upgrade::<api::Open>(request).await
     }
 
@@ -291,7 +291,7 @@ impl Service {
     }
 }
 
-async fn echo(io: Upgraded) {
+async fn echo(io: UpgradedStream) {
     let (mut reader, mut writer) = tokio::io::split(io);
     // It ends with the caller.
     drop(tokio::io::copy(&mut reader, &mut writer).await);

@@ -1,7 +1,7 @@
 //! Execution of programs in a system. They get no input, and the response contains their complete output.
 
 use acp_base::{Code, Failure, Name};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_wire_api::vmm::{AttachProgram, Execute};
 use acp_wire_model::{
     program::{Frame, Program},
@@ -14,7 +14,7 @@ use tokio::{
 };
 use utoipa::ToSchema;
 
-use crate::{answer::Found, call::Call, operation::Operation};
+use crate::{call::Call, operation::Operation, response::OkResponse};
 
 /// Maximum size of the output in bytes. It is kept in memory until the program has ended.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
@@ -54,19 +54,19 @@ pub(super) fn operation() -> Operation {
     Operation::post("/systems/{name}/exec", "runProgram", about, run).calls::<Execute>()
 }
 
-async fn run(call: Call, ProgramStart { mut command }: ProgramStart) -> Result<Found<ProgramEnd>, Failure> {
+async fn run(call: Call, ProgramStart { mut command }: ProgramStart) -> Result<OkResponse<ProgramEnd>, Failure> {
     if command.is_empty() {
         return Err(Failure::invalid("command: the list is empty"));
     }
     let (call, system) = super::systems::at_home(call).await?;
     let object = call.acp().systems().get(&system.name).await?;
     if object.spec_as::<SystemSpec>().is_ok_and(|spec| spec.is_container()) {
-        return run_in_container(&call, &system.name, command).await.map(Found);
+        return run_in_container(&call, &system.name, command).await.map(OkResponse);
     }
     let program = command.remove(0);
     let within = call.until.saturating_duration_since(Instant::now());
     let ended = call.acp().systems().execute(&system.name, program, command, within).await?;
-    Ok(Found(ProgramEnd { is_cut: ended.is_cut, ..ProgramEnd::new(ended.status, &ended.output, &ended.errors) }))
+    Ok(OkResponse(ProgramEnd { is_cut: ended.is_cut, ..ProgramEnd::new(ended.status, &ended.output, &ended.errors) }))
 }
 
 async fn run_in_container(call: &Call, system: &Name, command: Vec<String>) -> Result<ProgramEnd, Failure> {
@@ -77,7 +77,7 @@ async fn run_in_container(call: &Call, system: &Name, command: Vec<String>) -> R
     ran.map_err(late)?
 }
 
-async fn listen(mut io: Upgraded) -> Result<ProgramEnd, Failure> {
+async fn listen(mut io: UpgradedStream) -> Result<ProgramEnd, Failure> {
     let lost = |_error| Failure::unavailable("the connection to the program was lost, and the program was killed");
     io.write_all(&Frame::InputEnds.encode()).await.map_err(lost)?;
     let (mut buffer, mut chunk) = (Vec::new(), vec![0; 8192]);

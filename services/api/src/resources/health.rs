@@ -4,7 +4,7 @@ use acp_base::{Failure, Name};
 use acp_io_daemon::wall_now;
 use acp_wire_api::monitor::{GetScore, GetSeries, Score, ScoreRequest, Series, SeriesRequest};
 
-use crate::{answer::Found, call::Call, operation::Operation, parameter};
+use crate::{call::Call, operation::Operation, parameter, response::OkResponse};
 
 /// Default length of a time series, in milliseconds.
 const LAST_MS: u64 = 3_600_000;
@@ -19,11 +19,11 @@ pub(super) fn operations() -> Vec<Operation> {
     vec![score, series.takes(&chosen).calls::<GetSeries>()]
 }
 
-async fn score(call: Call) -> Result<Found<Score>, Failure> {
-    Ok(Found(call.ask::<GetScore>(ScoreRequest { kind: call.query("kind")? }).await?))
+async fn score(call: Call) -> Result<OkResponse<Score>, Failure> {
+    Ok(OkResponse(call.ask::<GetScore>(ScoreRequest { kind: call.query("kind")? }).await?))
 }
 
-async fn series(call: Call) -> Result<Found<Series>, Failure> {
+async fn series(call: Call) -> Result<OkResponse<Series>, Failure> {
     let now = wall_now().0;
     let moment = |name: &str| {
         let text = call.query::<String>(name)?;
@@ -39,7 +39,7 @@ async fn series(call: Call) -> Result<Found<Series>, Failure> {
         to_ms: moment("to")?,
         points: call.query("points")?,
     };
-    Ok(Found(call.ask::<GetSeries>(request).await?))
+    Ok(OkResponse(call.ask::<GetSeries>(request).await?))
 }
 
 fn unread(name: &str, text: &str) -> Failure {

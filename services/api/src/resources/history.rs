@@ -12,11 +12,11 @@ use serde_json::Value;
 use utoipa::ToSchema;
 
 use crate::{
-    answer::{Found, List},
     call::Call,
-    events::{Events, Rendered},
+    events::{EventText, Events},
     operation::Operation,
     parameter,
+    response::{List, OkResponse},
 };
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -83,7 +83,7 @@ impl From<LogEntry> for EventEntry {
     }
 }
 
-async fn list(call: Call) -> Result<Found<List<EventEntry>>, Failure> {
+async fn list(call: Call) -> Result<OkResponse<List<EventEntry>>, Failure> {
     let (limit, after) = call.page()?;
     let (from, cursor) = match (call.query("from")?, after) {
         // The cursor takes precedence over `from`, so clients may repeat `from` for each page.
@@ -106,7 +106,7 @@ async fn list(call: Call) -> Result<Found<List<EventEntry>>, Failure> {
     let is_cut = items.len() > limit;
     items.truncate(limit);
     let next = items.last().filter(|_last| is_cut).map(|last| last.cursor.clone());
-    Ok(Found(List { items, next }))
+    Ok(OkResponse(List { items, next }))
 }
 
 /// Starts after the last event that the client received, at the requested index, or with new events only.
@@ -122,7 +122,7 @@ async fn watch(call: Call) -> Result<Events, Failure> {
     Events::start_quiet(&call, permit, replies, render).await
 }
 
-fn render(reply: &ReadLogReply, out: &mut Rendered) {
+fn render(reply: &ReadLogReply, out: &mut EventText) {
     for entry in &reply.entries {
         let told = EventEntry::from(entry.clone());
         out.event("event", Some(&told.cursor), &told);
@@ -138,7 +138,7 @@ struct UndoneEvent {
     uid: Uid,
 }
 
-async fn undo(call: Call) -> Result<Found<UndoneEvent>, Failure> {
+async fn undo(call: Call) -> Result<OkResponse<UndoneEvent>, Failure> {
     let (wait, acp) = (call.wait()?, call.acp());
     let WriteReply { index, uid, .. } = acp.events().undo(call.path("index")?).await?;
     if wait {
@@ -148,5 +148,5 @@ async fn undo(call: Call) -> Result<Found<UndoneEvent>, Failure> {
             call.settled(kind, uid, index).await?;
         }
     }
-    Ok(Found(UndoneEvent { index, uid }))
+    Ok(OkResponse(UndoneEvent { index, uid }))
 }

@@ -16,12 +16,12 @@ use super::{
     views::{self, list},
 };
 use crate::{
-    answer::Found,
     call::Call,
-    events::{Events, Rendered},
+    events::{EventText, Events},
     limits::{ANSWER_RESERVE, LINES_OF_JOBS},
     operation::Operation,
     parameter,
+    response::OkResponse,
 };
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -46,34 +46,34 @@ pub(super) fn operations() -> Vec<Operation> {
     all.into_iter().map(Operation::of_node).collect()
 }
 
-async fn show(call: Call) -> Result<Found<Job>, Failure> {
-    Ok(Found(find(&call).await?.1))
+async fn show(call: Call) -> Result<OkResponse<Job>, Failure> {
+    Ok(OkResponse(find(&call).await?.1))
 }
 
-async fn log(call: Call) -> Result<Found<LogTail>, Failure> {
+async fn log(call: Call) -> Result<OkResponse<LogTail>, Failure> {
     let (owner, job) = find(&call).await?;
     let words = [job.id.to_string(), format!("\"{}\"", job.object_name)];
     let request = ReadLogRequest { name: owner.to_owned(), lines: LINES_OF_JOBS, follow: false, log: None };
-    LogTail::read(&call, request, |line| words.iter().any(|word| line.contains(word))).await.map(Found)
+    LogTail::read(&call, request, |line| words.iter().any(|word| line.contains(word))).await.map(OkResponse)
 }
 
 /// Returns the job after it has undone its changes, or its state shortly before the timeout of the request.
-async fn cancel(call: Call, request: JobRequest) -> Result<Found<Job>, Failure> {
+async fn cancel(call: Call, request: JobRequest) -> Result<OkResponse<Job>, Failure> {
     let (owner, _job) = find(&call).await?;
     let job = call.service(owner).call::<Cancel>(request).await?.job;
     if !call.wait()? {
-        return Ok(Found(job));
+        return Ok(OkResponse(job));
     }
     let until = call.until.checked_sub(ANSWER_RESERVE).unwrap_or(call.until);
     let ended = timeout_at(until, until_end(&call.service(owner), job.id, |_news| {})).await;
-    ended.unwrap_or(Ok(job)).map(Found)
+    ended.unwrap_or(Ok(job)).map(OkResponse)
 }
 
 async fn watch(call: Call) -> Result<Events, Failure> {
     let permit = call.app.watches.open(call.identity.as_deref())?;
     let (owner, job) = find(&call).await?;
     let replies = call.service(owner).stream::<Watch>(JobRequest { id: job.id }).await?;
-    let render = |reply: &acp_wire_api::jobs::JobReply, out: &mut Rendered| {
+    let render = |reply: &acp_wire_api::jobs::JobReply, out: &mut EventText| {
         out.event("job", None, &reply.job);
         if reply.job.state.is_final() {
             out.event("ended", None, &reply.job.state);

@@ -13,11 +13,11 @@ use utoipa::openapi::schema::{ArrayBuilder, OneOfBuilder};
 
 use super::declared::written;
 use crate::{
-    answer::{Done, Found, JSON, collect, reference},
     call::{Call, decode},
     json::Strict,
     limits::MESSAGES_BYTES_MAX,
-    operation::{Operation, TakenBody},
+    operation::{BodySpec, Operation},
+    response::{JSON, NoContent, OkResponse, collect, reference},
 };
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -41,7 +41,7 @@ fn sending() -> Operation {
     collect::<Message>(&mut operation.schemas);
     let several = ArrayBuilder::new().items(reference::<Message>()).min_items(Some(1)).max_items(Some(1_000));
     let schema = OneOfBuilder::new().item(reference::<Message>()).item(several).into();
-    operation.body = Some(TakenBody {
+    operation.body = Some(BodySpec {
         schema,
         is_required: true,
         bytes_max: MESSAGES_BYTES_MAX,
@@ -51,9 +51,9 @@ fn sending() -> Operation {
     operation
 }
 
-async fn send(call: Call) -> Result<Found<SendReply>, Failure> {
+async fn send(call: Call) -> Result<OkResponse<SendReply>, Failure> {
     let messages = read(&call.body)?;
-    call.ask::<Send>(SendRequest { messages }).await.map(Found)
+    call.ask::<Send>(SendRequest { messages }).await.map(OkResponse)
 }
 
 fn read(body: &[u8]) -> Result<Vec<Message>, Failure> {
@@ -76,13 +76,13 @@ fn read(body: &[u8]) -> Result<Vec<Message>, Failure> {
     }
 }
 
-async fn turn(call: Call, on: bool) -> Result<Done, Failure> {
+async fn turn(call: Call, on: bool) -> Result<NoContent, Failure> {
     let (name, wait): (Name, _) = (call.path("name")?, call.wait()?);
     let pipeline = super::views::read::<PipelineSpec>(&call, name.as_str(), None).await?;
     let patch = pipeline_patch(&pipeline, on, wall_now().0);
     let request = UpdateRequest { kind: Kind::Pipeline, uid: pipeline.uid, patch, if_version: None };
     let index = call.order::<Update>(request).await?.index;
-    written::<PipelineSpec>(&call, name, index, wait).await.map(|_pipeline| Done)
+    written::<PipelineSpec>(&call, name, index, wait).await.map(|_pipeline| NoContent)
 }
 
 #[cfg(test)]

@@ -18,11 +18,11 @@ use serde_json::json;
 use utoipa::ToSchema;
 
 use crate::{
-    answer::{Done, Found, List},
     call::Call,
     derived::{Response, respond},
     limits::PRESENCE_TIMEOUT,
     operation::Operation,
+    response::{List, NoContent, OkResponse},
 };
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -62,7 +62,8 @@ pub(super) fn operations() -> Vec<Operation> {
 /// Returns the operations that show the progress of a drain, and the plan of a possible one.
 fn drains() -> [Operation; 2] {
     let drain = |path, id, about, plan| {
-        let asked = move |call: Call| async move { call.ask::<GetDrain>(GetDrainRequest { plan }).await.map(Found) };
+        let asked =
+            move |call: Call| async move { call.ask::<GetDrain>(GetDrainRequest { plan }).await.map(OkResponse) };
         Operation::get(path, id, about, asked).calls::<GetDrain>()
     };
     [
@@ -101,25 +102,27 @@ struct Node {
     for_ms: Option<u64>,
 }
 
-async fn list(call: Call) -> Result<Found<List<Node>>, Failure> {
+async fn list(call: Call) -> Result<OkResponse<List<Node>>, Failure> {
     let nodes = nodes(&call).await?;
-    Ok(Found(List::part(&call, nodes, |node| node.member.name.to_string())?))
+    Ok(OkResponse(List::part(&call, nodes, |node| node.member.name.to_string())?))
 }
 
-async fn show(call: Call) -> Result<Found<Node>, Failure> {
+async fn show(call: Call) -> Result<OkResponse<Node>, Failure> {
     let name: Name = call.path("node")?;
     let found = nodes(&call).await?.into_iter().find(|node| node.member.name == name);
-    found.map(Found).ok_or_else(|| Failure::not_found(format!("node {name} does not exist; /v1/nodes lists all nodes")))
+    found
+        .map(OkResponse)
+        .ok_or_else(|| Failure::not_found(format!("node {name} does not exist; /v1/nodes lists all nodes")))
 }
 
-async fn set_drained(call: Call, is_drained: bool) -> Result<Done, Failure> {
+async fn set_drained(call: Call, is_drained: bool) -> Result<NoContent, Failure> {
     let (name, wait, acp): (Name, _, _) = (call.path("node")?, call.wait()?, call.acp());
     let node = acp.objects().get(Kind::Node, name.as_str()).await?;
     let written = acp.objects().change(Kind::Node, node.uid, json!({ "drained": is_drained }), None).await?;
     if wait {
         call.settled(Kind::Node, node.uid, written.index).await?;
     }
-    Ok(Done)
+    Ok(NoContent)
 }
 
 async fn set_role(call: Call, request: RoleRequest) -> Result<Response<SetRole>, Failure> {
@@ -128,11 +131,11 @@ async fn set_role(call: Call, request: RoleRequest) -> Result<Response<SetRole>,
 }
 
 /// Makes a node leave the cluster. The node's own agent does this, so it must be reachable.
-async fn leave(call: Call, LeaveClusterRequest { force }: LeaveClusterRequest) -> Result<Done, Failure> {
+async fn leave(call: Call, LeaveClusterRequest { force }: LeaveClusterRequest) -> Result<NoContent, Failure> {
     let (name, here): (Name, _) = (call.path("node")?, call.service("agent"));
     let there = Call { client: call.client.on(Some(&name)), ..call }.service("agent");
     acp_client::leave(&there, &here, &name, force).await?;
-    Ok(Done)
+    Ok(NoContent)
 }
 
 /// Connections of a node for datagrams.
@@ -159,11 +162,11 @@ struct NodeConnection {
     problem: Option<String>,
 }
 
-async fn domain(call: Call) -> Result<Found<NodeConnections>, Failure> {
+async fn domain(call: Call) -> Result<OkResponse<NodeConnections>, Failure> {
     let cluster::Domain { node, name, trouble, mtu_bytes, peers, .. } =
         call.ask::<cluster::GetDomain>(Empty {}).await?;
-    let to = peers.into_iter().map(|peer| NodeConnection { problem: acp_client::way_problem(&peer, mtu_bytes), peer });
-    Ok(Found(NodeConnections { node, domain: name, trouble, to: to.collect() }))
+    let to = peers.into_iter().map(|peer| NodeConnection { problem: acp_client::path_problem(&peer, mtu_bytes), peer });
+    Ok(OkResponse(NodeConnections { node, domain: name, trouble, to: to.collect() }))
 }
 
 /// Returns the members from this node's agent, with their state from the control plane if that answers.

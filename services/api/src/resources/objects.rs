@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::views::{Part, part};
+use super::views::{PageBuilder, part};
 use crate::{
-    answer::{Found, List},
     call::Call,
     operation::Operation,
     parameter,
+    response::{List, OkResponse},
 };
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -57,17 +57,17 @@ pub(super) fn operations() -> Vec<Operation> {
     all.into_iter().map(Operation::of_node).collect()
 }
 
-async fn list(call: Call) -> Result<Found<List<Object>>, Failure> {
+async fn list(call: Call) -> Result<OkResponse<List<Object>>, Failure> {
     let kind: Kind = call.path("kind")?;
-    Ok(Found(part(&call, Some(kind)).await?))
+    Ok(OkResponse(part(&call, Some(kind)).await?))
 }
 
 /// Returns an object by ID if the path contains one, otherwise by name. The name of a job is its ID.
-async fn show(call: Call) -> Result<Found<Object>, Failure> {
+async fn show(call: Call) -> Result<OkResponse<Object>, Failure> {
     let (kind, name, uid) = named(&call)?;
     let linearizable = call.query("consistent")?.unwrap_or(false);
     let request = GetRequest { kind, name, uid, node: None, min_index: None, linearizable, here: None, uids: false };
-    Ok(Found(call.ask::<Get>(request).await?.object))
+    Ok(OkResponse(call.ask::<Get>(request).await?.object))
 }
 
 /// JSON merge patch of a spec (RFC 7396): the fields to change; null removes a field.
@@ -86,7 +86,7 @@ struct ChangedObject {
     spec: Value,
 }
 
-async fn change(call: Call, SpecPatch(patch): SpecPatch) -> Result<Found<ChangedObject>, Failure> {
+async fn change(call: Call, SpecPatch(patch): SpecPatch) -> Result<OkResponse<ChangedObject>, Failure> {
     let (kind, name, uid) = named(&call)?;
     let (if_version, wait) = (call.if_version()?, call.wait()?);
     let uid = match uid {
@@ -111,7 +111,7 @@ async fn change(call: Call, SpecPatch(patch): SpecPatch) -> Result<Found<Changed
         let object = call.ask::<Get>(request).await.map_err(|failure| failure.changed(Change::Partial))?.object;
         call.settled(kind, uid, object.version).await?;
     }
-    Ok(Found(ChangedObject { uid: written.uid, version: written.index, spec: written.spec }))
+    Ok(OkResponse(ChangedObject { uid: written.uid, version: written.index, spec: written.spec }))
 }
 
 fn named(call: &Call) -> Result<(Kind, Option<String>, Option<Uid>), Failure> {
@@ -137,16 +137,16 @@ struct PastObject {
     time_ms: u64,
 }
 
-async fn show_at(call: Call) -> Result<Found<PastObject>, Failure> {
+async fn show_at(call: Call) -> Result<OkResponse<PastObject>, Failure> {
     let (kind, name, uid) = named(&call)?;
     let was = call.ask::<GetAt>(GetAtRequest { kind, name, uid, node: None, index: call.path("index")? }).await?;
     let GetAtReply { uid, name, version, spec, time_ms } = was;
-    Ok(Found(PastObject { kind, name, uid, version, spec, time_ms }))
+    Ok(OkResponse(PastObject { kind, name, uid, version, spec, time_ms }))
 }
 
 /// Lists the objects at an earlier log index. The state is reconstructed for each page.
-async fn list_at(call: Call) -> Result<Found<List<PastObject>>, Failure> {
-    let mut part = Part::new(&call, |object: &PastObject| (object.name.as_str(), object.uid))?;
+async fn list_at(call: Call) -> Result<OkResponse<List<PastObject>>, Failure> {
+    let mut part = PageBuilder::new(&call, |object: &PastObject| (object.name.as_str(), object.uid))?;
     let request = ListAtRequest { kind: Some(call.path("kind")?), selectors: Vec::new(), index: call.path("index")? };
     let mut replies = call.service("cluster").stream::<ListAt>(request).await?.bounded();
     while let Some(reply) = replies.next().await {
@@ -163,5 +163,5 @@ async fn list_at(call: Call) -> Result<Found<List<PastObject>>, Failure> {
             break;
         }
     }
-    Ok(Found(part.into_list()))
+    Ok(OkResponse(part.into_list()))
 }

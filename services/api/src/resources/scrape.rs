@@ -21,10 +21,10 @@ use serde_json::Value;
 use utoipa::{PartialSchema, openapi::schema::Schema};
 
 use crate::{
-    answer::{Answer, Content, Possible, Reply, Schemas},
     call::Call,
     operation::{METRICS_PATH, Operation},
     parameter,
+    response::{ApiResponse, Content, Reply, ResponseSpec, Schemas},
 };
 
 /// Media type of the Prometheus text format.
@@ -49,13 +49,13 @@ const DAEMON_LIMIT: Duration = Duration::from_millis(500);
 
 /// Response in the Prometheus text format.
 #[derive(Debug)]
-struct Scraped(String);
+struct MetricsText(String);
 
-impl Answer for Scraped {
-    fn possible() -> Vec<Possible> {
+impl ApiResponse for MetricsText {
+    fn possible() -> Vec<ResponseSpec> {
         let schema: utoipa::openapi::RefOr<Schema> = String::schema();
         let (about, content) = ("As it is now.", Some((TEXT, schema)));
-        vec![Possible { status: StatusCode::OK, about, content, has_location: false }]
+        vec![ResponseSpec { status: StatusCode::OK, about, content, has_location: false }]
     }
 
     fn schemas(_schemas: &mut Schemas) {}
@@ -66,7 +66,7 @@ impl Answer for Scraped {
     }
 }
 
-async fn scrape(call: Call) -> Result<Scraped, Failure> {
+async fn scrape(call: Call) -> Result<MetricsText, Failure> {
     match call.query::<String>("of")?.as_deref() {
         None | Some("cluster") => of_cluster(&call).await,
         Some("node") => Ok(of_node(&call).await),
@@ -74,7 +74,7 @@ async fn scrape(call: Call) -> Result<Scraped, Failure> {
     }
 }
 
-async fn of_cluster(call: &Call) -> Result<Scraped, Failure> {
+async fn of_cluster(call: &Call) -> Result<MetricsText, Failure> {
     let mut lines = Lines::default();
     for kind in Kind::ALL.iter().copied().filter(|kind| *kind != Kind::Job) {
         let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, here: Some(false) };
@@ -88,11 +88,11 @@ async fn of_cluster(call: &Call) -> Result<Scraped, Failure> {
         Ok(score) => lines.put("acp_score", SCORE, "", &score.score.to_string()),
         Err(failure) => tracing::debug!(%failure, "the metrics do not contain the health score"),
     }
-    Ok(Scraped(lines.text()))
+    Ok(MetricsText(lines.text()))
 }
 
 /// Returns the metrics of this node's daemons. Daemons that are not running are left out.
-async fn of_node(call: &Call) -> Scraped {
+async fn of_node(call: &Call) -> MetricsText {
     let mut text = String::new();
     for noun in NOUNS {
         match call
@@ -107,7 +107,7 @@ async fn of_node(call: &Call) -> Scraped {
             Err(failure) => tracing::debug!(%failure, noun, "the metrics do not contain this daemon"),
         }
     }
-    Scraped(text)
+    MetricsText(text)
 }
 
 /// Metrics by name, because the format requires all values of a metric in one group.

@@ -13,11 +13,11 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::{
-    answer::{Found, List},
     call::Call,
     limits::{LINES_DEFAULT, LINES_MAX},
     operation::Operation,
     parameter,
+    response::{List, OkResponse},
 };
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -65,25 +65,25 @@ impl LogTail {
     }
 }
 
-async fn list(call: Call) -> Result<Found<List<Unit>>, Failure> {
+async fn list(call: Call) -> Result<OkResponse<List<Unit>>, Failure> {
     let mut units = call.ask::<ListUnits>(Empty {}).await?.units;
     units::name_units(call.service(CLUSTER), &mut units).await;
-    Ok(Found(List::part(&call, units, |unit| unit.name.clone())?))
+    Ok(OkResponse(List::part(&call, units, |unit| unit.name.clone())?))
 }
 
-async fn reconcilers(call: Call) -> Result<Found<List<ReconcilerRun>>, Failure> {
+async fn reconcilers(call: Call) -> Result<OkResponse<List<ReconcilerRun>>, Failure> {
     let runs = call.acp().reconcilers().await?;
-    Ok(Found(List::part(&call, runs, |run| format!("{}/{}", run.service, run.name))?))
+    Ok(OkResponse(List::part(&call, runs, |run| format!("{}/{}", run.service, run.name))?))
 }
 
-async fn log(call: Call) -> Result<Found<LogTail>, Failure> {
+async fn log(call: Call) -> Result<OkResponse<LogTail>, Failure> {
     let wanted = call.query("lines")?.unwrap_or(LINES_DEFAULT);
     if !(1..=LINES_MAX).contains(&wanted) {
         return Err(Failure::invalid(format!("lines: {wanted} is not between 1 and {LINES_MAX}")));
     }
     let request =
         ReadLogRequest { name: unit(&call).await?.name, lines: wanted, follow: false, log: call.query("log")? };
-    LogTail::read(&call, request, |_line| true).await.map(Found)
+    LogTail::read(&call, request, |_line| true).await.map(OkResponse)
 }
 
 async fn unit(call: &Call) -> Result<UnitRequest, Failure> {
@@ -92,11 +92,11 @@ async fn unit(call: &Call) -> Result<UnitRequest, Failure> {
 }
 
 /// Calls a method of the framework for the unit in the path.
-async fn about<M>(call: Call) -> Result<Found<Unit>, Failure>
+async fn about<M>(call: Call) -> Result<OkResponse<Unit>, Failure>
 where
     M: Method<Request = UnitRequest, Reply = UnitReply>,
 {
     let mut reply = call.ask::<M>(unit(&call).await?).await?;
     units::name_units(call.service(CLUSTER), std::slice::from_mut(&mut reply.unit)).await;
-    Ok(Found(reply.unit))
+    Ok(OkResponse(reply.unit))
 }

@@ -9,7 +9,7 @@ use acp_wire_api::{
     hypervisor::{
         DeleteSystem, DeleteSystemRequest, MoveSystem, MoveSystemRequest, StartSystem, StopSystem, SystemRequest,
     },
-    jobs::Started,
+    jobs::StartedJob,
     storage::ImportImage,
     vmm::TakeScreenshot,
 };
@@ -17,14 +17,14 @@ use acp_wire_model::{Kind, system::SystemSpec};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::{declared::written, views::Shown};
+use super::{declared::written, views::ObjectView};
 use crate::{
-    answer::{Accepted, Created, Deleted, Found, Picture},
     call::Call,
     derived::{Response, respond},
     limits::{WIDTH_MAX, WIDTH_MIN},
     operation::Operation,
     parameter, picture,
+    response::{AcceptedResponse, CreatedResponse, DeleteResponse, OkResponse, Picture},
 };
 
 const HYPERVISOR: &str = "hypervisor";
@@ -78,9 +78,9 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 /// Starts or stops a system. If it is floating and its node does not answer, the cluster does so on another node.
-async fn power<M>(call: Call, request: SystemRequest) -> Result<Accepted, Failure>
+async fn power<M>(call: Call, request: SystemRequest) -> Result<AcceptedResponse, Failure>
 where
-    M: Method<Request = SystemRequest, Reply = Started>,
+    M: Method<Request = SystemRequest, Reply = StartedJob>,
 {
     let (cluster, name) = (call.acp(), request.name.clone());
     let (call, started) = call.ask_of_system::<M>(&name, request).await;
@@ -88,7 +88,7 @@ where
         Ok(started) => started,
         Err(failure) => {
             cluster.systems().act_elsewhere(&name, M::NAME, ELSEWHERE_MAX, failure).await?;
-            Started::default()
+            StartedJob::default()
         }
     };
     call.accepted(HYPERVISOR, &started).await
@@ -108,7 +108,10 @@ struct RebuildOptions {
     image: Option<Name>,
 }
 
-async fn rebuild(call: Call, RebuildOptions { image }: RebuildOptions) -> Result<Found<Shown<SystemSpec>>, Failure> {
+async fn rebuild(
+    call: Call,
+    RebuildOptions { image }: RebuildOptions,
+) -> Result<OkResponse<ObjectView<SystemSpec>>, Failure> {
     let (name, wait): (Name, bool) = (call.path("name")?, call.wait()?);
     let mut home = call.home(&name).await;
     let rebuilt = loop {
@@ -117,7 +120,7 @@ async fn rebuild(call: Call, RebuildOptions { image }: RebuildOptions) -> Result
             rebuilt => break rebuilt?,
         }
     };
-    Ok(Found(Shown::whole(&written::<SystemSpec>(&home.call, name, rebuilt.written.index, wait).await?)))
+    Ok(OkResponse(ObjectView::whole(&written::<SystemSpec>(&home.call, name, rebuilt.written.index, wait).await?)))
 }
 
 /// The clone of a system.
@@ -131,7 +134,7 @@ struct CloneOptions {
     snapshot: Option<Name>,
 }
 
-async fn clone(call: Call, new: CloneOptions) -> Result<Created<Shown<SystemSpec>>, Failure> {
+async fn clone(call: Call, new: CloneOptions) -> Result<CreatedResponse<ObjectView<SystemSpec>>, Failure> {
     let name: Name = call.path("name")?;
     let mut home = call.home(&name).await;
     let index = loop {
@@ -142,7 +145,7 @@ async fn clone(call: Call, new: CloneOptions) -> Result<Created<Shown<SystemSpec
     };
     let call = home.call;
     let (href, wait) = (call.href(&format!("/systems/{}", new.name)), call.wait()?);
-    Ok(Created(href, Shown::whole(&written::<SystemSpec>(&call, new.name, index, wait).await?)))
+    Ok(CreatedResponse(href, ObjectView::whole(&written::<SystemSpec>(&call, new.name, index, wait).await?)))
 }
 
 /// An image to create from a system.
@@ -156,7 +159,7 @@ struct PublishOptions {
     snapshot: Option<Name>,
 }
 
-async fn publish(call: Call, PublishOptions { image, snapshot }: PublishOptions) -> Result<Accepted, Failure> {
+async fn publish(call: Call, PublishOptions { image, snapshot }: PublishOptions) -> Result<AcceptedResponse, Failure> {
     let name: Name = call.path("name")?;
     let mut home = call.home(&name).await;
     loop {
@@ -179,18 +182,18 @@ async fn screenshot(call: Call) -> Result<Picture, Failure> {
     scaled.map_err(|error| Failure::unavailable(format!("the API is ending: {error}")))?.map(Picture)
 }
 
-async fn delete(call: Call, request: DeleteSystemRequest) -> Result<Deleted, Failure> {
+async fn delete(call: Call, request: DeleteSystemRequest) -> Result<DeleteResponse, Failure> {
     let (name, wait) = (request.name.clone(), call.wait()?);
     let request = DeleteSystemRequest { force: call.query("force")?.unwrap_or(false), ..request };
     let (call, started) = call.ask_of_system::<DeleteSystem>(&name, request).await;
     let started = started?;
     if !(wait && call.ended(HYPERVISOR, &started).await?) && started.job.is_some() {
-        return Ok(Deleted::Going(Accepted::new(&call, &started, false)));
+        return Ok(DeleteResponse::Going(AcceptedResponse::new(&call, &started, false)));
     }
     // Wait until this node knows of the deletion, so that the next read does not return the system. An error is
     // ignored, because the system is deleted anyway.
     drop(call.acp().on(None).objects().get_consistent(Kind::System, name.as_str()).await);
-    Ok(Deleted::Done)
+    Ok(DeleteResponse::Done)
 }
 
 /// Returns the request for the node of the system.

@@ -2,7 +2,7 @@
 
 use acp_base::{ByteSize, Failure, Name};
 use acp_wire_api::{
-    jobs::Started,
+    jobs::StartedJob,
     storage::{UploadPart, UploadPartEnd, UploadPartRequest},
 };
 use tokio::{
@@ -12,11 +12,11 @@ use tokio::{
 use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, SchemaFormat, Type};
 
 use crate::{
-    answer::Accepted,
     call::Call,
     limits::PART_BYTES_MAX,
-    operation::{Operation, TakenBody},
+    operation::{BodySpec, Operation},
     parameter,
+    response::AcceptedResponse,
 };
 
 /// Source that is recorded for uploaded images.
@@ -44,18 +44,18 @@ fn parts(operation: Operation) -> Operation {
     let schema = bytes.format(Some(SchemaFormat::KnownFormat(KnownFormat::Binary))).into();
     let media_type = "application/octet-stream";
     operation.body =
-        Some(TakenBody { schema, is_required: true, bytes_max: PART_BYTES_MAX, media_type, is_of_any_type: true });
+        Some(BodySpec { schema, is_required: true, bytes_max: PART_BYTES_MAX, media_type, is_of_any_type: true });
     // The client sends the next part meanwhile.
     operation.query.retain(|parameter| parameter.name != parameter::WAIT.name);
     operation.takes(&[&parameter::OFFSET, &parameter::FILE_BYTES, &parameter::PART_OF])
 }
 
-async fn take_image(call: Call) -> Result<Accepted, Failure> {
+async fn take_image(call: Call) -> Result<AcceptedResponse, Failure> {
     let (name, pool, checksum) = (call.path("name")?, call.query("pool")?, call.query("checksum")?);
     take(call, name, pool, checksum, false).await
 }
 
-async fn take_volume(call: Call) -> Result<Accepted, Failure> {
+async fn take_volume(call: Call) -> Result<AcceptedResponse, Failure> {
     let (pool, volume) = (call.path("pool")?, call.path("volume")?);
     take(call, volume, Some(pool), None, true).await
 }
@@ -66,7 +66,7 @@ async fn take(
     pool: Option<Name>,
     checksum: Option<String>,
     is_volume: bool,
-) -> Result<Accepted, Failure> {
+) -> Result<AcceptedResponse, Failure> {
     let file_bytes =
         call.query("file_bytes")?.ok_or_else(|| Failure::invalid("file_bytes: the size of the file is required"))?;
     let request = UploadPartRequest {
@@ -93,6 +93,6 @@ async fn take(
     let end: UploadPartEnd = serde_json::from_slice(&said).map_err(|error| broken(error.to_string()))?;
     match end.error {
         Some(error) => Err(error.to_failure()),
-        None => Ok(Accepted::new(&call, &Started::new(end.job), false)),
+        None => Ok(AcceptedResponse::new(&call, &StartedJob::new(end.job), false)),
     }
 }

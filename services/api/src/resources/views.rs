@@ -23,12 +23,12 @@ use utoipa::{
 };
 
 use crate::{
-    answer::{Found, List, Schemas, collect, reference},
     call::Call,
+    response::{List, OkResponse, Schemas, collect, reference},
 };
 
 /// A kind with the schemas for the OpenAPI document.
-pub(crate) trait Described: Send + 'static {
+pub(crate) trait DocumentedKind: Send + 'static {
     const KIND: Kind;
     type Status: ToSchema;
     type Stats: ToSchema;
@@ -40,7 +40,7 @@ pub(crate) trait Described: Send + 'static {
     fn spec(schemas: &mut Schemas) -> RefOr<Schema>;
 }
 
-impl<K: Resource + ToSchema> Described for K
+impl<K: Resource + ToSchema> DocumentedKind for K
 where
     K::Status: ToSchema,
     K::Stats: ToSchema,
@@ -66,7 +66,7 @@ macro_rules! reported {
         #[derive(Debug)]
         pub(crate) struct $kind;
 
-        impl Described for $kind {
+        impl DocumentedKind for $kind {
             const KIND: Kind = Kind::$kind;
             type Status = $status;
             type Stats = NoStats;
@@ -91,13 +91,13 @@ reported!(Job, "ReportedJob", acp_wire_model::job::Job);
 /// An object in the same representation as on the command line.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-pub(crate) struct Shown<K> {
+pub(crate) struct ObjectView<K> {
     object: Value,
     #[serde(skip)]
     kind: PhantomData<K>,
 }
 
-impl<K: Described> Shown<K> {
+impl<K: DocumentedKind> ObjectView<K> {
     /// Returns the complete object.
     pub(crate) fn whole(object: &Object) -> Self {
         Self::of(object, &Fields::default())
@@ -115,7 +115,7 @@ fn or_null(schema: RefOr<Schema>, about: &str) -> RefOr<Schema> {
     OneOfBuilder::new().item(schema).item(null).description(Some(about)).into()
 }
 
-impl<K: Described> PartialSchema for Shown<K> {
+impl<K: DocumentedKind> PartialSchema for ObjectView<K> {
     fn schema() -> RefOr<Schema> {
         let status = "State that the object's service reports. If several nodes have the object, one that reports a problem \
                 comes first. Null: no report yet.";
@@ -133,7 +133,7 @@ impl<K: Described> PartialSchema for Shown<K> {
     }
 }
 
-impl<K: Described> ToSchema for Shown<K> {
+impl<K: DocumentedKind> ToSchema for ObjectView<K> {
     fn name() -> Cow<'static, str> {
         K::noun().into()
     }
@@ -147,21 +147,25 @@ impl<K: Described> ToSchema for Shown<K> {
 }
 
 /// Returns the requested page of the objects of a kind.
-pub(crate) async fn list<K: Described>(call: Call) -> Result<Found<List<Shown<K>>>, Failure> {
+pub(crate) async fn list<K: DocumentedKind>(call: Call) -> Result<OkResponse<List<ObjectView<K>>>, Failure> {
     let fields = call.fields(K::KIND)?;
     let List { items, next } = part(&call, Some(K::KIND)).await?;
-    Ok(Found(List { items: items.iter().map(|object| Shown::of(object, &fields)).collect(), next }))
+    Ok(OkResponse(List { items: items.iter().map(|object| ObjectView::of(object, &fields)).collect(), next }))
 }
 
 /// Returns an object by its name. With `min_index`, waits until this node has applied that log entry.
-pub(crate) async fn read<K: Described>(call: &Call, name: &str, min_index: Option<u64>) -> Result<Object, Failure> {
+pub(crate) async fn read<K: DocumentedKind>(
+    call: &Call,
+    name: &str,
+    min_index: Option<u64>,
+) -> Result<Object, Failure> {
     let request = GetRequest { min_index, ..GetRequest::named(K::KIND, name) };
     call.ask::<Get>(request).await.map(|reply| reply.object)
 }
 
 /// Returns the requested page of the objects of a kind. Stops reading once the page is full.
 pub(crate) async fn part(call: &Call, kind: Option<Kind>) -> Result<List<Object>, Failure> {
-    let mut part = Part::new(call, |object: &Object| (object.name.as_str(), object.uid))?;
+    let mut part = PageBuilder::new(call, |object: &Object| (object.name.as_str(), object.uid))?;
     let request = ListRequest { kind, selectors: call.conditions(kind)?, min_index: None, here: call.query("here")? };
     let mut replies = call.service("cluster").stream::<ListObjects>(request).await?.bounded();
     while let Some(reply) = replies.next().await {
@@ -180,14 +184,14 @@ type Key<T> = fn(&T) -> (&str, Uid);
 
 /// Collects one page of a list. Objects on different nodes can have the same name. They are sorted by ID, and `next`
 /// contains the ID if the page ends between them.
-pub(crate) struct Part<T> {
+pub(crate) struct PageBuilder<T> {
     key: Key<T>,
     limit: usize,
     after: Option<Position>,
     items: Vec<T>,
 }
 
-impl<T> Part<T> {
+impl<T> PageBuilder<T> {
     pub(crate) fn new(call: &Call, key: Key<T>) -> Result<Self, Failure> {
         let (limit, after) = call.page()?;
         Ok(Self { key, limit, after: after.map(position).transpose()?, items: Vec::new() })

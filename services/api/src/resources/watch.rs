@@ -5,7 +5,7 @@ use acp_wire_api::cluster::{Watch, WatchChange, WatchReply, WatchRequest};
 
 use crate::{
     call::Call,
-    events::{Events, Rendered},
+    events::{EventText, Events},
     operation::Operation,
     parameter,
 };
@@ -37,7 +37,7 @@ async fn watch(call: Call) -> Result<Events, Failure> {
 
 /// Writes the events of a reply. Only the last one has the cursor as its ID, so a client that loses the connection in
 /// between gets all of them again.
-fn render(reply: &WatchReply, out: &mut Rendered) {
+fn render(reply: &WatchReply, out: &mut EventText) {
     let last = reply.events.len().saturating_sub(1);
     for (index, event) in reply.events.iter().enumerate() {
         let id = (index == last).then_some(reply.cursor.as_str());

@@ -21,7 +21,7 @@ const LINGER_BYTES_MAX: usize = 1024 * 1024;
 /// Stream that fails if nothing can be written for too long. When it is closed, it waits for the client to read the
 /// rest.
 #[derive(Debug)]
-pub(super) struct Impatient<S> {
+pub(super) struct WriteTimeoutStream<S> {
     stream: S,
     patience: Duration,
     stalled: Pin<Box<Sleep>>,
@@ -30,13 +30,13 @@ pub(super) struct Impatient<S> {
     lingered: Option<usize>,
 }
 
-impl<S> Impatient<S> {
+impl<S> WriteTimeoutStream<S> {
     pub(super) fn new(stream: S, patience: Duration) -> Self {
         Self { stream, patience, stalled: Box::pin(tokio::time::sleep(patience)), is_stalled: false, lingered: None }
     }
 
     /// Turns a write that makes no progress for too long into an error.
-    fn judge<T>(&mut self, written: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+    fn check_stall<T>(&mut self, written: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.is_stalled = false;
             return written;
@@ -50,7 +50,7 @@ impl<S> Impatient<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> Impatient<S> {
+impl<S: AsyncRead + Unpin> WriteTimeoutStream<S> {
     /// Discards incoming data until the client has closed its side, or the time or size limit is reached.
     fn linger(&mut self, context: &mut Context<'_>, mut taken: usize) -> Poll<()> {
         let mut scratch = [0; 4096];
@@ -68,7 +68,7 @@ impl<S: AsyncRead + Unpin> Impatient<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Impatient<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -78,15 +78,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for Impatient<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Impatient<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.judge(written, context)
+        self.check_stall(written, context)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let written = Pin::new(&mut self.stream).poll_flush(context);
-        self.judge(written, context)
+        self.check_stall(written, context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -94,7 +94,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Impatient<S> {
             Some(taken) => taken,
             None => {
                 let closed = Pin::new(&mut self.stream).poll_shutdown(context);
-                std::task::ready!(self.judge(closed, context))?;
+                std::task::ready!(self.check_stall(closed, context))?;
                 let until = Instant::now() + LINGER;
                 self.stalled.as_mut().reset(until);
                 *self.lingered.insert(0)
@@ -109,7 +109,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Impatient<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.judge(written, context)
+        self.check_stall(written, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -126,7 +126,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_does_not_read_is_cut_and_who_reads_slowly_is_not() {
         let (ours, mut theirs) = tokio::io::duplex(16);
-        let mut ours = Impatient::new(ours, Duration::from_secs(30));
+        let mut ours = WriteTimeoutStream::new(ours, Duration::from_secs(30));
         let slowly = async {
             let mut part = [0; 16];
             for _ in 0..4 {
@@ -145,7 +145,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_end_takes_what_is_in_flight_and_no_more() {
         let (ours, mut theirs) = tokio::io::duplex(16);
-        let mut ours = Impatient::new(ours, Duration::from_secs(30));
+        let mut ours = WriteTimeoutStream::new(ours, Duration::from_secs(30));
         let begun = Instant::now();
         let (closed, sent) = tokio::join!(ours.shutdown(), async {
             theirs.write_all(&[7; 1000]).await?;
@@ -153,7 +153,7 @@ mod tests {
         });
         assert!(closed.is_ok() && sent.is_ok() && begun.elapsed() < LINGER, "{:?}", begun.elapsed());
         let (ours, _silent) = tokio::io::duplex(16);
-        Impatient::new(ours, Duration::from_secs(30)).shutdown().await.expect("it ends by itself");
+        WriteTimeoutStream::new(ours, Duration::from_secs(30)).shutdown().await.expect("it ends by itself");
         assert!(begun.elapsed() >= LINGER && begun.elapsed() < 2 * LINGER, "{:?}", begun.elapsed());
     }
 }

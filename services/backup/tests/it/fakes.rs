@@ -8,7 +8,7 @@ use acp_wire_api::{
     Empty, Interface, Method,
     backup::worker::{self, BackupReply, BackupRequest, ListReply, OpenReply, StoredBackup},
     hypervisor::{self, RevertSystem, TakeRestorePoint},
-    jobs::Started,
+    jobs::StartedJob,
     storage::{
         self, FrozenLayer, ListLayers, ListLayersReply, NameSnapshot, NameSnapshotReply, OpenLayer, OpenLayerReply,
         SetBase,
@@ -131,7 +131,7 @@ fn start_hypervisor(run: &Path, state: &Arc<Mutex<State>>) -> Context {
     let methods = [TakeRestorePoint::NAME, RevertSystem::NAME];
     let context = Context::for_test("hypervisor", run, played(hypervisor::interface(), &methods));
     let mut router = Router::new();
-    router.once::<RevertSystem, _, _>(|_call| std::future::ready(Ok(Started::default())));
+    router.once::<RevertSystem, _, _>(|_call| std::future::ready(Ok(StartedJob::default())));
     let own = Arc::clone(state);
     router.stream::<TakeRestorePoint, _, _>(move |_call, sink| {
         let hold = Hold(Arc::clone(&own));

@@ -13,8 +13,8 @@ use acp_wire_api::{
 use tokio::time::timeout;
 
 use crate::{
-    entry_verifier::{EntryVerifier, Position, Proven, ProvenEntry, Refused},
-    follower::{Opened, choice, restore},
+    entry_verifier::{EntryVerifier, Position, VerifiedBatch, VerifiedEntry, VerifyError},
+    follower::{OpenSource, choice, restore},
     keys::Keys,
     source::{Source, Stream},
 };
@@ -73,7 +73,7 @@ impl Candidate {
     }
 
     async fn follow_to_head(
-        opened: Opened,
+        opened: OpenSource,
         start: Position,
         controllers: &[ControllerKey],
         patience: Duration,
@@ -137,16 +137,17 @@ impl Candidate {
 
     async fn take(&mut self, reply: FollowReply) -> Result<(), Failure> {
         let source = self.source.clone();
-        let refused = |refused: Refused| Failure::unavailable(format!("rejected the data from {source}: {refused}"));
+        let refused =
+            |refused: VerifyError| Failure::unavailable(format!("rejected the data from {source}: {refused}"));
         if let Some(bytes) = self.verifier.take(reply).map_err(&refused)? {
             let restored = restore(bytes).await.map_err(&refused)?;
             self.verifier.restored(restored).map_err(&refused)?;
         }
-        let Proven { snapshot, entries, .. } = self.verifier.release(&self.keys).map_err(&refused)?;
+        let VerifiedBatch { snapshot, entries, .. } = self.verifier.release(&self.keys).map_err(&refused)?;
         if let Some(restored) = snapshot {
             self.state = restored.state;
         }
-        for ProvenEntry { entry, hash, .. } in entries {
+        for VerifiedEntry { entry, hash, .. } in entries {
             if let Outcome::Stalled(stall) = self.state.follow(entry, hash) {
                 return Err(Failure::precondition(stall.to_string()));
             }

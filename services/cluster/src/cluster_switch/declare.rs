@@ -22,7 +22,7 @@ const ORDER_MAX: Duration = Duration::from_secs(15);
 
 /// Result of declaring the objects.
 #[derive(Debug, Default)]
-pub(super) struct Declared {
+pub(super) struct DeclareOutcome {
     /// Number of objects that are in the log.
     pub(super) taken: u64,
     /// One sentence for each object that could not be declared.
@@ -38,8 +38,8 @@ pub(super) async fn declare(
     known: &State,
     name: &Name,
     is_same: bool,
-) -> Result<Declared, Failure> {
-    let mut declared = Declared::default();
+) -> Result<DeclareOutcome, Failure> {
+    let mut declared = DeclareOutcome::default();
     let mut missing = Vec::new();
     let there = candidate.state();
     declared.taken =

@@ -130,14 +130,14 @@ impl InboundSlots {
     }
 
     /// Passes everything that waits to the database.
-    pub(super) async fn tell(&mut self, now: BootInstant, database: &Handle) {
+    pub(super) async fn flush(&mut self, now: BootInstant, database: &Handle) {
         while !self.heard.is_empty() || !self.stood.is_empty() {
             let rest = self.heard.split_off(self.heard.len().min(BATCH_MAX));
             let rest_keys = self.keys.split_off(self.keys.len().min(BATCH_MAX));
             let (heard, keys) =
                 (std::mem::replace(&mut self.heard, rest), std::mem::replace(&mut self.keys, rest_keys));
             // If the database task has ended, this task ends soon, too.
-            let Ok(unknown) = database.hear(heard, std::mem::take(&mut self.stood)).await else { return };
+            let Ok(unknown) = database.store_remote_slots(heard, std::mem::take(&mut self.stood)).await else { return };
             for place in unknown {
                 if let Some(key) = keys.get(place) {
                     self.wait(now, key.clone());

@@ -8,7 +8,7 @@ use acp_core_swim::{
     Ring, State,
     relays::{RELAYS, ranked},
 };
-use acp_core_sync::{LinkId, Origin, Sync, limits::SILENT_AFTER, wire::Known};
+use acp_core_sync::{LinkId, Origin, Sync, limits::SILENT_AFTER, wire::OriginPosition};
 use acp_io_client::Client;
 use acp_io_daemon::{Tasks, boot_now};
 use acp_wire_api::cluster::{DomainLink, RelayRequest};
@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    links::{Link, NEWS_MAX, News, What, known},
+    links::{Link, LinkEvent, LinkEventKind, NEWS_MAX, known},
     roster::Roster,
 };
 
@@ -39,7 +39,7 @@ pub(super) const WORDS_MAX: usize = 64;
 const ROOM_PAUSE: Duration = Duration::from_millis(4);
 
 /// Messages for a relay that requested them.
-pub(crate) type Words = mpsc::Receiver<Arc<[u8]>>;
+pub(crate) type RelayMessages = mpsc::Receiver<Arc<[u8]>>;
 
 /// Links to and from other domains.
 #[derive(Debug)]
@@ -56,8 +56,8 @@ pub(super) struct InterDomain {
     was_relay: Option<BootInstant>,
     links: BTreeMap<Arc<str>, Link>,
     numbers: u64,
-    news: mpsc::Sender<News>,
-    heard: mpsc::Receiver<News>,
+    news: mpsc::Sender<LinkEvent>,
+    heard: mpsc::Receiver<LinkEvent>,
     tellings: BTreeMap<LinkId, mpsc::Sender<Arc<[u8]>>>,
     room_at: Option<BootInstant>,
 }
@@ -153,28 +153,28 @@ impl InterDomain {
     }
 
     /// Waits for the next event of a link. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Option<News> {
+    pub(super) async fn next(&mut self) -> Option<LinkEvent> {
         self.heard.recv().await
     }
 
     /// Processes the event of a link.
-    pub(super) fn take(&mut self, now: BootInstant, sync: &mut Sync, News { number, domain, what }: News) {
+    pub(super) fn take(&mut self, now: BootInstant, sync: &mut Sync, LinkEvent { number, domain, what }: LinkEvent) {
         let Some(link) = self.links.get_mut(&domain).filter(|link| link.number == number) else { return };
         match what {
-            What::Begins(answer) => {
+            LinkEventKind::Begins(answer) => {
                 let all = sync.known_of(now, &domain);
                 let all =
                     all.iter().map(|one| known(one.origin.node, one.origin.incarnation, one.contiguous)).collect();
                 // If the link has ended meanwhile, nobody needs the answer.
                 drop(answer.send(all));
             }
-            What::Told(teller) => {
+            LinkEventKind::Told(teller) => {
                 let node = teller.as_ref().map(ToString::to_string);
                 tracing::info!(domain = &*domain, node, "the source of a domain's slots has changed");
                 (link.teller, link.since) = (teller, now);
                 sync.set_linked(domain, link.teller.is_some());
             }
-            What::Heard(messages) => {
+            LinkEventKind::Heard(messages) => {
                 for message in messages {
                     if let Err(refused) = sync.receive_from(now, &domain, &message) {
                         tracing::debug!(domain = &*domain, reason = %refused, "rejected a message of a relay");
@@ -192,15 +192,20 @@ impl InterDomain {
     }
 
     /// Opens a stream to a relay of another domain, which wants to receive the slots of this domain.
-    pub(super) fn open(&mut self, sync: &mut Sync, domain: &str, request: RelayRequest) -> Result<Words, Failure> {
+    pub(super) fn open(
+        &mut self,
+        sync: &mut Sync,
+        domain: &str,
+        request: RelayRequest,
+    ) -> Result<RelayMessages, Failure> {
         if request.domain != *domain {
             let text = format!("this node belongs to domain {domain}, not to {}", request.domain);
             return Err(Failure::precondition(text));
         }
-        let known: Vec<Known> = request
+        let known: Vec<OriginPosition> = request
             .known
             .iter()
-            .map(|known| Known {
+            .map(|known| OriginPosition {
                 origin: Origin { node: known.node, incarnation: known.incarnation },
                 contiguous: known.contiguous,
                 highest: known.contiguous,
@@ -222,7 +227,7 @@ impl InterDomain {
     }
 
     /// Sends to each relay as many messages as its stream has room for.
-    pub(super) fn tell(&mut self, now: BootInstant, sync: &mut Sync) {
+    pub(super) fn send_to_relays(&mut self, now: BootInstant, sync: &mut Sync) {
         self.room_at = None;
         let ended: Vec<LinkId> =
             self.tellings.iter().filter(|(_, words)| words.is_closed()).map(|(id, _)| *id).collect();
@@ -274,7 +279,7 @@ fn relays(now: BootInstant, node: Uid, roster: &Roster, ring: &Ring, sync: &Sync
 
 /// A request that waits for an answer, or for a stream of messages.
 #[derive(Debug)]
-pub(super) enum Asked {
-    Open(RelayRequest, oneshot::Sender<Result<Words, Failure>>),
+pub(super) enum InterDomainRequest {
+    Open(RelayRequest, oneshot::Sender<Result<RelayMessages, Failure>>),
     Question(Vec<u8>, oneshot::Sender<Result<Vec<Arc<[u8]>>, Failure>>),
 }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use acp_base::{Failure, Name, Uid, from_base64, to_base64};
 use acp_io_client::{Client, Replies};
 use acp_io_daemon::Tasks;
-use acp_wire_api::cluster::{AskRelay, AskRelayRequest, Relay, RelayKnown, RelayReply, RelayRequest};
+use acp_wire_api::cluster::{AskRelay, AskRelayRequest, Relay, RelayPosition, RelayReply, RelayRequest};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -33,17 +33,17 @@ pub(super) const NEWS_MAX: usize = 16;
 
 /// Event of a link.
 #[derive(Debug)]
-pub(super) struct News {
+pub(super) struct LinkEvent {
     /// Number of the link. Events of earlier links are ignored.
     pub(super) number: u64,
     pub(super) domain: Arc<str>,
-    pub(super) what: What,
+    pub(super) what: LinkEventKind,
 }
 
 #[derive(Debug)]
-pub(super) enum What {
+pub(super) enum LinkEventKind {
     /// The link needs to know up to which position each node of the domain is followed.
-    Begins(oneshot::Sender<Vec<RelayKnown>>),
+    Begins(oneshot::Sender<Vec<RelayPosition>>),
     /// This node sends the domain's slots from now on, or no node does.
     Told(Option<Name>),
     /// Messages have arrived.
@@ -68,7 +68,7 @@ impl Link {
         (number, domain): (u64, Arc<str>),
         first: usize,
         (candidates, client): (Vec<Name>, Client),
-        news: mpsc::Sender<News>,
+        news: mpsc::Sender<LinkEvent>,
         (tasks, drain): (&Tasks, &CancellationToken),
     ) -> Self {
         let (candidates, candidates_told) = watch::channel(candidates);
@@ -105,7 +105,7 @@ struct Task {
     number: u64,
     domain: Arc<str>,
     client: Client,
-    news: mpsc::Sender<News>,
+    news: mpsc::Sender<LinkEvent>,
     asked: mpsc::Receiver<Arc<[u8]>>,
     candidates: watch::Receiver<Vec<Name>>,
 }
@@ -118,7 +118,7 @@ impl Task {
             let candidates = self.candidates.borrow_and_update().clone();
             if let Some(teller) = candidates.get(turn % candidates.len().max(1)) {
                 let failure = match self.open(teller).await {
-                    Ok(stream) => self.hear(teller, stream).await,
+                    Ok(stream) => self.receive_messages(teller, stream).await,
                     Err(failure) => failure,
                 };
                 tracing::info!(domain = &*self.domain, node = %teller, reason = %failure, "the link to a domain was lost");
@@ -128,14 +128,14 @@ impl Task {
         }
     }
 
-    async fn say(&self, what: What) -> Result<(), Failure> {
-        let news = News { number: self.number, domain: Arc::clone(&self.domain), what };
+    async fn send_event(&self, what: LinkEventKind) -> Result<(), Failure> {
+        let news = LinkEvent { number: self.number, domain: Arc::clone(&self.domain), what };
         self.news.send(news).await.map_err(|_ended| Failure::unavailable("the cluster service is stopping"))
     }
 
     async fn open(&self, teller: &Name) -> Result<Replies<Relay>, Failure> {
         let (answer, known) = oneshot::channel();
-        self.say(What::Begins(answer)).await?;
+        self.send_event(LinkEventKind::Begins(answer)).await?;
         let known = known.await.map_err(|_ended| Failure::unavailable("the cluster service is stopping"))?;
         let request = RelayRequest { domain: self.domain.to_string(), known };
         let service = self.client.on(Some(teller)).service("cluster").deadline(OPEN_MAX);
@@ -144,7 +144,7 @@ impl Task {
     }
 
     /// Receives messages. Returns the reason why the stream ended.
-    async fn hear(&mut self, teller: &Name, mut stream: Replies<Relay>) -> Failure {
+    async fn receive_messages(&mut self, teller: &Name, mut stream: Replies<Relay>) -> Failure {
         let (mut answers, mut is_told) = (JoinSet::new(), false);
         let failure = loop {
             let come = tokio::select! {
@@ -162,18 +162,18 @@ impl Task {
             };
             if !is_told {
                 is_told = true;
-                if let Err(failure) = self.say(What::Told(Some(teller.clone()))).await {
+                if let Err(failure) = self.send_event(LinkEventKind::Told(Some(teller.clone()))).await {
                     break failure;
                 }
             }
             let messages = come.map(|reply| read(&reply)).unwrap_or_default();
             if !messages.is_empty()
-                && let Err(failure) = self.say(What::Heard(messages)).await
+                && let Err(failure) = self.send_event(LinkEventKind::Heard(messages)).await
             {
                 break failure;
             }
         };
-        match self.say(What::Told(None)).await {
+        match self.send_event(LinkEventKind::Told(None)).await {
             Ok(()) => failure,
             Err(ending) => ending,
         }
@@ -195,6 +195,6 @@ fn read(reply: &RelayReply) -> Vec<Vec<u8>> {
 }
 
 /// Converts a position to its form in `Relay` requests.
-pub(super) fn known(node: Uid, incarnation: u64, contiguous: u64) -> RelayKnown {
-    RelayKnown { node, incarnation, contiguous }
+pub(super) fn known(node: Uid, incarnation: u64, contiguous: u64) -> RelayPosition {
+    RelayPosition { node, incarnation, contiguous }
 }

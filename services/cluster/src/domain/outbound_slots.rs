@@ -33,10 +33,10 @@ impl Domain {
     }
 
     /// Takes the changed slots from the database and replicates them.
-    pub(super) async fn take_said(&mut self) {
+    pub(super) async fn replicate_pending_slots(&mut self) {
         loop {
             // If the database task has ended, this task ends soon, too.
-            let Ok(said) = self.database.take_said().await else { return };
+            let Ok(said) = self.database.take_pending_slots().await else { return };
             let is_more = said.is_more;
             self.publish(boot_now(), said);
             if !is_more {

@@ -17,7 +17,7 @@ const BIND_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keys of one incarnation.
 #[derive(Debug)]
-struct Seals {
+struct Ciphers {
     keys: KeySet,
     sealer: Sealer,
     opener: Opener,
@@ -36,7 +36,7 @@ pub(super) struct Sockets {
     bind_at: BootInstant,
     /// Reason why there are no sockets, or none for multicast.
     trouble: Option<String>,
-    seals: Option<Seals>,
+    seals: Option<Ciphers>,
     sealed: Vec<u8>,
 }
 
@@ -91,7 +91,7 @@ impl Sockets {
     fn begin(&mut self, cluster: Uid, keys: KeySet, ring: &KeyRing) {
         let identity = Identity { cluster, node: self.node };
         match Sealer::new(identity, self.incarnation, ring) {
-            Ok(sealer) => self.seals = Some(Seals { keys, sealer, opener: Opener::new(identity, ring.clone()) }),
+            Ok(sealer) => self.seals = Some(Ciphers { keys, sealer, opener: Opener::new(identity, ring.clone()) }),
             Err(error) => tracing::error!(%error, "cannot encrypt datagrams"),
         }
         // Receivers reject an incarnation that is not higher than the previous one.

@@ -91,12 +91,12 @@ impl World {
     }
 }
 
-fn through(verifier: &mut EntryVerifier, reply: FollowReply, keys: &Keys) -> Result<Vec<Vec<u8>>, Refused> {
+fn through(verifier: &mut EntryVerifier, reply: FollowReply, keys: &Keys) -> Result<Vec<Vec<u8>>, VerifyError> {
     assert_eq!(verifier.take(reply)?, None);
     verifier.release(keys).map(|proven| bytes(proven.entries))
 }
 
-fn bytes(entries: Vec<ProvenEntry>) -> Vec<Vec<u8>> {
+fn bytes(entries: Vec<VerifiedEntry>) -> Vec<Vec<u8>> {
     entries.into_iter().map(|entry| entry.bytes).collect()
 }
 
@@ -132,26 +132,26 @@ fn forged_replayed_or_foreign_messages_are_rejected() {
     };
     let keys = world.keys();
     let cluster = world.signed(Checkpoint { cluster: Uid::from_u128(7), ..good.clone() });
-    assert_eq!(refused(cluster, &keys), Refused::Cluster { found: Uid::from_u128(7) });
+    assert_eq!(refused(cluster, &keys), VerifyError::Cluster { found: Uid::from_u128(7) });
     for epoch in ["2-00000009", "3-00000008"] {
         let other = world.signed(Checkpoint { epoch: epoch.into(), ..good.clone() });
-        assert!(matches!(refused(other, &keys), Refused::Epoch { found, .. } if found == epoch));
+        assert!(matches!(refused(other, &keys), VerifyError::Epoch { found, .. } if found == epoch));
     }
     let hash = world.signed(Checkpoint { hash: "0".repeat(64), ..good.clone() });
-    assert_eq!(refused(hash, &keys), Refused::Chain { index: 5 });
-    assert!(matches!(refused(good.clone(), &Keys::default()), Refused::Signature(_)), "nobody knows the signer");
+    assert_eq!(refused(hash, &keys), VerifyError::Chain { index: 5 });
+    assert!(matches!(refused(good.clone(), &Keys::default()), VerifyError::Signature(_)), "nobody knows the signer");
     let mut others = Keys::default();
     others.add(SIGNER, &"ab".repeat(32));
-    assert!(matches!(refused(good.clone(), &others), Refused::Signature(_)), "another key of that name");
+    assert!(matches!(refused(good.clone(), &others), VerifyError::Signature(_)), "another key of that name");
     let mut signature = good.signature.clone();
     signature.replace_range(0..1, if signature.starts_with('0') { "1" } else { "0" });
-    assert!(matches!(refused(Checkpoint { signature, ..good }, &keys), Refused::Signature(_)));
+    assert!(matches!(refused(Checkpoint { signature, ..good }, &keys), VerifyError::Signature(_)));
 
     let mut verifier = world.verifier(Trust::Controller, 2);
     through(&mut verifier, world.reply(2, 7, Some(world.checkpoint(7))), &keys).expect("good");
     let replayed =
         through(&mut verifier, world.reply(7, 7, Some(world.checkpoint(5))), &keys).expect_err("an old word");
-    assert_eq!(replayed, Refused::Replayed { index: 5, newest: 7 });
+    assert_eq!(replayed, VerifyError::Replayed { index: 5, newest: 7 });
 }
 
 #[test]
@@ -165,7 +165,8 @@ fn changed_missing_or_moved_entries_are_rejected() {
         let believed = through(&mut own, reply.clone(), &keys).map(drop);
         (through(&mut world.verifier(Trust::Neighbour, 2), reply, &keys).expect_err("refused"), believed)
     };
-    let unchained = |found: u64, due: u64| (Refused::Chain { index: 6 }, Err(Refused::Order { expected: due, found }));
+    let unchained =
+        |found: u64, due: u64| (VerifyError::Chain { index: 6 }, Err(VerifyError::Order { expected: due, found }));
     assert_eq!(with(&|entries| entries.swap(1, 2)), unchained(5, 4));
     assert_eq!(with(&|entries| drop(entries.remove(1))), unchained(5, 4));
     assert_eq!(with(&|entries| entries.insert(0, to_base64(&world.entries[1]))), unchained(2, 3));
@@ -174,14 +175,14 @@ fn changed_missing_or_moved_entries_are_rejected() {
         entry.actor = "mallory".into();
         entries[1] = to_base64(&encode(&entry));
     };
-    assert_eq!(with(&forged), (Refused::Chain { index: 6 }, Ok(())));
+    assert_eq!(with(&forged), (VerifyError::Chain { index: 6 }, Ok(())));
     let elsewhere = |entries: &mut Vec<String>| {
         let mut entry = decode(&world.entries[3], 4).expect("readable");
         entry.epoch.number = 4;
         entries[1] = to_base64(&encode(&entry));
     };
-    assert!(matches!(with(&elsewhere), (Refused::Chain { index: 6 }, Err(Refused::Epoch { .. }))));
-    assert_eq!(with(&|entries| entries[0] = "?".into()), (Refused::Encoding, Err(Refused::Encoding)));
+    assert!(matches!(with(&elsewhere), (VerifyError::Chain { index: 6 }, Err(VerifyError::Epoch { .. }))));
+    assert_eq!(with(&|entries| entries[0] = "?".into()), (VerifyError::Encoding, Err(VerifyError::Encoding)));
 }
 
 #[test]
@@ -195,7 +196,7 @@ fn the_number_of_unconfirmed_entries_is_limited() {
         let entries = vec![to_base64(&encode(&entry))];
         match verifier.take(FollowReply { entries, ..world.reply(2, 2, None) }) {
             Ok(_) => assert!(index < 300, "32 MiB have come"),
-            Err(refused) => return assert!(matches!(refused, Refused::Unvouched { entries } if entries > 100)),
+            Err(refused) => return assert!(matches!(refused, VerifyError::Unvouched { entries } if entries > 100)),
         }
     }
 }
@@ -212,11 +213,11 @@ fn pieces(state: &State, bytes: usize) -> Vec<FollowReply> {
 }
 
 /// Assembles and restores a snapshot from these pieces.
-fn assembled(verifier: &mut EntryVerifier, pieces: Vec<FollowReply>) -> Result<(), Refused> {
+fn assembled(verifier: &mut EntryVerifier, pieces: Vec<FollowReply>) -> Result<(), VerifyError> {
     for piece in pieces {
         if let Some(bytes) = verifier.take(piece)? {
             let state = State::restore(&bytes).expect("an image");
-            return verifier.restored(Restored { state, bytes });
+            return verifier.restored(RestoredSnapshot { state, bytes });
         }
     }
     panic!("it never was whole")
@@ -237,27 +238,27 @@ fn a_snapshot_needs_a_matching_checkpoint() {
     let mut verifier = world.verifier(Trust::Controller, 2);
     assembled(&mut verifier, pieces(&world.state(6), 100)).expect("whole");
     verifier.take(world.reply(6, 6, Some(lying))).expect("taken");
-    assert_eq!(verifier.release(&keys).expect_err("another hash"), Refused::Chain { index: 6 });
+    assert_eq!(verifier.release(&keys).expect_err("another hash"), VerifyError::Chain { index: 6 });
 }
 
 #[test]
 fn a_snapshot_must_be_newer_and_from_a_controller() {
     let world = World::new();
     let back = assembled(&mut world.verifier(Trust::Controller, 7), pieces(&world.state(6), 100));
-    assert!(matches!(back, Err(Refused::Backwards { .. })), "{back:?}");
+    assert!(matches!(back, Err(VerifyError::Backwards { .. })), "{back:?}");
     let neighbour = assembled(&mut world.verifier(Trust::Neighbour, 2), pieces(&world.state(6), 100));
-    assert_eq!(neighbour, Err(Refused::NeighbourSnapshot));
+    assert_eq!(neighbour, Err(VerifyError::NeighbourSnapshot));
     let elsewhere = EpochId { number: 1, id: Uid::from_u128(4) };
     let name = "n1".parse().expect("valid");
     let other = world.state(6).alone(SIGNER, &name, elsewhere, Uid::from_u128(5));
     for trust in [Trust::Controller, Trust::Own { alone: false }] {
         let refused = assembled(&mut world.verifier(trust, 2), pieces(&other, 100));
-        assert_eq!(refused, Err(Refused::Cluster { found: Uid::from_u128(5) }));
+        assert_eq!(refused, Err(VerifyError::Cluster { found: Uid::from_u128(5) }));
     }
     assembled(&mut world.verifier(Trust::Own { alone: true }, 2), pieces(&other, 100)).expect("its hub was given it");
     let older = world.state(6).alone(SIGNER, &name, elsewhere, CLUSTER);
     let refused = assembled(&mut world.verifier(Trust::Controller, 2), pieces(&older, 100));
-    assert!(matches!(refused, Err(Refused::Backwards { .. })), "an older epoch: {refused:?}");
+    assert!(matches!(refused, Err(VerifyError::Backwards { .. })), "an older epoch: {refused:?}");
     let newer = EpochId { number: 4, id: Uid::from_u128(4) };
     let newer = world.state(6).alone(SIGNER, &name, newer, CLUSTER);
     assembled(&mut world.verifier(Trust::Controller, 9), pieces(&newer, 100))
@@ -273,18 +274,18 @@ fn missing_mixed_or_excess_parts_are_rejected() {
         pieces.into_iter().find_map(|piece| verifier.take(piece).err())
     };
     assert_eq!(refused(good()), None);
-    assert_eq!(refused(good().into_iter().skip(1).collect()), Some(Refused::Pieces));
+    assert_eq!(refused(good().into_iter().skip(1).collect()), Some(VerifyError::Pieces));
     let mut mixed = good();
     mixed[1] = pieces(&world.state(7), 100).remove(1);
-    assert_eq!(refused(mixed), Some(Refused::Pieces));
+    assert_eq!(refused(mixed), Some(VerifyError::Pieces));
     let mut between = good();
     between.insert(1, world.reply(2, 3, None));
-    assert_eq!(refused(between), Some(Refused::Pieces));
+    assert_eq!(refused(between), Some(VerifyError::Pieces));
     let mut large = good();
     if let Some(piece) = &mut large[0].snapshot {
         piece.total = 1 << 40;
     }
-    assert_eq!(refused(large), Some(Refused::SnapshotSize { bytes: 1 << 40 }));
+    assert_eq!(refused(large), Some(VerifyError::SnapshotSize { bytes: 1 << 40 }));
 }
 
 #[test]
@@ -300,5 +301,5 @@ fn a_horizon_entry_starts_a_new_epoch() {
     assert_eq!(proven.len(), 3);
     let old = world.signed(Checkpoint { epoch: "3-00000009".into(), ..world.checkpoint(11) });
     let refused = through(&mut verifier, world.reply(11, 11, Some(old)), &keys).expect_err("that epoch is over");
-    assert!(matches!(refused, Refused::Epoch { .. }), "{refused:?}");
+    assert!(matches!(refused, VerifyError::Epoch { .. }), "{refused:?}");
 }

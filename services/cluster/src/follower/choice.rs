@@ -11,7 +11,7 @@ use acp_wire_api::{
 };
 use tokio::{task::JoinSet, time::Instant};
 
-use super::Opened;
+use super::OpenSource;
 use crate::{
     peers::Peers,
     source::{Source, Stream, hubs, neighbours},
@@ -39,7 +39,11 @@ pub(super) fn all(peers: &Peers, avoided: &BTreeMap<Source, Instant>) -> Vec<Sou
 
 /// Returns the first source that answers and has a quorum, or if there is none, the preferred one that answers. Hubs
 /// are tried before neighbours. Each source has a head start before the next one.
-pub(crate) async fn first(client: &Client, candidates: &[Source], request: &FollowRequest) -> Result<Opened, String> {
+pub(crate) async fn first(
+    client: &Client,
+    candidates: &[Source],
+    request: &FollowRequest,
+) -> Result<OpenSource, String> {
     let (hubs, neighbours): (Vec<&Source>, Vec<&Source>) = candidates.iter().partition(|source| source.is_hub());
     let (mut reasons, mut without_quorum) = (Vec::new(), Vec::new());
     for round in [hubs, neighbours] {
@@ -49,7 +53,7 @@ pub(crate) async fn first(client: &Client, candidates: &[Source], request: &Foll
         }
     }
     // Sorts by preference, not by the time of the answer.
-    let place = |opened: &Opened| candidates.iter().position(|source| *source == opened.source);
+    let place = |opened: &OpenSource| candidates.iter().position(|source| *source == opened.source);
     without_quorum.sort_by_key(place);
     if let Some(opened) = without_quorum.into_iter().next() {
         return Ok(opened);
@@ -67,8 +71,8 @@ async fn race(
     client: &Client,
     sources: &[&Source],
     request: &FollowRequest,
-    without_quorum: &mut Vec<Opened>,
-) -> Result<Opened, Vec<String>> {
+    without_quorum: &mut Vec<OpenSource>,
+) -> Result<OpenSource, Vec<String>> {
     let mut attempts: JoinSet<Attempt> = JoinSet::new();
     let mut waiting = sources.iter();
     let mut reasons = Vec::new();
@@ -88,7 +92,7 @@ async fn race(
         tokio::select! {
             Some(joined) = attempts.join_next() => match joined {
                 Ok((source, Ok((stream, first)))) => {
-                    let opened = Opened { source, stream, first };
+                    let opened = OpenSource { source, stream, first };
                     if !opened.is_degraded() {
                         return Ok(opened);
                     }

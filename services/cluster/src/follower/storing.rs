@@ -6,7 +6,7 @@ use acp_io_store::StoreError;
 use tokio::time::sleep;
 
 use super::Follower;
-use crate::{entry_verifier::ProvenEntry, error::sentence};
+use crate::{entry_verifier::VerifiedEntry, error::sentence};
 
 /// Pause before a failed write is retried.
 const DISK_PAUSE: Duration = Duration::from_millis(100);
@@ -16,7 +16,7 @@ impl Follower {
     /// applied first: they are already on this disk, and nobody has to wait for the second copy.
     pub(super) async fn append(
         &mut self,
-        entries: Vec<ProvenEntry>,
+        entries: Vec<VerifiedEntry>,
         is_own: bool,
     ) -> Result<Option<String>, StoreError> {
         if entries.is_empty() {

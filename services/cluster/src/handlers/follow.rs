@@ -49,7 +49,7 @@ impl App {
     }
 
     fn word(&self, entries: Vec<String>, checkpoint: Option<Checkpoint>) -> FollowReply {
-        let degraded = self.following.told().degraded;
+        let degraded = self.following.status().degraded;
         FollowReply { snapshot: None, entries, checkpoint, head: *self.noted.borrow(), degraded }
     }
 

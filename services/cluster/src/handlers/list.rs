@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acp_base::{BootInstant, Failure};
 use acp_core_cdb::{
-    Comparison, Rendered, Selector, View,
+    Comparison, RenderedView, Selector, View,
     limits::{BATCH_BYTES, BATCH_OBJECTS_MAX},
 };
 use acp_io_daemon::{Call, Sink, boot_now};
@@ -16,7 +16,7 @@ use super::{App, secrets::Viewer, to_json};
 /// A [`ListReply`] whose objects are already JSON.
 #[derive(Debug, Serialize)]
 struct Reply<'a> {
-    objects: Vec<Rendered<'a>>,
+    objects: Vec<RenderedView<'a>>,
     index: u64,
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn list(app: Arc<App>, call: Call<List>, sink: Sink<List>) -> R
     }
 }
 
-fn rendered(views: &[View], now: BootInstant) -> Vec<Rendered<'_>> {
+fn rendered(views: &[View], now: BootInstant) -> Vec<RenderedView<'_>> {
     views.iter().map(|view| view.rendered(now)).collect()
 }
 

@@ -17,7 +17,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     entry::Action,
-    machine::MachineType,
+    machine_type::MachineType,
     merge,
     node::NodeStatus,
     notes::without_notes,
@@ -34,8 +34,8 @@ use super::{
     secrets::{Viewer, check_declares},
 };
 use crate::{
-    proposer::{Asked, Ordered},
-    service::Found,
+    proposer::{PendingProposal, ProposalOutcome},
+    service::ObjectLookup,
 };
 
 /// Time that a write waits for a failing disk before it reports the failure. Shorter problems are not reported.
@@ -138,7 +138,7 @@ pub(super) async fn get(app: Arc<App>, call: Call<Get>) -> Result<GetReply, Fail
         app.reach(Some(app.hubs.read_index().await?)).await?;
     }
     app.reach(min_index).await?;
-    let Found { view, index, node, left_version } = app.database.get_as(kind, key, uids).await?;
+    let ObjectLookup { view, index, node, left_version } = app.database.get_as(kind, key, uids).await?;
     let view = Viewer::new(&call.caller).show(view).within(here).ok_or_else(not_here)?;
     Ok(GetReply { object: view.to_object(boot_now()), index, node, left_version })
 }
@@ -163,7 +163,7 @@ pub(super) fn key(name: Option<String>, uid: Option<Uid>, node: Option<Name>) ->
 
 /// Result of a write that has been applied here.
 #[derive(Debug)]
-pub(super) struct Written {
+pub(super) struct WriteOutcome {
     /// Index of the entry.
     pub(super) index: u64,
     /// ID of the object.
@@ -174,8 +174,8 @@ pub(super) struct Written {
 
 impl App {
     /// Proposes the action, waits until it is applied here, and returns the result.
-    pub(super) async fn propose<M: Method>(&self, call: &Call<M>, action: &Action) -> Result<Written, Failure> {
-        if let Some(closed) = self.following.told().closed {
+    pub(super) async fn propose<M: Method>(&self, call: &Call<M>, action: &Action) -> Result<WriteOutcome, Failure> {
+        if let Some(closed) = self.following.status().closed {
             return Err(closed);
         }
         self.has_room()?;
@@ -205,19 +205,20 @@ impl App {
             Proposal { actor: self.actor(&call.caller, &call.context), request: call.context.id.clone(), action };
         let (answer, ordered) = oneshot::channel();
         let ending = || Failure::unavailable("the cluster service is stopping");
-        self.proposals.send(Asked { proposal, bytes, answer }).await.map_err(|_unsent| ending())?;
-        let Ordered { index, refused } = ordered.await.map_err(|_ended| ending().changed(Change::Unknown))??;
+        self.proposals.send(PendingProposal { proposal, bytes, answer }).await.map_err(|_unsent| ending())?;
+        let ProposalOutcome { index, refused } =
+            ordered.await.map_err(|_ended| ending().changed(Change::Unknown))??;
         let applied = self.applied(index).await;
         if let Some(refusal) = refused {
             return Err(refusal);
         }
         applied?;
         let record = self.database.written(index, uid).await?;
-        Ok(Written { index, uid, spec: record.map(|record| Value::clone(&record.value)).unwrap_or_default() })
+        Ok(WriteOutcome { index, uid, spec: record.map(|record| Value::clone(&record.value)).unwrap_or_default() })
     }
 
     /// Returns the object if the action would not change it. Then no entry is created, and watchers get no event.
-    async fn unchanged_by(&self, action: &Action) -> Result<Option<Written>, Failure> {
+    async fn unchanged_by(&self, action: &Action) -> Result<Option<WriteOutcome>, Failure> {
         let look = async || {
             let asked = action.clone();
             self.database.look(move |state| state.unchanged_by(&asked)).await
@@ -228,7 +229,11 @@ impl App {
         // This replica may not have applied another confirmed write yet.
         self.reach(Some(self.hubs.read_index().await?)).await?;
         let record = look().await?;
-        Ok(record.map(|record| Written { index: record.version, uid: record.uid, spec: Value::clone(&record.value) }))
+        Ok(record.map(|record| WriteOutcome {
+            index: record.version,
+            uid: record.uid,
+            spec: Value::clone(&record.value),
+        }))
     }
 
     /// Rejects a patch that removes the boot disk of a running guest, because the guest would lose its file system
@@ -238,7 +243,7 @@ impl App {
             return Ok(());
         }
         // If the system does not exist or the spec is invalid, the log rejects the entry.
-        let Ok(Found { view, .. }) = self.database.get(Kind::System, Key::Uid(uid)).await else { return Ok(()) };
+        let Ok(ObjectLookup { view, .. }) = self.database.get(Kind::System, Key::Uid(uid)).await else { return Ok(()) };
         let state = view.status().and_then(|slot| serde_json::from_value(slot.data.to_value()["state"].take()).ok());
         let runs = matches!(state, Some(SystemState::Running | SystemState::Paused));
         let Some(record) = view.record.filter(|_| runs) else { return Ok(()) };
@@ -271,7 +276,7 @@ impl App {
     async fn check_host(&self, kind: Kind, spec: &Value) -> Result<Option<NodeStatus>, Failure> {
         let Some(node) = spec["node"].as_str().filter(|_| kind == Kind::System) else { return Ok(None) };
         let known = self.database.get(Kind::Node, Key::Name(node.to_owned())).await;
-        let Ok(Found { view: known, .. }) = known else { return Ok(None) };
+        let Ok(ObjectLookup { view: known, .. }) = known else { return Ok(None) };
         let read = |slot: &SlotView| serde_json::from_str::<NodeStatus>(slot.data.text()).ok();
         let Some(host) = known.slots.iter().filter(|slot| slot.facet == Facet::Status).find_map(read) else {
             return Ok(None);
@@ -326,7 +331,7 @@ impl App {
     }
 }
 
-pub(super) fn write_reply(Written { index, uid, spec }: Written) -> WriteReply {
+pub(super) fn write_reply(WriteOutcome { index, uid, spec }: WriteOutcome) -> WriteReply {
     WriteReply { uid, index, spec }
 }
 

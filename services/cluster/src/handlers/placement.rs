@@ -7,7 +7,8 @@ use acp_core_cdb::{State, decode};
 use acp_core_place::{self as place, Change, what_if};
 use acp_io_daemon::Call;
 use acp_wire_api::cluster::{
-    Drain, GetDrain, Going, Homeless, Outcome, PastMove, RankNodes, RankNodesReply, RankedNode, WhatIf, WhatIfReply,
+    Drain, GetDrain, Outcome, PastMove, PlannedMove, RankNodes, RankNodesReply, RankedNode, UnplaceableSystems, WhatIf,
+    WhatIfReply,
 };
 
 use acp_wire_model::{
@@ -58,7 +59,7 @@ async fn moves(app: &App, name: &Name) -> Result<Vec<PastMove>, Failure> {
             found.pop_front();
         }
     }
-    app.database.look(move |state| found.into_iter().filter_map(|entry| told(state, entry)).collect()).await
+    app.database.look(move |state| found.into_iter().filter_map(|entry| to_past_move(state, entry)).collect()).await
 }
 
 /// Returns whether the entry moves this system. A `Move` to the current node is not counted: it confirms that the
@@ -67,7 +68,7 @@ fn is_move_of(uid: Uid, entry: &Entry) -> bool {
     matches!(&entry.action, Action::Move { system, from, to, .. } if *system == uid && from != to)
 }
 
-fn told(state: &State, entry: Entry) -> Option<PastMove> {
+fn to_past_move(state: &State, entry: Entry) -> Option<PastMove> {
     let Action::Move { from, to, why, .. } = entry.action else { return None };
     let name = |node: Uid| state.get(node).map_or_else(|| node.tail(ID_DIGITS), |node| node.name.to_string());
     Some(PastMove { index: entry.index, time_ms: entry.time.0, from: name(from), to: name(to), why })
@@ -91,10 +92,10 @@ fn outcome(thought: place::Outcome) -> Outcome {
     let place::Outcome { change, goes, stays } = thought;
     // Systems that cannot be placed for the same reason are grouped.
     let stays = by_reason(stays.into_iter().map(|stay| (stay.system, (stay.why, stay.is_pinned))));
-    let homeless = |(systems, (why, is_pinned))| Homeless { systems, why, is_pinned };
+    let homeless = |(systems, (why, is_pinned))| UnplaceableSystems { systems, why, is_pinned };
     Outcome {
         change: change.to_string(),
-        goes: goes.into_iter().map(|(system, to)| Going { system, to }).collect(),
+        goes: goes.into_iter().map(|(system, to)| PlannedMove { system, to }).collect(),
         stays: stays.into_iter().map(homeless).collect(),
     }
 }

@@ -11,7 +11,7 @@ use crate::error::read_failure;
 
 pub(super) async fn status(app: Arc<App>, _call: Call<GetStatus>) -> Result<Status, Failure> {
     let standing = app.database.standing().await?;
-    let told = app.following.told();
+    let told = app.following.status();
     let (Some(cluster), Some(epoch)) = (standing.cluster, standing.epoch) else {
         let why = if standing.stalled.is_empty() { told.degraded } else { standing.stalled };
         return Err(Failure::unavailable(format!("this replica has no cluster log yet: {why}")));

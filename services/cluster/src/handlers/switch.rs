@@ -8,7 +8,7 @@ use acp_wire_api::cluster::{JoinLog, JoinLogReply, LeaveLog};
 use tokio::sync::oneshot;
 
 use super::App;
-use crate::cluster_switch::{Answer, Switch};
+use crate::cluster_switch::{Switch, SwitchReplySender};
 
 pub(super) async fn enter(app: Arc<App>, call: Call<JoinLog>) -> Result<JoinLogReply, Failure> {
     let request = call.request;
@@ -20,7 +20,7 @@ pub(super) async fn part(app: Arc<App>, _call: Call<LeaveLog>) -> Result<JoinLog
 }
 
 impl App {
-    async fn switch(&self, switch: impl FnOnce(Answer) -> Switch) -> Result<JoinLogReply, Failure> {
+    async fn switch(&self, switch: impl FnOnce(SwitchReplySender) -> Switch) -> Result<JoinLogReply, Failure> {
         let (answer, done) = oneshot::channel();
         let ending = || Failure::unavailable("the cluster service is stopping");
         self.switches.send(switch(answer)).await.map_err(|_unsent| ending())?;

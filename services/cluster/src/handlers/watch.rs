@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acp_base::{BootInstant, Failure, Name, Uid};
-use acp_core_cdb::{Cursor, CursorError, Event, Rendered, View, WatchFilter};
+use acp_core_cdb::{Cursor, CursorError, Event, RenderedView, View, WatchFilter};
 use acp_io_daemon::{Call, Sink, boot_now};
 use acp_wire_api::cluster::{Watch, WatchChange, WatchReply, WatchRequest};
 use serde::Serialize;
@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{App, list::Batches, secrets::Viewer, shares::OpenWatch, to_json};
 use crate::{
     metrics,
-    service::{Beginning, WatchBatch},
+    service::{WatchBatch, WatchStart},
 };
 
 /// A [`WatchReply`] whose objects are already JSON.
@@ -27,7 +27,7 @@ struct Reply<'a> {
 struct ReplyEvent<'a> {
     change: WatchChange,
     #[serde(skip_serializing_if = "Option::is_none")]
-    object: Option<Rendered<'a>>,
+    object: Option<RenderedView<'a>>,
 }
 
 impl<'a> ReplyEvent<'a> {
@@ -104,7 +104,7 @@ impl Watcher {
     /// Sends every object, then `synced`.
     async fn send_state(&self, is_resync: bool) -> Result<u64, Failure> {
         let _listing = self.open.share().listing().await?;
-        let Beginning { views, position, cursor } = self.app.database.begin(&self.filter).await?;
+        let WatchStart { views, position, cursor } = self.app.database.begin(&self.filter).await?;
         let views: Vec<View> = views.into_iter().map(|view| self.viewer.show(view)).collect();
         // A watch cannot continue from an incomplete state. A caller that returns with this cursor gets the whole state
         // again.

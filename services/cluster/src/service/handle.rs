@@ -9,15 +9,15 @@ use acp_core_cdb::{
 use acp_wire_model::Kind;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::{Beginning, Committed, Parked, Standing, WatchBatch};
-use crate::entry_verifier::ProvenEntry;
+use super::{CommitOutcome, ParkedWatch, ReplicaStatus, WatchBatch, WatchStart};
+use crate::entry_verifier::VerifiedEntry;
 
 /// A request that reads the state.
-pub(super) struct Look(pub(super) Box<dyn FnOnce(&State) + Send>);
+pub(super) struct StateQuery(pub(super) Box<dyn FnOnce(&State) + Send>);
 
-impl fmt::Debug for Look {
+impl fmt::Debug for StateQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Look")
+        f.write_str("StateQuery")
     }
 }
 
@@ -25,8 +25,8 @@ impl fmt::Debug for Look {
 #[derive(Debug)]
 pub(super) enum Request {
     Commit {
-        entries: Vec<ProvenEntry>,
-        answer: oneshot::Sender<Committed>,
+        entries: Vec<VerifiedEntry>,
+        answer: oneshot::Sender<CommitOutcome>,
     },
     Replace {
         state: Box<State>,
@@ -37,12 +37,12 @@ pub(super) enum Request {
         uid: Uid,
         answer: oneshot::Sender<Option<Arc<Record>>>,
     },
-    Look(Look),
+    Look(StateQuery),
     Get {
         kind: Kind,
         key: Key,
         uids: bool,
-        answer: oneshot::Sender<Result<Found, Refusal>>,
+        answer: oneshot::Sender<Result<ObjectLookup, Refusal>>,
     },
     List {
         kinds: Vec<Kind>,
@@ -65,13 +65,13 @@ pub(super) enum Request {
     },
     Begin {
         filter: WatchFilter,
-        answer: oneshot::Sender<Beginning>,
+        answer: oneshot::Sender<WatchStart>,
     },
     Resume {
         cursor: Cursor,
         answer: oneshot::Sender<Option<u64>>,
     },
-    Follow(Parked),
+    Follow(ParkedWatch),
     Reach {
         index: u64,
         answer: oneshot::Sender<Result<(), Failure>>,
@@ -80,13 +80,13 @@ pub(super) enum Request {
         answer: oneshot::Sender<Option<Image>>,
     },
     Standing {
-        answer: oneshot::Sender<Standing>,
+        answer: oneshot::Sender<ReplicaStatus>,
     },
 }
 
 /// An object with related data of the same state.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct ObjectLookup {
     pub(crate) view: View,
     /// Last applied index.
     pub(crate) index: u64,
@@ -96,7 +96,7 @@ pub(crate) struct Found {
     pub(crate) left_version: u64,
 }
 
-impl Found {
+impl ObjectLookup {
     pub(super) fn new(state: &State, view: View, uids: bool) -> Self {
         let spec = view.record.as_ref().map(|record| &record.spec);
         let node = match spec {
@@ -128,7 +128,7 @@ pub(crate) struct Heartbeat {
 
 impl Handle {
     /// Applies entries that are already durable.
-    pub(crate) async fn commit(&self, entries: Vec<ProvenEntry>) -> Result<Committed, Failure> {
+    pub(crate) async fn commit(&self, entries: Vec<VerifiedEntry>) -> Result<CommitOutcome, Failure> {
         self.ask(|answer| Request::Commit { entries, answer }).await
     }
 
@@ -150,16 +150,16 @@ impl Handle {
         look: impl FnOnce(&State) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         // The caller may have stopped waiting.
-        self.ask(|answer| Request::Look(Look(Box::new(move |state| drop(answer.send(look(state))))))).await
+        self.ask(|answer| Request::Look(StateQuery(Box::new(move |state| drop(answer.send(look(state))))))).await
     }
 
     /// Returns one object.
-    pub(crate) async fn get(&self, kind: Kind, key: Key) -> Result<Found, Failure> {
+    pub(crate) async fn get(&self, kind: Kind, key: Key) -> Result<ObjectLookup, Failure> {
         self.get_as(kind, key, false).await
     }
 
     /// Returns one object, whose spec refers to others by their ids if `uids` is set.
-    pub(crate) async fn get_as(&self, kind: Kind, key: Key, uids: bool) -> Result<Found, Failure> {
+    pub(crate) async fn get_as(&self, kind: Kind, key: Key, uids: bool) -> Result<ObjectLookup, Failure> {
         Ok(self.ask(|answer| Request::Get { kind, key, uids, answer }).await??)
     }
 
@@ -179,22 +179,26 @@ impl Handle {
     }
 
     /// Waits until this node's reporters may have changed slots.
-    pub(crate) async fn has_said(&self) {
+    pub(crate) async fn wait_for_pending_slots(&self) {
         self.said.notified().await;
     }
 
     /// Returns the slots that this node's reporters have changed since the last call.
-    pub(crate) async fn take_said(&self) -> Result<PendingSlots, Failure> {
+    pub(crate) async fn take_pending_slots(&self) -> Result<PendingSlots, Failure> {
         self.ask(|answer| Request::Said { answer }).await
     }
 
     /// Stores slots of other nodes. Returns the positions of those whose objects are not known here.
-    pub(crate) async fn hear(&self, heard: Vec<RemoteSlot>, stood: Vec<Heartbeat>) -> Result<Vec<usize>, Failure> {
+    pub(crate) async fn store_remote_slots(
+        &self,
+        heard: Vec<RemoteSlot>,
+        stood: Vec<Heartbeat>,
+    ) -> Result<Vec<usize>, Failure> {
         self.ask(|answer| Request::Hear { heard, stood, answer }).await
     }
 
     /// Returns the initial state of a watch.
-    pub(crate) async fn begin(&self, filter: &WatchFilter) -> Result<Beginning, Failure> {
+    pub(crate) async fn begin(&self, filter: &WatchFilter) -> Result<WatchStart, Failure> {
         self.ask(|answer| Request::Begin { filter: filter.clone(), answer }).await
     }
 
@@ -205,7 +209,7 @@ impl Handle {
 
     /// Waits for changes after the position and returns them.
     pub(crate) async fn follow(&self, position: u64, filter: Arc<WatchFilter>) -> Result<WatchBatch, Failure> {
-        self.ask(|answer| Request::Follow(Parked { position, filter, answer })).await
+        self.ask(|answer| Request::Follow(ParkedWatch { position, filter, answer })).await
     }
 
     /// Waits until this index is applied.
@@ -219,7 +223,7 @@ impl Handle {
     }
 
     /// Returns the position and size of the replica.
-    pub(crate) async fn standing(&self) -> Result<Standing, Failure> {
+    pub(crate) async fn standing(&self) -> Result<ReplicaStatus, Failure> {
         self.ask(|answer| Request::Standing { answer }).await
     }
 

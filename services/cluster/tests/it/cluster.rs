@@ -98,12 +98,12 @@ impl Pair {
 }
 
 /// A watch that knows the objects, and panics if an object of this node disappears.
-struct Eye {
+struct ObjectWatch {
     replies: Replies<Watch>,
     known: BTreeMap<Uid, String>,
 }
 
-impl Eye {
+impl ObjectWatch {
     async fn open(node: &Node) -> Self {
         let request = WatchRequest {
             kinds: vec![Kind::System],
@@ -148,7 +148,7 @@ async fn a_node_joins_and_leaves_a_cluster_with_its_objects() {
     pair.far.order("test", "", action).expect("ordered");
     let epoch = EpochId { number: 3, id: Uid::from_u128(0x301) };
     pair.far.order("test", "", Action::Horizon { epoch, reason: "recover".to_owned() }).expect("ordered");
-    let mut eye = Eye::open(&pair.near).await;
+    let mut eye = ObjectWatch::open(&pair.near).await;
     let alone = pair.near.status().await;
 
     let entered = pair.enter().await.expect("the far hub answers");
@@ -169,7 +169,7 @@ async fn a_node_joins_and_leaves_a_cluster_with_its_objects() {
     pair.caught_up().await;
     assert_eq!(pair.near.status().await.source, "hub@n2");
 
-    let mut eye = Eye::open(&pair.near).await;
+    let mut eye = ObjectWatch::open(&pair.near).await;
     let parted = pair.near.service().call::<api::LeaveLog>(Empty {}).await.expect("the own hub answers");
     assert_eq!(parted.taken, 2, "{parted:?}");
     let seen = eye.see_to_synced().await;
@@ -222,7 +222,7 @@ async fn a_removed_node_does_not_report_its_objects_as_deleted() {
     pair.enter().await.expect("the far hub answers");
     pair.caught_up().await;
     let node = pair.near.status().await.node_uid;
-    let mut eye = Eye::open(&pair.near).await;
+    let mut eye = ObjectWatch::open(&pair.near).await;
     command(&pair.far, &Command::Leave { node });
     taken_out(&pair.near).await;
     assert_eq!(pair.near.get(Kind::System, "own").await.expect("it is there still").uid, own);
@@ -246,7 +246,7 @@ async fn a_readmitted_node_declares_its_objects_again() {
     let deleted = pair.near.create(Kind::System, "deleted", on_n1()).await.expect("ordered far away").uid;
     pair.caught_up().await;
     let node = pair.near.status().await.node_uid;
-    let mut eye = Eye::open(&pair.near).await;
+    let mut eye = ObjectWatch::open(&pair.near).await;
     let rejoin = || Command::Rejoin { token: Digest::of(b"token"), node: member(node, "n1", 2) };
 
     command(&pair.far, &Command::Remove { name: valid("n1") });

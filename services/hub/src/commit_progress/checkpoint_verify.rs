@@ -12,7 +12,7 @@ use crate::log::Position;
 
 /// Verifies a checkpoint. Returns the reason if it is rejected. `ours` is this hub's hash at the checkpoint's index, if
 /// known.
-pub(super) fn believe(
+pub(super) fn verify_checkpoint(
     checkpoint: &Checkpoint,
     at: &Position,
     state: &State,
@@ -97,9 +97,14 @@ mod tests {
         let (own, other) = (key("own"), key("other"));
         let (at, state) = known(&own);
         let ours = Some(Hash::from_bytes(HASH));
-        let refused = |checkpoint: &Checkpoint| believe(checkpoint, &at, &state, ours).expect_err("it does not count");
-        assert_eq!(believe(&signed(&own, |_| {}), &at, &state, ours), Ok(()));
-        assert_eq!(believe(&signed(&own, |later| later.index = 41), &at, &state, None), Ok(()), "it is behind");
+        let refused =
+            |checkpoint: &Checkpoint| verify_checkpoint(checkpoint, &at, &state, ours).expect_err("it does not count");
+        assert_eq!(verify_checkpoint(&signed(&own, |_| {}), &at, &state, ours), Ok(()));
+        assert_eq!(
+            verify_checkpoint(&signed(&own, |later| later.index = 41), &at, &state, None),
+            Ok(()),
+            "it is behind"
+        );
 
         assert_eq!(refused(&signed(&other, |_| {})), "its signature does not match the signer's key");
         let no_controller = signed(&other, |forged| forged.signer = node(2).uid);
@@ -115,7 +120,10 @@ mod tests {
         // A signature is valid for its own position only.
         let genuine = signed(&own, |_| {});
         for moved in [Checkpoint { index: 41, ..genuine.clone() }, Checkpoint { hash: to_hex(&[8; 32]), ..genuine }] {
-            assert_eq!(believe(&moved, &at, &state, None), Err("its signature does not match the signer's key"));
+            assert_eq!(
+                verify_checkpoint(&moved, &at, &state, None),
+                Err("its signature does not match the signer's key")
+            );
         }
     }
 }

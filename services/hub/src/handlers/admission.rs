@@ -15,12 +15,12 @@ use crate::{
     error::{rejected, unusable},
     local_voter::{blocking, no_log},
     metrics,
-    newcomer::{Presented, digest, signing_request},
+    newcomer::{VerifiedNewcomer, digest, signing_request},
     snapshot::Snapshot,
 };
 
-pub(super) async fn init(app: Arc<App>, call: Call<api::InitCluster>) -> Result<api::Admitted, Failure> {
-    let Presented { node, request } = Presented::read(call.request.node)?;
+pub(super) async fn init(app: Arc<App>, call: Call<api::InitCluster>) -> Result<api::AdmissionReply, Failure> {
+    let VerifiedNewcomer { node, request } = VerifiedNewcomer::read(call.request.node)?;
     let uid = node.uid;
     let (cluster, authority) = app.make_authority().await?;
     let authority = to_hex(authority.certificate());
@@ -35,7 +35,7 @@ pub(super) async fn init(app: Arc<App>, call: Call<api::InitCluster>) -> Result<
     app.admitted(&snapshot, uid, &request).await
 }
 
-pub(super) async fn join(app: Arc<App>, call: Call<api::Join>) -> Result<api::Admitted, Failure> {
+pub(super) async fn join(app: Arc<App>, call: Call<api::Join>) -> Result<api::AdmissionReply, Failure> {
     let name = call.request.node.name.clone();
     match app.try_join(call.request, &call.caller, &call.context).await {
         Ok(admitted) => {
@@ -52,7 +52,7 @@ pub(super) async fn join(app: Arc<App>, call: Call<api::Join>) -> Result<api::Ad
 
 pub(super) async fn plan(app: Arc<App>, call: Call<api::PlanJoin>) -> Result<api::JoinPlan, Failure> {
     let token = Digest::of(call.request.token.as_bytes());
-    let presented = Presented::read(call.request.node)?;
+    let presented = VerifiedNewcomer::read(call.request.node)?;
     let snapshot = app.newest(&call.context).await?;
     let now_ms = acp_io_daemon::wall_now().0;
     let planned = app.replica.read(|state| state.plan_rejoin(&token, &presented.node, now_ms));
@@ -66,25 +66,28 @@ pub(super) async fn plan(app: Arc<App>, call: Call<api::PlanJoin>) -> Result<api
     })
 }
 
-pub(super) async fn renew(app: Arc<App>, call: Call<api::RenewCertificate>) -> Result<api::Certified, Failure> {
+pub(super) async fn renew(
+    app: Arc<App>,
+    call: Call<api::RenewCertificate>,
+) -> Result<api::RenewCertificateReply, Failure> {
     let snapshot = app.snapshot();
-    let node = App::speaker(&snapshot, &call.caller)?;
+    let node = App::calling_node(&snapshot, &call.caller)?;
     let request = signing_request(&call.request.signing_request)?;
     if let Err(refused) = may_renew(&snapshot, node, &call.caller, &request) {
         metrics::renewal_refused(refused.label);
         app.log_refusal(&call.caller, "renewal", &node.to_string(), &refused.failure);
         return Err(refused.failure);
     }
-    Ok(api::Certified { certificate: app.certify(&snapshot, node, &request).await? })
+    Ok(api::RenewCertificateReply { certificate: app.certify(&snapshot, node, &request).await? })
 }
 
 /// Reason why a certificate is not renewed.
-struct Refused {
+struct RenewalRefusal {
     label: &'static str,
     failure: Failure,
 }
 
-impl Refused {
+impl RenewalRefusal {
     fn new(label: &'static str, text: String) -> Self {
         Self { label, failure: Failure::new(Code::PermissionDenied, text) }
     }
@@ -92,17 +95,17 @@ impl Refused {
 
 /// Checks that a certificate may be renewed. Only a member can renew it, with the key that it joined with. So a
 /// certificate that was stolen without its key cannot be renewed, and a node that has lost its key has to join again.
-fn may_renew(snapshot: &Snapshot, node: Uid, caller: &Caller, request: &Request) -> Result<(), Refused> {
+fn may_renew(snapshot: &Snapshot, node: Uid, caller: &Caller, request: &Request) -> Result<(), RenewalRefusal> {
     let Some(member) = snapshot.state.members().get(&node) else {
         let failure = Failure::not_found(format!("node {node} is not a member: it was removed or has left"));
-        return Err(Refused { label: "no_member", failure });
+        return Err(RenewalRefusal { label: "no_member", failure });
     };
     let other = || {
         let name = &member.name;
         let text = format!("this is not the key that node {name} joined with: remove {name} and let it join again");
-        Refused::new("other_key", text)
+        RenewalRefusal::new("other_key", text)
     };
-    let asked = digest(request.key()).map_err(|failure| Refused { label: "failed", failure })?;
+    let asked = digest(request.key()).map_err(|failure| RenewalRefusal { label: "failed", failure })?;
     if !snapshot.is_key_of(node, &asked) {
         return Err(other());
     }
@@ -138,12 +141,12 @@ impl App {
         request: api::JoinRequest,
         caller: &Caller,
         context: &CallContext,
-    ) -> Result<api::Admitted, Failure> {
+    ) -> Result<api::AdmissionReply, Failure> {
         // A node is not admitted if this hub cannot sign its certificate.
         self.snapshot().authority()?;
         let before = self.newest(context).await?;
         let token = Digest::of(request.token.as_bytes());
-        let Presented { node, request } = Presented::read(request.node)?;
+        let VerifiedNewcomer { node, request } = VerifiedNewcomer::read(request.node)?;
         let uid = node.uid;
         let command = match before.state.is_gone(uid) {
             true => Command::Rejoin { token, node },
@@ -158,8 +161,8 @@ impl App {
         snapshot: &Snapshot,
         node: Uid,
         request: &Request,
-    ) -> Result<api::Admitted, Failure> {
+    ) -> Result<api::AdmissionReply, Failure> {
         let certificate = self.certify(snapshot, node, request).await?;
-        Ok(api::Admitted { certificate, directory: snapshot.directory()?.clone() })
+        Ok(api::AdmissionReply { certificate, directory: snapshot.directory()?.clone() })
     }
 }

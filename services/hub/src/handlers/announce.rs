@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{BootInstant, Uid};
 use acp_io_daemon::boot_now;
-use acp_wire_api::hub::{Judgement, Standing};
+use acp_wire_api::hub::{Judgement, MemberLiveness};
 use acp_wire_model::entry::{Action, NodeStanding};
 
 use super::App;
 use crate::{
-    announce::Due,
+    announce::DueAnnouncement,
     orders::{Draft, ENTRIES_MAX},
 };
 
@@ -17,7 +17,7 @@ impl App {
     /// Writes the verdicts that differ from the log. Returns when to check again.
     pub(super) fn announce(self: &Arc<Self>) -> Option<BootInstant> {
         let now = boot_now();
-        if !self.verdicts.is_telling(now) {
+        if !self.verdicts.can_judge(now) {
             return None;
         }
         let members = self.snapshot();
@@ -47,7 +47,7 @@ impl App {
         deadline
     }
 
-    async fn order_verdicts(&self, due: Vec<Due>, drafts: Vec<Draft>) {
+    async fn order_verdicts(&self, due: Vec<DueAnnouncement>, drafts: Vec<Draft>) {
         let ordered = self.orders.order_here(drafts).await;
         if let Err(error) = &ordered {
             tracing::debug!(?error, "cannot write verdicts to the log yet");
@@ -57,18 +57,18 @@ impl App {
     }
 }
 
-fn draft(due: &Due, judged: &Judgement) -> Draft {
-    let Due { node, standing, unsaid } = *due;
+fn draft(due: &DueAnnouncement, judged: &Judgement) -> Draft {
+    let DueAnnouncement { node, standing, unsaid } = *due;
     Draft::new("hub", "", Action::Verdict { node, standing, evidence: judged.evidence.clone(), unsaid })
 }
 
 /// Returns the standing that the log contains for a verdict, or `None` if the verdict is not written to the log.
-pub(super) const fn logged_as(standing: Standing) -> Option<NodeStanding> {
+pub(super) const fn logged_as(standing: MemberLiveness) -> Option<NodeStanding> {
     match standing {
-        Standing::Online => Some(NodeStanding::Online),
-        Standing::Isolated => Some(NodeStanding::Isolated),
-        Standing::Unmanaged => Some(NodeStanding::Unmanaged),
-        Standing::Down => Some(NodeStanding::Down),
-        Standing::Unknown => None,
+        MemberLiveness::Online => Some(NodeStanding::Online),
+        MemberLiveness::Isolated => Some(NodeStanding::Isolated),
+        MemberLiveness::Unmanaged => Some(NodeStanding::Unmanaged),
+        MemberLiveness::Down => Some(NodeStanding::Down),
+        MemberLiveness::Unknown => None,
     }
 }

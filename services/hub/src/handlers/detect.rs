@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::App;
 use crate::{
-    ask::{Answer, Ask},
+    peer_request::{PeerReply, PeerRequest},
     peers::AskError,
 };
 
@@ -21,7 +21,7 @@ pub(super) async fn report_ring(app: Arc<App>, call: Call<api::ReportRing>) -> R
     if request.states.len() > STATES_MAX {
         return Err(Failure::invalid(format!("states: at most {STATES_MAX} are allowed")));
     }
-    app.pass_on(Ask::Ring { node, request }, call.context.deadline).await.map(|_done| Empty {})
+    app.pass_on(PeerRequest::Ring { node, request }, call.context.deadline).await.map(|_done| Empty {})
 }
 
 pub(super) async fn keep_alive(app: Arc<App>, call: Call<api::KeepAlive>) -> Result<Empty, Failure> {
@@ -34,7 +34,7 @@ impl App {
     /// Returns the calling member.
     pub(super) fn member(&self, caller: &Caller) -> Result<Uid, Failure> {
         let snapshot = self.snapshot();
-        let node = Self::speaker(&snapshot, caller)?;
+        let node = Self::calling_node(&snapshot, caller)?;
         match snapshot.state.members().contains_key(&node) {
             true => Ok(node),
             false => {
@@ -45,7 +45,7 @@ impl App {
 
     /// Answers the request if this hub leads, otherwise forwards it to the leader. There is only one attempt, because
     /// the node repeats its report soon.
-    pub(super) async fn pass_on(&self, ask: Ask, deadline: Instant) -> Result<Answer, Failure> {
+    pub(super) async fn pass_on(&self, ask: PeerRequest, deadline: Instant) -> Result<PeerReply, Failure> {
         let Some(to) = self.local_voter.leader(deadline).await?.elsewhere else { return self.answer(ask).await };
         self.local_voter.peers().ask(to, &ask, deadline).await.map_err(|error| match error {
             AskError::NotSent => Failure::unavailable("cannot reach the leader's hub"),

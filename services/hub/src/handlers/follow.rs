@@ -28,7 +28,7 @@ const GATHER_PAUSE: Duration = Duration::from_millis(10);
 const PIECE_BYTES: usize = 512 << 10;
 
 /// Position from which a replica can continue.
-enum Beginning {
+enum FollowStart {
     /// After this index.
     After(u64),
     /// The replica is ahead of this hub. Wait until this hub has the entries.
@@ -65,9 +65,9 @@ impl Follower {
     async fn run(&mut self, request: FollowRequest) -> Result<std::convert::Infallible, Failure> {
         let mut at = loop {
             match self.beginning(&request)? {
-                Beginning::After(index) => break index,
-                Beginning::Anew => break self.send_snapshot().await?,
-                Beginning::Wait => self.wait(self.up_to()).await?,
+                FollowStart::After(index) => break index,
+                FollowStart::Anew => break self.send_snapshot().await?,
+                FollowStart::Wait => self.wait(self.up_to()).await?,
             }
         };
         // The first reply is sent immediately, even without new entries.
@@ -87,11 +87,11 @@ impl Follower {
         }
     }
 
-    fn beginning(&self, request: &FollowRequest) -> Result<Beginning, Failure> {
+    fn beginning(&self, request: &FollowRequest) -> Result<FollowStart, Failure> {
         let at = *self.app.replica.position().borrow();
         let cluster = at.cluster.ok_or_else(|| self.app.local_voter.no_log())?;
         if request.cluster != cluster && self.is_ours && request.any_cluster {
-            return Ok(Beginning::Anew);
+            return Ok(FollowStart::Anew);
         }
         if request.cluster != cluster {
             let text = format!("this hub has the log of cluster {cluster}, not of {}", request.cluster);
@@ -104,11 +104,11 @@ impl Follower {
         }
         if request.index > at.index {
             let is_ahead = request.epoch == at.epoch_text();
-            return Ok(if is_ahead { Beginning::Wait } else { Beginning::Anew });
+            return Ok(if is_ahead { FollowStart::Wait } else { FollowStart::Anew });
         }
         let is_on_the_chain =
             self.app.replica.hash_at(request.index).is_some_and(|hash| to_hex(&hash.bytes()) == request.hash);
-        Ok(if is_on_the_chain { Beginning::After(request.index) } else { Beginning::Anew })
+        Ok(if is_on_the_chain { FollowStart::After(request.index) } else { FollowStart::Anew })
     }
 
     /// Returns the last index that may be sent.

@@ -14,8 +14,8 @@ use tokio::{
 
 use super::App;
 use crate::{
-    ask::{Answer, Ask},
-    keys::{Kept, Keys, Step},
+    keys::{KeyBundle, Keys, Step},
+    peer_request::{PeerReply, PeerRequest},
 };
 
 /// Maximum time that a new leader waits for the keys of the other voters' hubs: several round trips, but shorter than a
@@ -48,9 +48,9 @@ impl Default for Keyring {
 pub(super) async fn sync(app: Arc<App>, call: Call<api::SyncKeys>) -> Result<api::SyncKeysReply, Failure> {
     let (node, installed) = (app.member(&call.caller)?, call.request.installed);
     let deadline = call.context.deadline.min(Instant::now() + LEADER_LIMIT);
-    let ask = Ask::SyncKeys { node, installed };
+    let ask = PeerRequest::SyncKeys { node, installed };
     let failure = match app.pass_on(ask, deadline).await {
-        Ok(Answer::Keys(kept)) => {
+        Ok(PeerReply::Keys(kept)) => {
             app.keys.follow(&app, &kept).await;
             return Ok(kept.reply());
         }
@@ -64,7 +64,7 @@ pub(super) async fn sync(app: Arc<App>, call: Call<api::SyncKeys>) -> Result<api
 
 impl App {
     /// On the leader: returns the keys for a member that has reported its own. Waits until a new leader has keys.
-    pub(super) async fn keys_for(&self, node: Uid, installed: Option<u32>) -> Result<Kept, Failure> {
+    pub(super) async fn keys_for(&self, node: Uid, installed: Option<u32>) -> Result<KeyBundle, Failure> {
         if !self.snapshot().state.members().contains_key(&node) {
             return Err(Failure::new(
                 acp_base::Code::PermissionDenied,
@@ -93,14 +93,14 @@ impl App {
 
 impl Keyring {
     /// Returns the keys of the current epoch.
-    pub(super) async fn kept(&self, app: &App) -> Kept {
+    pub(super) async fn kept(&self, app: &App) -> KeyBundle {
         let mut keys = self.keys.lock().await;
         keys.enter(&app.replica.position().borrow().epoch_text(), boot_now());
         keys.kept(boot_now())
     }
 
     /// Stores the keys of the leader.
-    async fn follow(&self, app: &App, kept: &Kept) {
+    async fn follow(&self, app: &App, kept: &KeyBundle) {
         if app.local_voter.leads() {
             return;
         }
@@ -146,8 +146,8 @@ impl App {
     /// Gets the keys from the leader. Returns the pause until the next time.
     async fn follow_keys(&self, leader: Option<Uid>) -> Duration {
         let Some(leader) = leader.filter(|leader| Some(*leader) != self.replica.here()) else { return REFRESH };
-        match self.local_voter.peers().ask(leader, &Ask::Keys, Instant::now() + LEADER_LIMIT).await {
-            Ok(Answer::Keys(kept)) => self.keys.follow(self, &kept).await,
+        match self.local_voter.peers().ask(leader, &PeerRequest::Keys, Instant::now() + LEADER_LIMIT).await {
+            Ok(PeerReply::Keys(kept)) => self.keys.follow(self, &kept).await,
             other => tracing::debug!(?other, "cannot get the datagram keys from the leader"),
         }
         REFRESH
@@ -199,18 +199,18 @@ impl App {
         crate::keys::View { index, members, removed: removed.unwrap_or_default(), online }
     }
 
-    async fn kept_by_others(&self) -> Vec<Kept> {
+    async fn kept_by_others(&self) -> Vec<KeyBundle> {
         let (voters, here) = (self.local_voter.status().borrow().voters.clone(), self.replica.here());
         let deadline = Instant::now() + GATHER_LIMIT;
         let mut asking = JoinSet::new();
         for voter in voters.into_iter().filter(|voter| Some(*voter) != here) {
             let peers = self.local_voter.peers().clone();
-            asking.spawn(async move { peers.ask(voter, &Ask::Keys, deadline).await });
+            asking.spawn(async move { peers.ask(voter, &PeerRequest::Keys, deadline).await });
         }
         let mut kept = Vec::new();
         while let Some(answer) = asking.join_next().await {
             match answer {
-                Ok(Ok(Answer::Keys(answer))) => kept.push(answer),
+                Ok(Ok(PeerReply::Keys(answer))) => kept.push(answer),
                 other => tracing::debug!(?other, "cannot get the datagram keys of a voter"),
             }
         }

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use acp_base::{Code, Failure, Uid};
 use acp_io_daemon::{Call, Caller};
-use acp_io_varlink::Upgraded;
+use acp_io_varlink::UpgradedStream;
 use acp_wire_api::{Empty, hub as api};
 use tokio::time::Instant;
 
 use super::App;
 use crate::{
-    ask::{Answer, Ask, proposed},
     commit_progress::Report,
     founding::epoch_number,
     log::Replica,
     orders::{OrderError, not_leader},
-    peers::{self, Serving},
+    peer_request::{PeerReply, PeerRequest, proposed},
+    peers::{self, PeerHandler},
 };
 
 /// Time limit for processing a request of another hub. The caller has its own deadline.
@@ -38,11 +38,11 @@ pub(super) async fn prepare(app: Arc<App>, call: Call<api::Prepare>) -> Result<a
 pub(super) async fn raft(
     app: Arc<App>,
     call: Call<api::Raft>,
-) -> Result<(Empty, impl FnOnce(Upgraded) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>>), Failure> {
+) -> Result<(Empty, impl FnOnce(UpgradedStream) -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>>), Failure> {
     let from = node(&call.caller)?;
     app.admit(from, &call.request).await?;
     let (tasks, drain) = (app.tasks.clone(), app.drain.clone());
-    Ok((Empty {}, move |way: Upgraded| -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>> {
+    Ok((Empty {}, move |way: UpgradedStream| -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(peers::serve(app, from, way, tasks, drain))
     }))
 }
@@ -84,32 +84,32 @@ impl App {
         prepared.map(|prepared| (prepared.cluster, prepared.epoch)).ok_or_else(crate::local_voter::no_log)
     }
 
-    pub(super) async fn answer(&self, ask: Ask) -> Result<Answer, Failure> {
+    pub(super) async fn answer(&self, ask: PeerRequest) -> Result<PeerReply, Failure> {
         let deadline = Instant::now() + ASK_LIMIT;
-        if !self.local_voter.leads() && !matches!(ask, Ask::Keys) {
+        if !self.local_voter.leads() && !matches!(ask, PeerRequest::Keys) {
             return Err(not_leader());
         }
         match ask {
-            Ask::Propose(request) => self.order(request).await.map(Answer::Proposed),
-            Ask::ReadIndex => self.linear_here(deadline).await.map(Answer::Index),
-            Ask::Nodes => self.nodes(&self.snapshot()).map(Answer::Nodes),
-            Ask::Session { node, request } => {
-                self.leases.renew(self, node, request, deadline).await.map(Answer::Session)
+            PeerRequest::Propose(request) => self.order(request).await.map(PeerReply::Proposed),
+            PeerRequest::ReadIndex => self.linear_here(deadline).await.map(PeerReply::Index),
+            PeerRequest::Nodes => self.nodes(&self.snapshot()).map(PeerReply::Nodes),
+            PeerRequest::Session { node, request } => {
+                self.leases.renew(self, node, request, deadline).await.map(PeerReply::Session)
             }
-            Ask::Transfer { to } => self.transfer_here(to).await.map(|()| Answer::Done),
-            Ask::Time => Ok(Answer::Time(self.time_here().await)),
-            Ask::Keys => Ok(Answer::Keys(self.keys.kept(self).await)),
-            Ask::SyncKeys { node, installed } => self.keys_for(node, installed).await.map(Answer::Keys),
-            Ask::Ring { node, request } => {
+            PeerRequest::Transfer { to } => self.transfer_here(to).await.map(|()| PeerReply::Done),
+            PeerRequest::Time => Ok(PeerReply::Time(self.time_here().await)),
+            PeerRequest::Keys => Ok(PeerReply::Keys(self.keys.kept(self).await)),
+            PeerRequest::SyncKeys { node, installed } => self.keys_for(node, installed).await.map(PeerReply::Keys),
+            PeerRequest::Ring { node, request } => {
                 self.verdicts.report(node, &request);
-                Ok(Answer::Done)
+                Ok(PeerReply::Done)
             }
         }
     }
 
     /// Appends entries. Another hub has already checked the permissions.
     async fn order(&self, request: api::ProposeRequest) -> Result<api::ProposeReply, Failure> {
-        let drafts = request.entries.into_iter().map(crate::ask::draft).collect::<Result<_, _>>()?;
+        let drafts = request.entries.into_iter().map(crate::peer_request::draft).collect::<Result<_, _>>()?;
         match self.orders.order_here(drafts).await {
             Ok(decisions) => Ok(api::ProposeReply { outcomes: decisions.into_iter().map(proposed).collect() }),
             Err(OrderError::NotLeader) => Err(not_leader()),
@@ -118,7 +118,7 @@ impl App {
     }
 }
 
-impl Serving for App {
+impl PeerHandler for App {
     async fn raft(&self, from: Uid, frame: Vec<u8>) -> Vec<u8> {
         match self.local_voter.raft() {
             Some(raft) => raft.serve(from, frame).await,
@@ -130,7 +130,7 @@ impl Serving for App {
         let unreadable = |error: serde_json::Error| Failure::invalid(format!("malformed request: {error}"));
         let answer = match serde_json::from_slice(&question).map_err(unreadable) {
             // The connection may be older than the removal of its sender from the control plane.
-            Ok(Ask::Keys | Ask::SyncKeys { .. }) if !self.snapshot().is_controller(from) => {
+            Ok(PeerRequest::Keys | PeerRequest::SyncKeys { .. }) if !self.snapshot().is_controller(from) => {
                 Err(Failure::new(Code::PermissionDenied, format!("node {from} is not a controller")))
             }
             Ok(ask) => self.answer(ask).await,
@@ -152,7 +152,7 @@ impl Serving for App {
 
     fn checkpoint(&self, from: Uid, checkpoint: &[u8]) {
         match serde_json::from_slice(checkpoint) {
-            Ok(checkpoint) => self.commit_progress.hear(checkpoint),
+            Ok(checkpoint) => self.commit_progress.receive_checkpoint(checkpoint),
             Err(error) => tracing::warn!(%from, %error, "cannot decode a checkpoint"),
         }
     }

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::App;
 use crate::{
-    ask::{Answer, Ask, proposed},
     local_voter::no_log,
     orders::{BYTES_MAX, Draft, ENTRIES_MAX, not_leader},
+    peer_request::{PeerReply, PeerRequest, proposed},
     peers::AskError,
 };
 
@@ -83,8 +83,8 @@ impl App {
     }
 
     /// Converts a proposal to a log entry, or returns why it is rejected.
-    fn draft(&self, entry: api::Proposal, bytes: usize, proposer: &Proposer) -> Result<Draft, api::Proposed> {
-        let refused = |code: Code, text: String| api::Proposed {
+    fn draft(&self, entry: api::Proposal, bytes: usize, proposer: &Proposer) -> Result<Draft, api::ProposalResult> {
+        let refused = |code: Code, text: String| api::ProposalResult {
             index: 0,
             code: Some(code.name().to_owned()),
             refused: Some(text),
@@ -109,7 +109,7 @@ impl App {
         }
         let (uid, actor) = match proposer {
             Proposer::Controller { uid } => (*uid, actor),
-            Proposer::Member { uid, name } => (*uid, said_by(actor, name)),
+            Proposer::Member { uid, name } => (*uid, qualified_actor(actor, name)),
         };
         let allowed = self.replica.read(|state| state.may_propose(uid, &action));
         allowed.map_err(|refusal| refused(refusal.code, refusal.message))?;
@@ -121,8 +121,8 @@ impl App {
         loop {
             let answered = match self.orders.leader(deadline).await?.elsewhere {
                 None => self.linear_here(deadline).await,
-                Some(to) => match self.local_voter.peers().ask(to, &Ask::ReadIndex, deadline).await {
-                    Ok(Answer::Index(index)) => Ok(index),
+                Some(to) => match self.local_voter.peers().ask(to, &PeerRequest::ReadIndex, deadline).await {
+                    Ok(PeerReply::Index(index)) => Ok(index),
                     Ok(_other) => Err(Failure::internal("unexpected answer from the leader's hub")),
                     Err(AskError::NotSent | AskError::Lost(_)) => Err(not_leader()),
                     Err(AskError::Answered(failure)) => Err(failure),
@@ -151,7 +151,7 @@ impl App {
 }
 
 /// Appends the node to the actor, because only this member confirms who the actor is.
-fn said_by(actor: String, node: &str) -> String {
+fn qualified_actor(actor: String, node: &str) -> String {
     if actor.rsplit_once('@').is_some_and(|(_, said)| said == node) { actor } else { format!("{actor}@{node}") }
 }
 
@@ -161,8 +161,8 @@ mod tests {
 
     #[test]
     fn an_entry_contains_who_vouches_for_its_actor() {
-        assert_eq!(said_by("root".to_owned(), "n4"), "root@n4");
-        assert_eq!(said_by("storage@n4".to_owned(), "n4"), "storage@n4");
-        assert_eq!(said_by("root@n1".to_owned(), "n4"), "root@n1@n4");
+        assert_eq!(qualified_actor("root".to_owned(), "n4"), "root@n4");
+        assert_eq!(qualified_actor("storage@n4".to_owned(), "n4"), "storage@n4");
+        assert_eq!(qualified_actor("root@n1".to_owned(), "n4"), "root@n1@n4");
     }
 }

@@ -27,7 +27,7 @@ pub(super) async fn readdress(app: Arc<App>, call: Call<api::Readdress>) -> Resu
     let api::ReaddressRequest { name, address } = call.request;
     let node = match &name {
         Some(name) => app.may_readdress(app.named(name)?, &call.caller)?,
-        None => App::speaker(&app.snapshot(), &call.caller)?,
+        None => App::calling_node(&app.snapshot(), &call.caller)?,
     };
     let bare = |_no_port| address.parse().map(|ip: IpAddr| SocketAddr::new(ip, PORT_DEFAULT));
     let address = address.parse().or_else(bare).map_err(|_no_address| {

@@ -9,7 +9,7 @@ use acp_io_daemon::Call;
 use acp_wire_api::{Empty, hub as api};
 use acp_wire_model::{Kind, entry::NodeStanding};
 
-use super::{App, view::LIST_LIMIT};
+use super::{App, node_list::LIST_LIMIT};
 use crate::error::rejected;
 
 /// Maximum number of systems named when they prevent the removal of a node.
@@ -107,7 +107,7 @@ pub(super) async fn plan_remove(app: Arc<App>, call: Call<api::PlanRemove>) -> R
 
 pub(super) async fn leave(app: Arc<App>, call: Call<api::Leave>) -> Result<Empty, Failure> {
     let snapshot = app.snapshot();
-    let node = App::speaker(&snapshot, &call.caller)?;
+    let node = App::calling_node(&snapshot, &call.caller)?;
     // When the last member leaves, the cluster and its log end. Nobody would read the entry.
     if snapshot.state.members().keys().eq([&node]) {
         return Ok(Empty {});

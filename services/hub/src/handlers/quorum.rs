@@ -10,7 +10,7 @@ use acp_wire_api::hub::{self as api, QuorumStatus, VoterStatus};
 use tokio::time::timeout;
 
 use super::App;
-use crate::{ask::Ask, error::rejected, local_voter::no_log, orders::not_leader, peers::AskError};
+use crate::{error::rejected, local_voter::no_log, orders::not_leader, peer_request::PeerRequest, peers::AskError};
 
 /// Maximum time to wait for the new leader after a transfer. A leader sends several messages per second.
 const HEARD_MAX: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ pub(super) async fn transfer(app: Arc<App>, call: Call<api::Transfer>) -> Result
     match before {
         None => app.transfer_here(to).await?,
         Some(leader) if Some(leader) == to => {}
-        Some(leader) => match app.local_voter.peers().ask(leader, &Ask::Transfer { to }, deadline).await {
+        Some(leader) => match app.local_voter.peers().ask(leader, &PeerRequest::Transfer { to }, deadline).await {
             Ok(_done) => {}
             Err(AskError::Answered(failure)) => return Err(failure),
             Err(AskError::NotSent) => return Err(Failure::unavailable("cannot reach the leader's hub")),
@@ -38,7 +38,7 @@ pub(super) async fn transfer(app: Arc<App>, call: Call<api::Transfer>) -> Result
         },
     }
     tracing::info!(actor = call.caller.actor(), to = ?to, "leadership transferred");
-    app.hear_of_leader(to, before.or_else(|| app.replica.here())).await;
+    app.wait_for_leader(to, before.or_else(|| app.replica.here())).await;
     Ok(app.quorum())
 }
 
@@ -73,7 +73,7 @@ impl App {
 
     /// Waits until this hub has received a message of the new leader. After the time limit, the last known leader is
     /// returned, although the transfer has succeeded.
-    async fn hear_of_leader(&self, to: Option<Uid>, before: Option<Uid>) {
+    async fn wait_for_leader(&self, to: Option<Uid>, before: Option<Uid>) {
         let mut status = self.local_voter.status();
         let is_new = |status: &Status| match (status.leader, to) {
             (Some(leader), Some(to)) => leader == to,

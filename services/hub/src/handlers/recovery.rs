@@ -19,7 +19,7 @@ use crate::{
     error::{pki_failure, rejected},
     founding::{BACKUP_VERSION, read_image},
     local_voter::{blocking, no_log},
-    newcomer::Presented,
+    newcomer::VerifiedNewcomer,
     orders::Draft,
 };
 
@@ -172,7 +172,7 @@ impl App {
             );
             return Err(Failure::precondition(text));
         }
-        let Presented { node, .. } = Presented::read(newcomer)?;
+        let VerifiedNewcomer { node, .. } = VerifiedNewcomer::read(newcomer)?;
         let mut lost = None;
         for command in backup.members().admit_for_restore(node, new_uid()).map_err(|rejection| rejected(&rejection))? {
             decide(backup, &command)?;

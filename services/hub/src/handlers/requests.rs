@@ -13,10 +13,10 @@ use acp_wire_api::{
 use tokio::time::{Instant, timeout_at};
 
 use super::App;
-use crate::{newcomer::Presented, snapshot::Snapshot};
+use crate::{newcomer::VerifiedNewcomer, snapshot::Snapshot};
 
 /// A node that requests to join.
-struct Asking {
+struct Applicant {
     uid: Uid,
     key: Digest,
     request: Request,
@@ -34,8 +34,8 @@ pub(super) async fn ask(
         return Ok(outcome(JoinOutcome::Disabled, id));
     }
     app.snapshot().authority()?;
-    let Presented { node, request } = Presented::read(call.request.node)?;
-    let asking = Asking { uid: node.uid, key: node.key, request };
+    let VerifiedNewcomer { node, request } = VerifiedNewcomer::read(call.request.node)?;
+    let asking = Applicant { uid: node.uid, key: node.key, request };
     let until = Instant::now() + Duration::from_millis(call.request.wait_ms);
     let command = Command::Ask { request: id, node, wait_ms: call.request.wait_ms };
     let snapshot = app.command(command, &call.caller, &call.context).await?;
@@ -74,7 +74,7 @@ pub(super) async fn reject(app: Arc<App>, call: Call<api::Reject>) -> Result<Emp
     app.command(command, &call.caller, &call.context).await.map(|_snapshot| Empty {})
 }
 
-impl Asking {
+impl Applicant {
     fn is_member(&self, snapshot: &Snapshot) -> bool {
         snapshot.is_key_of(self.uid, &self.key)
     }

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Uid};
-use acp_core_cdb::{Arming, LeaseRecord, State};
-use acp_core_lease::{Fact, Rest, Sessions, Timing};
+use acp_core_cdb::{FailoverState, LeaseRecord, State};
+use acp_core_lease::{Fact, FailoverPause, Sessions, Timing};
 use acp_io_daemon::{Call, boot_now};
 use acp_wire_api::hub as api;
 use acp_wire_model::entry::{Action, LeaseAct};
@@ -15,9 +15,9 @@ use tokio::{
 
 use super::App;
 use crate::{
-    ask::{Answer, Ask},
     local_voter::no_log,
     orders::{Draft, ENTRIES_MAX, OrderError, not_leader},
+    peer_request::{PeerReply, PeerRequest},
     peers::AskError,
 };
 
@@ -47,8 +47,8 @@ pub(super) async fn renew(app: Arc<App>, call: Call<api::RenewSession>) -> Resul
     match app.local_voter.leader(deadline).await?.elsewhere {
         None => app.leases.renew(&app, node, request, deadline).await,
         // There is only one attempt, because the node asks again soon, and a late answer is useless.
-        Some(to) => match app.local_voter.peers().ask(to, &Ask::Session { node, request }, deadline).await {
-            Ok(Answer::Session(reply)) => Ok(reply),
+        Some(to) => match app.local_voter.peers().ask(to, &PeerRequest::Session { node, request }, deadline).await {
+            Ok(PeerReply::Session(reply)) => Ok(reply),
             Ok(_other) => Err(Failure::internal("unexpected answer from the leader's hub")),
             Err(AskError::NotSent) => Err(Failure::unavailable("cannot reach the leader's hub")),
             Err(AskError::Lost(reason)) => Err(Failure::unavailable(format!("the leader did not answer: {reason}"))),
@@ -72,7 +72,7 @@ impl Leases {
         let renewal = {
             let mut table = self.table.lock().await;
             let sessions = current(&mut table, app).ok_or_else(not_leader)?;
-            sessions.heed(app.replica.read(rest));
+            sessions.set_failover_pause(app.replica.read(rest));
             let fact = |system| app.replica.read(|state| state.lease(system).map(fact));
             sessions.renew(node, &request, received, fact).map_err(Failure::from)?
         };
@@ -99,7 +99,7 @@ pub(crate) async fn expire(app: Arc<App>) {
             let Some(sessions) = current(&mut table, &app) else { continue };
             // Both are read at the same moment. Otherwise a lease might be revoked that was just renewed.
             let (rest, leases) = app.replica.read(|state| (rest(state), all(state)));
-            sessions.heed(rest);
+            sessions.set_failover_pause(rest);
             sessions.expired(boot_now(), leases)
         };
         match order(&app, acts).await {
@@ -155,9 +155,9 @@ fn fact(lease: LeaseRecord) -> Fact {
     Fact { holder: lease.holder, term: lease.term }
 }
 
-fn rest(state: &State) -> Rest {
-    let Arming { disarmed_until, floor } = state.arming();
-    Rest { is_on: disarmed_until.is_some(), floor }
+fn rest(state: &State) -> FailoverPause {
+    let FailoverState { disarmed_until, floor } = state.arming();
+    FailoverPause { is_on: disarmed_until.is_some(), floor }
 }
 
 fn all(state: &State) -> Vec<(Uid, Fact)> {

@@ -34,7 +34,7 @@ const ATTEMPTS_MAX: usize = 3;
 const TOLD_MAX: usize = 16;
 
 /// Level that a program reports, or the reason why it does not.
-type Said = Result<u32, String>;
+type ReportedLevel = Result<u32, String>;
 
 pub(super) async fn plan(app: Arc<App>, call: Call<api::PlanUpgrade>) -> Result<api::UpgradePlan, Failure> {
     app.newest(&call.context).await?;
@@ -84,7 +84,7 @@ impl App {
     }
 
     /// Asks the programs of all members for their levels. A single node asks only its own.
-    async fn ask_members(&self) -> Vec<(Member, [Said; 2])> {
+    async fn ask_members(&self) -> Vec<(Member, [ReportedLevel; 2])> {
         let snapshot = self.snapshot();
         let known = |member: &acp_core_membership::Member| Member {
             name: member.name.clone(),
@@ -126,7 +126,7 @@ struct Member {
     here: bool,
 }
 
-async fn level_of(program: acp_io_client::ServiceClient) -> Said {
+async fn level_of(program: acp_io_client::ServiceClient) -> ReportedLevel {
     match timeout(ANSWER_LIMIT, program.deadline(ANSWER_LIMIT).call::<GetHealth>(Empty {})).await {
         Ok(Ok(health)) => Ok(health.feature_level),
         Ok(Err(failure)) => Err(failure.to_string()),
@@ -135,7 +135,7 @@ async fn level_of(program: acp_io_client::ServiceClient) -> Said {
 }
 
 /// Returns the reasons against the level, and its effects.
-fn verdict(said: &[(Member, [Said; 2])], to: u32) -> (Vec<String>, Vec<String>) {
+fn verdict(said: &[(Member, [ReportedLevel; 2])], to: u32) -> (Vec<String>, Vec<String>) {
     let (mut clashes, mut effects) = (Vec::new(), Vec::new());
     for (Member { name, parked, here }, said) in said {
         let older = older(said, to);
@@ -166,7 +166,7 @@ fn verdict(said: &[(Member, [Said; 2])], to: u32) -> (Vec<String>, Vec<String>) 
 }
 
 /// Describes which programs of a member are older. Empty if there are none.
-fn older(said: &[Said; 2], to: u32) -> String {
+fn older(said: &[ReportedLevel; 2], to: u32) -> String {
     let of = READERS.iter().zip(said).filter_map(|(noun, said)| Some((noun, *said.as_ref().ok()?)));
     let older = of.filter(|(_, level)| *level < to).map(|(noun, level)| format!("{noun} with level {level}"));
     older.collect::<Vec<_>>().join(" and ")
@@ -176,7 +176,7 @@ fn older(said: &[Said; 2], to: u32) -> String {
 mod tests {
     use super::*;
 
-    fn member(name: &str, parked: bool, said: [Said; 2]) -> (Member, [Said; 2]) {
+    fn member(name: &str, parked: bool, said: [ReportedLevel; 2]) -> (Member, [ReportedLevel; 2]) {
         (Member { name: name.parse().expect("a name"), parked, here: name == "n7" }, said)
     }
 

@@ -21,9 +21,9 @@ use tokio::{
 
 use super::{App, announce::logged_as};
 use crate::{
-    announce::{Announcements, Due},
+    announce::{Announcements, DueAnnouncement},
     metrics,
-    verdicts::{Seen, Table, evidence, standing},
+    verdicts::{LeaderFacts, Table, evidence, standing},
 };
 
 /// Maximum time between two checks if nothing happens.
@@ -31,7 +31,7 @@ const PERIOD: Duration = Duration::from_secs(60);
 
 /// Verdicts of this hub while it leads.
 #[derive(Debug, Default)]
-pub(crate) struct Judge {
+pub(crate) struct VerdictTracker {
     table: Mutex<Option<Table>>,
     /// Changes that are written to the log.
     announcements: Mutex<Announcements>,
@@ -39,7 +39,7 @@ pub(crate) struct Judge {
     news: Notify,
 }
 
-impl Judge {
+impl VerdictTracker {
     /// Returns the leader's verdict on a node. `None` on other hubs.
     pub(super) fn of(&self, node: Uid, called: impl Fn(Uid) -> String) -> Option<Judgement> {
         self.table.lock().as_ref()?.judgement(boot_now(), node, called)
@@ -47,10 +47,10 @@ impl Judge {
 
     /// Processes the failure detection report of a node.
     pub(super) fn report(&self, by: Uid, report: &ReportRingRequest) {
-        self.tell(|table, now| table.report(now, by, report));
+        self.with_table(|table, now| table.report(now, by, report));
     }
 
-    fn tell(&self, what: impl FnOnce(&mut Table, BootInstant)) {
+    fn with_table(&self, what: impl FnOnce(&mut Table, BootInstant)) {
         if let Some(table) = &mut *self.table.lock() {
             what(table, boot_now());
             self.news.notify_one();
@@ -58,7 +58,7 @@ impl Judge {
     }
 
     /// Returns whether this hub leads and has heard enough for verdicts.
-    pub(super) fn is_telling(&self, now: BootInstant) -> bool {
+    pub(super) fn can_judge(&self, now: BootInstant) -> bool {
         self.table.lock().as_ref().is_some_and(|table| !table.is_learning(now))
     }
 
@@ -67,7 +67,7 @@ impl Judge {
     }
 
     /// Records whether these changes were written to the log.
-    pub(super) fn ordered(&self, due: &[Due], is_done: bool) {
+    pub(super) fn ordered(&self, due: &[DueAnnouncement], is_done: bool) {
         self.announcements().ordered(boot_now(), due, is_done);
         self.news.notify_one();
     }
@@ -126,7 +126,7 @@ impl App {
             let members = members.map(|(uid, member)| (*uid, member.domain().to_owned())).collect();
             let (sightings, lapses) = self.presence.sightings();
             let quorum = self.degraded.reason().is_empty();
-            table.see(boot_now(), &Seen { members: &members, sightings: &sightings, lapses, quorum });
+            table.see(boot_now(), &LeaderFacts { members: &members, sightings: &sightings, lapses, quorum });
         }
         let now = boot_now();
         (table.take(), table.deadline(now).map_or(PERIOD, |due| due.since(now)))
@@ -138,7 +138,7 @@ impl App {
                 let app = Arc::clone(self);
                 self.tasks.spawn("confirm", async move {
                     let answered = app.lives(node).await;
-                    app.verdicts.tell(|table, now| table.confirmed(now, node, answered));
+                    app.verdicts.with_table(|table, now| table.confirmed(now, node, answered));
                 });
             }
             Effect::Changed { node, from, to, evidence } => self.changed(node, from, to, &evidence),
@@ -160,7 +160,7 @@ impl App {
     }
 
     fn changed(&self, node: Uid, from: Option<Verdict>, to: Verdict, facts: &Facts) {
-        if !self.verdicts.is_telling(boot_now()) {
+        if !self.verdicts.can_judge(boot_now()) {
             return;
         }
         let (was, is) = (from.map(standing), standing(to));

@@ -20,7 +20,7 @@ pub(super) async fn watch(
     sink: Sink<api::WatchDirectory>,
 ) -> Result<api::WatchDirectoryReply, Failure> {
     let mut snapshots = app.replica.snapshots();
-    let node = App::speaker(&snapshots.borrow(), &call.caller)?;
+    let node = App::calling_node(&snapshots.borrow(), &call.caller)?;
     if !snapshots.borrow().state.members().contains_key(&node) {
         let text = format!("node {node} is not a member: it was removed or has left");
         return Err(Failure::new(Code::PermissionDenied, text));

@@ -90,7 +90,7 @@ fn a_new_leader_continues_with_the_latest_keys() {
     let new = first.kept(at(1_001));
     let mut next = entered();
     next.follow(&old, at(1_000));
-    next.succeed(&[old, new.clone(), Kept { epoch: "2-0000000b".to_owned(), seal: 99, ..new }], at(1_001));
+    next.succeed(&[old, new.clone(), KeyBundle { epoch: "2-0000000b".to_owned(), seal: 99, ..new }], at(1_001));
     assert_eq!(told(&next), (vec![6, 5], 5));
     assert_eq!(next.kept(at(1_001)).keys, first.kept(at(1_001)).keys, "with the same secrets");
     assert_eq!(step(&mut next, 5_001, &view(9, &[4])), Some(Step::Sealed(6)), "its age was told, too");
@@ -127,7 +127,7 @@ fn an_invalid_key_changes_nothing_and_secrets_stay_hidden() {
     for shown in [format!("{kept:?}"), format!("{keys:?}"), format!("{:?}", kept.clone().reply())] {
         assert!(!shown.contains(&secret), "{shown}");
     }
-    let damaged = Kept { keys: vec![SyncKey { number: 6, secret: secret[2..].to_owned() }], ..kept };
+    let damaged = KeyBundle { keys: vec![SyncKey { number: 6, secret: secret[2..].to_owned() }], ..kept };
     keys.follow(&damaged, at(1));
     assert_eq!(told(&keys), (vec![5], 5));
 }

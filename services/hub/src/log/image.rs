@@ -11,7 +11,7 @@ use super::{batch::Blob, recent::Recent};
 const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredImage {
     format: u32,
     /// Encoded state. Empty before the first entry.
     state: Blob,
@@ -25,21 +25,21 @@ struct Stored {
 pub(super) fn encode(image: Option<Image>, (before, entries): (Hash, Vec<Arc<[u8]>>)) -> Vec<u8> {
     let entries = entries.iter().map(|bytes| Blob(bytes.to_vec())).collect();
     let state = Blob(image.map(Image::encode).unwrap_or_default());
-    write(&Stored { format: FORMAT, state, before: before.bytes(), entries })
+    write(&StoredImage { format: FORMAT, state, before: before.bytes(), entries })
 }
 
 /// Encodes a snapshot that contains only an encoded state.
 pub(super) fn of_state(state: Vec<u8>) -> Vec<u8> {
-    write(&Stored { format: FORMAT, state: Blob(state), before: [0; 32], entries: Vec::new() })
+    write(&StoredImage { format: FORMAT, state: Blob(state), before: [0; 32], entries: Vec::new() })
 }
 
-fn write(stored: &Stored) -> Vec<u8> {
+fn write(stored: &StoredImage) -> Vec<u8> {
     rmp_serde::to_vec(stored).expect("numbers and bytes can be written")
 }
 
 /// Decodes a snapshot, or returns why this is impossible.
 pub(super) fn decode(bytes: &[u8]) -> Result<(State, Recent), String> {
-    let stored: Stored = rmp_serde::from_slice(bytes).map_err(|error| error.to_string())?;
+    let stored: StoredImage = rmp_serde::from_slice(bytes).map_err(|error| error.to_string())?;
     if stored.format > FORMAT {
         return Err(format!("it has format {}, but this version reads formats up to {FORMAT}", stored.format));
     }

@@ -30,7 +30,7 @@ const CARRIED_BYTES_MAX: usize = 1 << 20;
 
 /// An entry with the hash of the chain after it.
 #[derive(Clone, Debug)]
-struct Kept {
+struct RecentEntry {
     bytes: Arc<[u8]>,
     hash: Hash,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Recent {
     /// Index before the first stored entry.
     base: u64,
     base_hash: Hash,
-    entries: VecDeque<Kept>,
+    entries: VecDeque<RecentEntry>,
     bytes: usize,
 }
 
@@ -65,7 +65,7 @@ impl Recent {
     /// Adds the next entry, and deletes the oldest ones beyond the limits.
     pub(crate) fn push(&mut self, bytes: Vec<u8>, hash: Hash) {
         self.bytes += bytes.len();
-        self.entries.push_back(Kept { bytes: bytes.into(), hash });
+        self.entries.push_back(RecentEntry { bytes: bytes.into(), hash });
         while self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX {
             let Some(oldest) = self.entries.pop_front() else { return };
             self.bytes -= oldest.bytes.len();
@@ -104,7 +104,7 @@ impl Recent {
     /// Returns the newest entries for a snapshot, and the hash before them.
     pub(crate) fn carried(&self) -> (Hash, Vec<Arc<[u8]>>) {
         let mut bytes = 0;
-        let fits = |kept: &&Kept| {
+        let fits = |kept: &&RecentEntry| {
             bytes += kept.bytes.len();
             bytes <= CARRIED_BYTES_MAX
         };

@@ -10,11 +10,11 @@ use acp_wire_model::entry::{Action, Entry};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{BYTES_MAX, Draft, ENTRIES_MAX, OrderError, Ordering};
+use super::{BYTES_MAX, Draft, ENTRIES_MAX, OrderError, PendingOrder};
 use crate::{
     clocks::Clocks,
     local_voter::LocalVoter,
-    log::{Applied, Batch, Blob, Decision, Replica},
+    log::{Batch, BatchOutcome, Blob, Decision, Replica},
     metrics,
 };
 
@@ -25,9 +25,9 @@ const ATTEMPTS_MAX: usize = 8;
 /// Proposes entries, one batch at a time.
 #[derive(Debug)]
 pub(crate) struct Proposer {
-    queue: mpsc::Receiver<Ordering>,
+    queue: mpsc::Receiver<PendingOrder>,
     /// Proposals from the queue that did not fit into the previous batch.
-    waiting: VecDeque<Ordering>,
+    waiting: VecDeque<PendingOrder>,
     replica: Replica,
     local_voter: Arc<LocalVoter>,
     clocks: Clocks,
@@ -35,14 +35,14 @@ pub(crate) struct Proposer {
 
 /// Content of one batch.
 struct Round {
-    orderings: Vec<Ordering>,
+    orderings: Vec<PendingOrder>,
     entries: usize,
     bytes: usize,
 }
 
 impl Proposer {
     pub(crate) const fn new(
-        queue: mpsc::Receiver<Ordering>,
+        queue: mpsc::Receiver<PendingOrder>,
         replica: Replica,
         local_voter: Arc<LocalVoter>,
         clocks: Clocks,
@@ -67,7 +67,7 @@ impl Proposer {
     }
 
     /// Collects waiting proposals, up to the limits of a batch.
-    fn gather(&mut self, first: Ordering) -> Round {
+    fn gather(&mut self, first: PendingOrder) -> Round {
         let mut round = Round { orderings: Vec::new(), entries: 0, bytes: 0 };
         let mut next = Some(first);
         while let Some(ordering) = next {
@@ -102,7 +102,7 @@ impl Proposer {
             metrics::ordered(decisions);
         }
         let mut decisions = ordered.map(Vec::into_iter);
-        for Ordering { drafts, answer } in round.orderings {
+        for PendingOrder { drafts, answer } in round.orderings {
             let result = match &mut decisions {
                 Ok(decisions) => Ok(decisions.by_ref().take(drafts.len()).collect()),
                 Err(OrderError::NotLeader) => Err(OrderError::NotLeader),
@@ -115,7 +115,7 @@ impl Proposer {
 
     /// Checks that the entries are allowed at the current feature level. Otherwise they are rejected here, because
     /// older versions would stall at them.
-    fn admitted(&self, ordering: Ordering) -> Option<Ordering> {
+    fn admitted(&self, ordering: PendingOrder) -> Option<PendingOrder> {
         let may_occur = |draft: &Draft| self.replica.read(|state| state.may_occur(&draft.action));
         match ordering.drafts.iter().try_for_each(may_occur) {
             Ok(()) => Some(ordering),
@@ -137,9 +137,9 @@ impl Proposer {
             let applied = raft.propose(batch).await.map_err(refused)?;
             point("hub.batch.applied").map_err(|injected| failed(Failure::from(injected).changed(Change::Unknown)))?;
             match applied {
-                Applied::Decided(decisions) => return Ok(decisions),
-                Applied::Void => {}
-                Applied::Stalled(reason) => {
+                BatchOutcome::Decided(decisions) => return Ok(decisions),
+                BatchOutcome::Void => {}
+                BatchOutcome::Stalled(reason) => {
                     let text = format!("the control plane has stopped applying the log: {reason}");
                     return Err(failed(Failure::unavailable(text).changed(Change::Unknown)));
                 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_client::{Client, Upgraded};
+use acp_io_client::{Client, UpgradedStream};
 use acp_wire_api::{
     Empty,
     hub::{GetQuorum, Raft, RaftRequest},
@@ -21,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    AskError, Begun, Outgoing,
+    AskError, OutgoingMessage, PeerEpoch,
     frame::{Frame, Frames, Kind, write},
 };
 use crate::{founding::epoch_number, log::Replica};
@@ -42,7 +42,7 @@ const PINGS_MAX: u32 = 3;
 /// Maximum number of unanswered requests on a connection. Further ones are not sent.
 const IN_FLIGHT_MAX: usize = 256;
 
-type Waiting = oneshot::Sender<Result<Vec<u8>, AskError>>;
+type ReplySender = oneshot::Sender<Result<Vec<u8>, AskError>>;
 
 /// Task that keeps the connection to one peer open.
 #[derive(Debug)]
@@ -50,8 +50,8 @@ pub(super) struct Dialler {
     peer: Uid,
     client: Client,
     replica: Replica,
-    newest: watch::Sender<Begun>,
-    outgoing: mpsc::Receiver<Outgoing>,
+    newest: watch::Sender<PeerEpoch>,
+    outgoing: mpsc::Receiver<OutgoingMessage>,
 }
 
 impl Dialler {
@@ -60,8 +60,8 @@ impl Dialler {
         peer: Uid,
         client: Client,
         replica: Replica,
-        newest: watch::Sender<Begun>,
-        outgoing: mpsc::Receiver<Outgoing>,
+        newest: watch::Sender<PeerEpoch>,
+        outgoing: mpsc::Receiver<OutgoingMessage>,
     ) -> Self {
         Self { peer, client, replica, newest, outgoing }
     }
@@ -100,8 +100,8 @@ async fn dial(
     peer: Uid,
     client: &Client,
     replica: &Replica,
-    newest: &watch::Sender<Begun>,
-) -> Result<Upgraded, Failure> {
+    newest: &watch::Sender<PeerEpoch>,
+) -> Result<UpgradedStream, Failure> {
     let at = *replica.position().borrow();
     let cluster = at.cluster.ok_or_else(|| Failure::precondition("this node's hub has no cluster log"))?;
     let snapshot = replica.snapshot();
@@ -115,7 +115,7 @@ async fn dial(
         && let Ok(status) = client.on(Some(name)).service("hub").deadline(DIAL_LIMIT).call::<GetQuorum>(Empty {}).await
     {
         // The peer may be in another epoch, in which this hub does not take part.
-        let begun = Begun { cluster: Some(cluster), epoch: epoch_number(&status.epoch) };
+        let begun = PeerEpoch { cluster: Some(cluster), epoch: epoch_number(&status.epoch) };
         newest.send_if_modified(|known| {
             let is_news = known.cluster != begun.cluster || known.epoch < begun.epoch;
             *known = if is_news { begun } else { *known };
@@ -127,7 +127,7 @@ async fn dial(
 
 /// Runs `work` while nothing can be sent, and rejects messages meanwhile. Returns `None` if the peer is no longer
 /// wanted.
-async fn while_refusing<T>(outgoing: &mut mpsc::Receiver<Outgoing>, work: impl Future<Output = T>) -> Option<T> {
+async fn while_refusing<T>(outgoing: &mut mpsc::Receiver<OutgoingMessage>, work: impl Future<Output = T>) -> Option<T> {
     tokio::pin!(work);
     loop {
         tokio::select! {
@@ -144,7 +144,7 @@ async fn while_refusing<T>(outgoing: &mut mpsc::Receiver<Outgoing>, work: impl F
 /// Unanswered requests on one connection.
 #[derive(Debug, Default)]
 struct Conversation {
-    waiting: Mutex<BTreeMap<u64, Waiting>>,
+    waiting: Mutex<BTreeMap<u64, ReplySender>>,
     last: AtomicU64,
     ping: Notify,
 }
@@ -152,7 +152,7 @@ struct Conversation {
 impl Conversation {
     /// Sends and receives until the connection is lost, and returns the reason. Returns `None` if the peer is no longer
     /// wanted.
-    async fn hold(self, way: Upgraded, outgoing: &mut mpsc::Receiver<Outgoing>) -> Option<io::Error> {
+    async fn hold(self, way: UpgradedStream, outgoing: &mut mpsc::Receiver<OutgoingMessage>) -> Option<io::Error> {
         let (reader, mut writer) = tokio::io::split(way);
         let ended = tokio::select! {
             sent = self.send(&mut writer, outgoing) => sent.err(),
@@ -169,7 +169,7 @@ impl Conversation {
     async fn send<W: AsyncWrite + Unpin>(
         &self,
         writer: &mut W,
-        outgoing: &mut mpsc::Receiver<Outgoing>,
+        outgoing: &mut mpsc::Receiver<OutgoingMessage>,
     ) -> io::Result<()> {
         loop {
             let next = tokio::select! {
@@ -179,7 +179,7 @@ impl Conversation {
                 }
                 next = outgoing.recv() => next,
             };
-            let Some(Outgoing { kind, body, answer }) = next else { return Ok(()) };
+            let Some(OutgoingMessage { kind, body, answer }) = next else { return Ok(()) };
             let number = match answer {
                 Some(answer) => match self.note(answer) {
                     Some(number) => number,
@@ -222,7 +222,7 @@ impl Conversation {
 
     /// Assigns a number to a request that waits for an answer. If there are too many, the request fails and `None` is
     /// returned.
-    fn note(&self, answer: Waiting) -> Option<u64> {
+    fn note(&self, answer: ReplySender) -> Option<u64> {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= IN_FLIGHT_MAX {
             waiting.retain(|_, answer| !answer.is_closed());

@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use acp_base::Uid;
 use acp_io_daemon::Tasks;
-use acp_io_varlink::Upgraded;
+use acp_io_varlink::UpgradedStream;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -14,7 +14,7 @@ use super::frame::{Frame, Frames, Kind, write};
 const ANSWERING_MAX: usize = 64;
 
 /// Handler for the messages of a peer.
-pub(crate) trait Serving: Send + Sync + 'static {
+pub(crate) trait PeerHandler: Send + Sync + 'static {
     /// Answers a Raft message.
     fn raft(&self, from: Uid, frame: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send;
     /// Answers a request. Both are JSON.
@@ -26,10 +26,10 @@ pub(crate) trait Serving: Send + Sync + 'static {
 }
 
 /// Answers a peer until it disconnects, or until the daemon is drained.
-pub(crate) async fn serve<S: Serving>(
+pub(crate) async fn serve<S: PeerHandler>(
     serving: Arc<S>,
     from: Uid,
-    way: Upgraded,
+    way: UpgradedStream,
     tasks: Tasks,
     drain: CancellationToken,
 ) {
@@ -51,7 +51,7 @@ pub(crate) async fn serve<S: Serving>(
     }
 }
 
-async fn receive<S: Serving, R: tokio::io::AsyncRead + Unpin>(
+async fn receive<S: PeerHandler, R: tokio::io::AsyncRead + Unpin>(
     serving: &Arc<S>,
     from: Uid,
     mut frames: Frames<R>,

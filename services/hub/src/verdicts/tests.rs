@@ -1,5 +1,5 @@
 use acp_core_swim::timing::{CONFIRMATION, MUTE};
-use acp_wire_api::hub::{RingState, Standing as Word};
+use acp_wire_api::hub::{MemberLiveness as Word, RingState};
 
 use super::*;
 
@@ -17,14 +17,14 @@ fn at(ms: u64) -> BootInstant {
 struct World {
     table: Table,
     members: BTreeMap<Uid, String>,
-    sightings: BTreeMap<Uid, Sighting>,
+    sightings: BTreeMap<Uid, PresenceStatus>,
     quorum: bool,
 }
 
 impl World {
     fn new() -> Self {
         let members: BTreeMap<Uid, String> = (1..=5).map(|number| (node(number), "default".to_owned())).collect();
-        let sighting = Sighting { online: true, heard: Some(at(0)) };
+        let sighting = PresenceStatus { online: true, heard: Some(at(0)) };
         let sightings = members.keys().map(|node| (*node, sighting)).collect();
         Self { table: Table::new(at(0), 1), members, sightings, quorum: true }
     }
@@ -45,7 +45,7 @@ impl World {
 
     fn see(&mut self, ms: u64) -> Vec<Effect> {
         let Self { table, members, sightings, quorum } = self;
-        table.see(at(ms), &Seen { members, sightings, lapses: None, quorum: *quorum });
+        table.see(at(ms), &LeaderFacts { members, sightings, lapses: None, quorum: *quorum });
         table.take()
     }
 
@@ -154,7 +154,7 @@ fn a_node_with_a_session_is_not_down_without_keep_alives() {
     let mut world = World::learned();
     let mut old = World::new();
     old.sightings.get_mut(&node(3)).expect("seen").heard = None;
-    old.table.see(at(0), &Seen { members: &old.members, sightings: &old.sightings, lapses: None, quorum: true });
+    old.table.see(at(0), &LeaderFacts { members: &old.members, sightings: &old.sightings, lapses: None, quorum: true });
     for (world, expected) in [(&mut world, Word::Down), (&mut old, Word::Online)] {
         world.see(20_000);
         for by in [1, 2, 4, 5] {

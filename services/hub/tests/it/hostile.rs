@@ -11,7 +11,7 @@ use acp_wire_api::{
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
-    node::{Acting, LIMIT, valid},
+    node::{LIMIT, PrincipalClient, valid},
     peer::Peer,
     world::World,
 };
@@ -34,10 +34,10 @@ async fn quorum(world: &World, at: usize) -> QuorumStatus {
 }
 
 /// Opens a connection to the second hub in the name of another voter.
-async fn conversation(world: &World, from: usize) -> acp_io_varlink::Upgraded {
+async fn conversation(world: &World, from: usize) -> acp_io_varlink::UpgradedStream {
     let cluster = world.hub(1).call::<api::GetStatus>(Empty {}).await.expect("a status").cluster.expect("one").uid;
     let request = api::RaftRequest { cluster, epoch: quorum(world, 1).await.epoch };
-    let acting = Acting::at(&world.socket(1), world.peer(from).principal(PrincipalKind::Node)).await;
+    let acting = PrincipalClient::at(&world.socket(1), world.peer(from).principal(PrincipalKind::Node)).await;
     acting.expect("it listens").upgrade::<api::Raft>(&request).await.expect("a voter may")
 }
 
@@ -128,10 +128,11 @@ async fn only_controllers_can_call_voters() {
     let world = World::of_three_voters().await;
     let cluster = world.hub(1).call::<api::GetStatus>(Empty {}).await.expect("a status").cluster.expect("one").uid;
     let request = api::RaftRequest { cluster, epoch: quorum(&world, 1).await.epoch };
-    let stranger = Acting::at(&world.socket(1), Peer::new("n9", 9).principal(PrincipalKind::Node)).await;
+    let stranger = PrincipalClient::at(&world.socket(1), Peer::new("n9", 9).principal(PrincipalKind::Node)).await;
     let refused = stranger.expect("it listens").upgrade::<api::Raft>(&request).await;
     assert_eq!(refused.map(drop).expect_err("it is no member").code, Code::PermissionDenied);
     let person = crate::peer::key("root@n3", Scope::Admin);
-    let refused = Acting::at(&world.socket(1), person).await.expect("it listens").upgrade::<api::Raft>(&request).await;
+    let refused =
+        PrincipalClient::at(&world.socket(1), person).await.expect("it listens").upgrade::<api::Raft>(&request).await;
     assert_eq!(refused.map(drop).expect_err("a person is no node").code, Code::PermissionDenied);
 }

@@ -9,7 +9,7 @@ use acp_wire_api::{
 };
 
 use crate::{
-    node::{Acting, LIMIT, valid},
+    node::{LIMIT, PrincipalClient, valid},
     peer::key,
     world::{NODES, World},
 };
@@ -63,10 +63,10 @@ async fn keys_survive_a_leader_change_and_rotate_after_a_removal() {
     let next = agreed(&world, &left, |reply| reply.seal != first.seal && reply.keys.len() == 1).await;
     assert!(next.seal > first.seal && next.keys[0].secret != first.keys[0].secret, "{next:?}");
 
-    let mut removed = Acting::at(&world.socket(at), principal).await.expect("it listens");
+    let mut removed = PrincipalClient::at(&world.socket(at), principal).await.expect("it listens");
     let refused = removed.call::<SyncKeys>(SyncKeysRequest::default()).await.expect_err("it is no member");
     assert_eq!(refused.code, Code::PermissionDenied);
-    let mut looker = Acting::at(&world.socket(at), key("looker", Scope::Admin)).await.expect("it listens");
+    let mut looker = PrincipalClient::at(&world.socket(at), key("looker", Scope::Admin)).await.expect("it listens");
     let refused = looker.call::<SyncKeys>(SyncKeysRequest::default()).await.expect_err("a key is no node");
     assert_eq!(refused.code, Code::PermissionDenied);
 

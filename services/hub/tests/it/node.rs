@@ -14,7 +14,7 @@ use acp_wire_api::{
     Empty, Method,
     daemon::{ActFor, ActForRequest},
     error,
-    hub::{self as api, Admitted, CreateTokenReply, CreateTokenRequest, Directory},
+    hub::{self as api, AdmissionReply, CreateTokenReply, CreateTokenRequest, Directory},
     principal::Principal,
 };
 use tokio::{sync::oneshot, time::timeout};
@@ -96,7 +96,7 @@ impl Node {
         self.call::<api::Found>(request).await
     }
 
-    pub(crate) async fn init(&self, peer: &Peer) -> Result<Admitted, Failure> {
+    pub(crate) async fn init(&self, peer: &Peer) -> Result<AdmissionReply, Failure> {
         let request = api::InitClusterRequest { cluster: valid("prod"), node: peer.presents() };
         self.call::<api::InitCluster>(request).await
     }
@@ -110,7 +110,7 @@ impl Node {
     }
 
     /// Joins without a certificate, as a new node does.
-    pub(crate) async fn join(&self, token: &str, peer: &Peer) -> Result<Admitted, Failure> {
+    pub(crate) async fn join(&self, token: &str, peer: &Peer) -> Result<AdmissionReply, Failure> {
         let request = api::JoinRequest { token: token.to_owned(), node: peer.presents() };
         self.acting(newcomer()).await.call::<api::Join>(request).await
     }
@@ -147,21 +147,21 @@ impl Node {
     }
 
     /// Opens a connection for a principal, as the agent does.
-    pub(crate) async fn acting(&self, principal: Principal) -> Acting {
+    pub(crate) async fn acting(&self, principal: Principal) -> PrincipalClient {
         // The socket may not exist yet.
         self.status().await;
-        Acting::at(&self.context.paths.run.join("hub.sock"), principal).await.expect("it listens")
+        PrincipalClient::at(&self.context.paths.run.join("hub.sock"), principal).await.expect("it listens")
     }
 }
 
 /// A connection for a principal.
 #[derive(Debug)]
-pub(crate) struct Acting {
+pub(crate) struct PrincipalClient {
     reader: Reader,
     writer: Writer,
 }
 
-impl Acting {
+impl PrincipalClient {
     /// Opens a connection for a principal at this socket.
     pub(crate) async fn at(socket: &Path, principal: Principal) -> Result<Self, Failure> {
         let connected = acp_io_varlink::connect(socket, REPLY_BYTES_MAX);
@@ -175,7 +175,7 @@ impl Acting {
     pub(crate) async fn upgrade<M: Method>(
         mut self,
         request: &M::Request,
-    ) -> Result<acp_io_varlink::Upgraded, Failure> {
+    ) -> Result<acp_io_varlink::UpgradedStream, Failure> {
         let call = OutgoingCall { method: M::NAME, parameters: request, more: false, upgrade: true, context: None };
         self.writer.send(&call, &[]).await.map_err(|error| Failure::unavailable(error.to_string()))?;
         self.next::<M>().await?;
@@ -188,7 +188,7 @@ impl Acting {
     }
 
     /// Returns the raw connection.
-    pub(crate) fn into_raw(self) -> acp_io_varlink::Upgraded {
+    pub(crate) fn into_raw(self) -> acp_io_varlink::UpgradedStream {
         self.reader.into_upgraded(self.writer)
     }
 

@@ -3,7 +3,7 @@
 use acp_base::{Code, Failure, Uid};
 use acp_wire_api::{
     Empty,
-    hub::{self as api, Proposal, ProposeRequest, Proposed},
+    hub::{self as api, Proposal, ProposalResult, ProposeRequest},
     principal::PrincipalKind,
 };
 use serde_json::{Value, json};
@@ -23,11 +23,11 @@ fn request(actor: &str, actions: impl IntoIterator<Item = Value>) -> ProposeRequ
     ProposeRequest { entries: actions.into_iter().map(proposal).collect() }
 }
 
-fn code(outcome: &Proposed) -> Option<&str> {
+fn code(outcome: &ProposalResult) -> Option<&str> {
     outcome.code.as_deref()
 }
 
-async fn propose(node: &Node, actions: Vec<Value>) -> Result<Vec<Proposed>, Failure> {
+async fn propose(node: &Node, actions: Vec<Value>) -> Result<Vec<ProposalResult>, Failure> {
     node.call::<api::Propose>(request("root", actions)).await.map(|reply| reply.outcomes)
 }
 

@@ -11,7 +11,7 @@ use acp_wire_api::{
 };
 
 use crate::{
-    node::{Acting, LIMIT, valid},
+    node::{LIMIT, PrincipalClient, valid},
     world::World,
 };
 
@@ -253,7 +253,7 @@ async fn foreign_voters_are_rejected_and_pages_are_signed() {
     let cluster = world.hub(1).call::<api::GetStatus>(Empty {}).await.expect("a status").cluster.expect("one").uid;
     let acting = async || {
         let principal = world.peer(2).principal(PrincipalKind::Node);
-        Acting::at(&world.socket(1), principal).await.expect("it listens")
+        PrincipalClient::at(&world.socket(1), principal).await.expect("it listens")
     };
     for (other_cluster, epoch) in
         [(true, at.epoch.clone()), (false, "1-00000000".to_owned()), (false, "0-x".to_owned())]
@@ -264,7 +264,7 @@ async fn foreign_voters_are_rejected_and_pages_are_signed() {
     }
     write(&world, 0, "k").await.expect("it is ordered");
     let principal = world.peer(2).principal(PrincipalKind::Node);
-    let follower = Acting::at(&world.socket(1), principal).await.expect("it listens");
+    let follower = PrincipalClient::at(&world.socket(1), principal).await.expect("it listens");
     let request = acp_wire_api::cluster::FollowRequest {
         cluster,
         epoch: "1-x".to_owned(),

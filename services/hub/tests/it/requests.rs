@@ -9,20 +9,20 @@ use acp_wire_api::{
 };
 
 use crate::{
-    node::{Acting, LIMIT, Node, directory},
+    node::{LIMIT, Node, PrincipalClient, directory},
     peer::{Peer, newcomer},
 };
 
-async fn ask(node: &Node, peer: &Peer, wait_ms: u64) -> Acting {
+async fn ask(node: &Node, peer: &Peer, wait_ms: u64) -> PrincipalClient {
     let request = RequestJoinRequest { node: peer.presents(), wait_ms };
     node.acting(newcomer()).await.stream::<RequestJoin>(&request).await
 }
 
-async fn answer(asking: &mut Acting) -> JoinAnswer {
+async fn answer(asking: &mut PrincipalClient) -> JoinAnswer {
     asking.next::<RequestJoin>().await.expect("an answer").0
 }
 
-async fn waiting(asking: &mut Acting) -> Uid {
+async fn waiting(asking: &mut PrincipalClient) -> Uid {
     let answer = answer(asking).await;
     assert_eq!((answer.outcome, answer.admitted), (JoinOutcome::Waiting, None));
     answer.request

@@ -11,7 +11,7 @@ use acp_wire_api::{
 use serde_json::json;
 
 use crate::{
-    node::{Acting, LIMIT, Node, directory},
+    node::{LIMIT, Node, PrincipalClient, directory},
     peer::Peer,
 };
 
@@ -38,7 +38,7 @@ fn only(reply: RenewSessionReply) -> LeaseAnswer {
     reply.leases.into_iter().next().expect("an answer")
 }
 
-async fn renew(acting: &mut Acting, request: RenewSessionRequest) -> LeaseAnswer {
+async fn renew(acting: &mut PrincipalClient, request: RenewSessionRequest) -> LeaseAnswer {
     only(acting.call::<api::RenewSession>(request).await.expect("it leads"))
 }
 

@@ -6,14 +6,14 @@ use acp_base::{Code, from_base64};
 use acp_core_cdb::decode;
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::hub::{
-    Backup, BackupRequest, Follow, GetQuorum, Judgement, KeepAlive, ListNodes, NodeFilter, ReportRing,
-    ReportRingRequest, RingState, RingStateKind, Standing, Transfer, TransferRequest,
+    Backup, BackupRequest, Follow, GetQuorum, Judgement, KeepAlive, ListNodes, MemberLiveness, NodeFilter, ReportRing,
+    ReportRingRequest, RingState, RingStateKind, Transfer, TransferRequest,
 };
 use acp_wire_api::{Empty, cluster::FollowRequest, principal::PrincipalKind};
 use acp_wire_model::entry::{Action, NodeStanding};
 
 use crate::{
-    node::{Acting, LIMIT},
+    node::{LIMIT, PrincipalClient},
     world::{NODES, World},
 };
 
@@ -42,7 +42,7 @@ async fn judged(world: &World, at: usize, of: usize) -> Option<Judgement> {
 }
 
 /// Waits for a verdict while the other nodes repeat their reports.
-async fn until(world: &World, who: &[usize], victim: usize, down: bool, wanted: Standing) -> Judgement {
+async fn until(world: &World, who: &[usize], victim: usize, down: bool, wanted: MemberLiveness) -> Judgement {
     let verdict = wait_for_async("the verdict", LIMIT, async || {
         all_say(world, who, down.then_some(victim)).await;
         let told = judged(world, who[0], victim).await;
@@ -57,17 +57,17 @@ async fn an_unreachable_node_is_down_until_it_returns() {
     let leader = world.leader().await;
     let (victim, other) = ((leader + 1) % NODES, (leader + 2) % NODES);
     for node in 0..NODES {
-        until(&world, &[0, 1, 2], node, false, Standing::Online).await;
+        until(&world, &[0, 1, 2], node, false, MemberLiveness::Online).await;
     }
     // The ring has no contact with the node, but the hub does. Any controller can confirm this, and any hub returns the
     // verdict.
-    let told = until(&world, &[other, leader], victim, true, Standing::Isolated).await;
+    let told = until(&world, &[other, leader], victim, true, MemberLiveness::Isolated).await;
     assert!(told.evidence.ends_with("; it answers"), "{told:?}");
-    until(&world, &[other, leader], victim, false, Standing::Online).await;
+    until(&world, &[other, leader], victim, false, MemberLiveness::Online).await;
 
     let began = Instant::now();
     world.part(victim);
-    let told = until(&world, &[other, leader], victim, true, Standing::Down).await;
+    let told = until(&world, &[other, leader], victim, true, MemberLiveness::Down).await;
     let took = began.elapsed();
     let mut names = [leader, other].map(|number| world.peer(number).name.clone());
     names.sort();
@@ -77,7 +77,7 @@ async fn an_unreachable_node_is_down_until_it_returns() {
     eprintln!("down after {took:?}: the doubt about the session, and what the hub takes to ask");
 
     world.heal();
-    until(&world, &[other, leader], victim, false, Standing::Online).await;
+    until(&world, &[other, leader], victim, false, MemberLiveness::Online).await;
 
     // Each change is in the log once and in order, with the evidence. Another leader adds nothing.
     let entries = logged(&world, leader, victim).await;
@@ -87,7 +87,7 @@ async fn an_unreachable_node_is_down_until_it_returns() {
     assert!(down.1.contains(&by) && down.1.ends_with("; it does not answer"), "{entries:?}");
     let to = TransferRequest { to: Some(crate::node::valid(&world.peer(other).name)) };
     world.hub(leader).call::<Transfer>(to).await.expect("handed over");
-    until(&world, &[0, 1, 2], victim, false, Standing::Online).await;
+    until(&world, &[0, 1, 2], victim, false, MemberLiveness::Online).await;
     assert_eq!(logged(&world, other, victim).await, entries);
 }
 
@@ -126,7 +126,7 @@ async fn reports_and_keep_alives_need_a_member() {
     let init =
         acp_wire_api::hub::InitClusterRequest { cluster: crate::node::valid("prod"), node: world.peer(0).presents() };
     world.hub(0).call::<acp_wire_api::hub::InitCluster>(init).await.expect("a cluster");
-    let mut acting = Acting::at(&world.socket(0), stranger).await.expect("it listens");
+    let mut acting = PrincipalClient::at(&world.socket(0), stranger).await.expect("it listens");
     let refused = acting.call::<ReportRing>(report(&world, 1, Some(0))).await.expect_err("it is no member");
     assert_eq!(refused.code, Code::PermissionDenied);
     assert_eq!(acting.call::<KeepAlive>(Empty {}).await.expect_err("either").code, Code::PermissionDenied);

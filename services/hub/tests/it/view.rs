@@ -11,7 +11,7 @@ use acp_wire_api::{
 };
 
 use crate::{
-    node::{Acting, LIMIT, Node, directory, valid},
+    node::{LIMIT, Node, PrincipalClient, directory, valid},
     peer::{Peer, key},
     world::World,
 };
@@ -37,7 +37,7 @@ async fn names(node: &Node, filter: NodeFilter) -> Vec<String> {
     reply.nodes.into_iter().map(|node| node.node.name.to_string()).collect()
 }
 
-async fn watch(node: &Node, filter: NodeFilter) -> Acting {
+async fn watch(node: &Node, filter: NodeFilter) -> PrincipalClient {
     node.acting(key("looker", Scope::Read)).await.stream::<WatchNodes>(&filter).await
 }
 
@@ -46,7 +46,7 @@ fn told(reply: &WatchNodesReply) -> Vec<(&str, NodeChange)> {
 }
 
 /// Returns the next reply with events.
-async fn news(watch: &mut Acting) -> WatchNodesReply {
+async fn news(watch: &mut PrincipalClient) -> WatchNodesReply {
     loop {
         let (reply, _continues) = watch.next::<WatchNodes>().await.expect("it goes on");
         if !reply.events.is_empty() {
@@ -195,7 +195,7 @@ async fn members_stay_online_when_the_leader_changes() {
             .expect("they watch")
             .expect("a list");
     }
-    let looker = Acting::at(&world.socket(others[0]), key("looker", Scope::Read)).await.expect("it listens");
+    let looker = PrincipalClient::at(&world.socket(others[0]), key("looker", Scope::Read)).await.expect("it listens");
     let mut watch = looker.stream::<WatchNodes>(&NodeFilter::default()).await;
     let (first, _continues) = watch.next::<WatchNodes>().await.expect("it comes first");
     assert!(

@@ -14,7 +14,7 @@ use acp_base::{Failure, Mutex, Uid};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::{Context, Router};
-use acp_io_varlink::Upgraded;
+use acp_io_varlink::UpgradedStream;
 use acp_wire_api::{
     Empty, Interface, Method,
     agent::{self, AgentStatus, GetStatus, ListMembers, ListMembersReply, Open, OpenReply, OpenRequest},
@@ -25,7 +25,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, sp
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    node::{Acting, LIMIT, secret, valid},
+    node::{LIMIT, PrincipalClient, secret, valid},
     peer::{Peer, newcomer},
 };
 
@@ -34,11 +34,11 @@ pub(crate) const NODES: usize = 3;
 /// Pause before another hub is tried for the directory.
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
-type Carried = Pin<Box<dyn Future<Output = ()> + Send>>;
+type ProxyFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// State that the stand-ins share.
 #[derive(Debug, Default)]
-struct Ways {
+struct Network {
     /// Closes the current connections.
     cut: CancellationToken,
     /// Isolated nodes, by number from 0.
@@ -61,7 +61,7 @@ pub(crate) struct World {
     folder: tempfile::TempDir,
     members: Vec<Member>,
     agents: Vec<Context>,
-    ways: Arc<Mutex<Ways>>,
+    ways: Arc<Mutex<Network>>,
 }
 
 impl World {
@@ -110,7 +110,7 @@ impl World {
     pub(crate) async fn admit(&self, number: usize) {
         let token = self.token(0).await;
         let request = api::JoinRequest { token: secret(&token), node: self.peer(number).presents() };
-        let mut acting = Acting::at(&self.socket(0), newcomer()).await.expect("it listens");
+        let mut acting = PrincipalClient::at(&self.socket(0), newcomer()).await.expect("it listens");
         acting.call::<api::Join>(request).await.expect("it joins");
     }
 
@@ -317,7 +317,7 @@ struct Agent {
     number: usize,
     uid: Uid,
     folder: PathBuf,
-    ways: Arc<Mutex<Ways>>,
+    ways: Arc<Mutex<Network>>,
     /// Newest directory that the node has received.
     known: Arc<Mutex<Option<Directory>>>,
 }
@@ -350,14 +350,17 @@ impl Agent {
         ListMembersReply { nodes, revision: 0, epoch, age_ms: None }
     }
 
-    async fn open(self, request: OpenRequest) -> Result<(OpenReply, impl FnOnce(Upgraded) -> Carried), Failure> {
+    async fn open(
+        self,
+        request: OpenRequest,
+    ) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> ProxyFuture), Failure> {
         let node = request.node.map(|node| node.to_string()).unwrap_or_default();
         let to: usize = node.trim_start_matches('n').parse().map_err(|_no_node| Failure::invalid("no such node"))?;
         let cut = self.way(to - 1)?;
         let here = to - 1 == self.number;
         let far = if here { None } else { Some(self.dial(to - 1).await?) };
         let (ways, way) = (Arc::clone(&self.ways), (self.number, to - 1));
-        let carry = move |near: Upgraded| -> Carried {
+        let carry = move |near: UpgradedStream| -> ProxyFuture {
             Box::pin(async move {
                 let Some(far) = far else { return };
                 let ((mut near_in, mut near_out), (mut far_in, mut far_out)) = (split(near), split(far));
@@ -381,15 +384,15 @@ impl Agent {
     }
 
     /// Opens a connection to another hub in the name of this node.
-    async fn dial(&self, to: usize) -> Result<Upgraded, Failure> {
+    async fn dial(&self, to: usize) -> Result<UpgradedStream, Failure> {
         let acting = self.acting(to).await?;
         Ok(acting.into_raw())
     }
 
-    async fn acting(&self, to: usize) -> Result<Acting, Failure> {
+    async fn acting(&self, to: usize) -> Result<PrincipalClient, Failure> {
         let name = format!("n{}", self.number + 1);
         let principal = Peer { uid: self.uid, ..Peer::new(&name, 1) }.principal(PrincipalKind::Node);
-        Acting::at(&socket(&self.folder, to), principal).await
+        PrincipalClient::at(&socket(&self.folder, to), principal).await
     }
 
     /// Watches the directory at any hub that answers.
@@ -423,7 +426,7 @@ impl Agent {
     }
 }
 
-impl Ways {
+impl Network {
     fn hear(&mut self, way: (usize, usize), bytes: &[u8]) {
         let Some(heard) = self.tap.as_mut().map(|tap| tap.entry(way).or_default()) else { return };
         if heard.len() + bytes.len() <= TAP_BYTES_MAX {

@@ -52,7 +52,7 @@ impl Entry {
 }
 
 impl Owner {
-    fn missing(&self, uid: Uid) -> Vec<disks::Missing> {
+    fn missing(&self, uid: Uid) -> Vec<disks::MissingDisk> {
         let is_off = self.qemu_pid(uid).is_none();
         let Some(entry) = self.entries.get(&uid).filter(|entry| !entry.system.durable().deleting) else {
             return Vec::new();
@@ -75,7 +75,7 @@ impl Owner {
             return;
         }
         if missing.is_empty() {
-            if !self.tell_volumes(uid) {
+            if !self.record_volumes(uid) {
                 self.disks_ended(uid, Ok(()));
             }
             return;
@@ -106,7 +106,7 @@ impl Owner {
 
     /// Records the volumes that are about to be created, so that after a crash they are still known to belong to the
     /// system. Then creates them.
-    pub(super) fn disks_seen(&mut self, uid: Uid, missing: Vec<disks::Missing>, result: Result<(), Failure>) {
+    pub(super) fn disks_seen(&mut self, uid: Uid, missing: Vec<disks::MissingDisk>, result: Result<(), Failure>) {
         let (client, inbox) = (self.client.clone(), self.inbox.clone());
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if entry.disks.version != entry.version {
@@ -130,7 +130,7 @@ impl Owner {
         }
         let is_there = |task: disks::Task| matches!(task, disks::Task::Grow | disks::Task::Fit | disks::Task::Take);
         let images = missing.iter().filter(|missing| !is_there(missing.task) && missing.disk.snapshot.is_none());
-        let images: images::Needed = images.filter_map(|missing| images::below(&missing.disk)).collect();
+        let images: images::RequiredImages = images.filter_map(|missing| images::below(&missing.disk)).collect();
         let (origin, variables) = (self.boot_entries(uid, &missing), self.store.variables(uid));
         self.context.spawn("make volumes", async move {
             let say = |step: &str, percent: Option<u32>| {
@@ -153,7 +153,7 @@ impl Owner {
     }
 
     /// Finds the UEFI variables to copy, if the first disk of a UEFI system is about to be cloned from another system.
-    fn boot_entries(&self, uid: Uid, missing: &[disks::Missing]) -> Option<firmware::Origin> {
+    fn boot_entries(&self, uid: Uid, missing: &[disks::MissingDisk]) -> Option<firmware::Origin> {
         let entry = self.entries.get(&uid).filter(|entry| entry.spec.firmware() == Firmware::Uefi)?;
         let (first, disk) = entry.spec.first_disk()?;
         missing.iter().find(|missing| missing.task == disks::Task::Make && missing.name == *first)?;
@@ -168,7 +168,7 @@ impl Owner {
     }
 
     /// Reports the progress of fetching an image, in the status and in the job of a start that waits for it.
-    pub(super) fn image_comes(&mut self, uid: Uid, step: &str, percent: Option<u32>) {
+    pub(super) fn report_image_progress(&mut self, uid: Uid, step: &str, percent: Option<u32>) {
         if let Some(entry) = self.entries.get_mut(&uid) {
             if let Some(job) = entry.job().filter(|_job| !entry.disks.waiting.is_empty()) {
                 job.step(step, percent);
@@ -179,7 +179,7 @@ impl Owner {
         }
     }
 
-    pub(super) fn disks_made(&mut self, uid: Uid, made: disks::News, result: Result<(), Failure>) {
+    pub(super) fn disks_made(&mut self, uid: Uid, made: disks::CreationResults, result: Result<(), Failure>) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         entry.end_work(Work::Disks);
         entry.disks.coming.clear();
@@ -229,7 +229,7 @@ impl Owner {
     /// which has no deadline, because fetching an image can take long.
     pub(super) fn waits_for_disks(&mut self, uid: Uid, step: Step, attempt: u32) -> bool {
         let opens = matches!(step, Step::TakeLease | Step::OpenVolumes);
-        let is_missing = opens && (!self.missing(uid).is_empty() || self.has_untold_volumes(uid));
+        let is_missing = opens && (!self.missing(uid).is_empty() || self.has_unrecorded_volumes(uid));
         let Some(entry) = self.entries.get_mut(&uid) else { return false };
         let is_held = matches!(step, Step::OpenVolumes | Step::DeleteVolumes) && entry.holds_volumes();
         if !is_missing && !is_held {

@@ -4,18 +4,17 @@ use acp_base::{Code, Failure, Uid};
 use acp_core_system::{
     Durable, Effect, Input, Step, Task,
     command_line::Accelerator,
-    limits::{self, HostMemory, Promise},
+    limits::{self, HostMemory, MemoryReservation},
     work::Work,
 };
 use acp_io_daemon::boot_now;
 
 use super::{Message, Owner};
 use crate::{
-    effects::{Act, Outcome, Purpose, QEMU, Subject, VMM, forget_said, unit_name},
+    audit::AuditQueue,
+    effects::{Outcome, Purpose, QEMU, StepContext, Subject, VMM, delete_output, unit_name},
     entry::{Entry, TaskJob},
-    host, metrics,
-    notes::Notes,
-    observe,
+    host, metrics, observe,
 };
 
 impl Owner {
@@ -69,7 +68,7 @@ impl Owner {
         }
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if !entry.system.wants_descriptors() {
-            entry.gathered = crate::entry::Gathered::default();
+            entry.gathered = crate::entry::OpenResources::default();
         }
         if !entry.system.holds_memory() {
             entry.limit = None;
@@ -123,7 +122,7 @@ impl Owner {
             reverts: entry.reverts.clone(),
             verdict: self.verdict.clone(),
         };
-        let act = Act {
+        let act = StepContext {
             purpose: Purpose::Run,
             client: self.client.clone(),
             system,
@@ -228,13 +227,13 @@ impl Owner {
     }
 
     /// Lists the memory reserved for all other systems, including guests that are being migrated to this node.
-    pub(super) fn promises(&self, except: Option<Uid>) -> Vec<Promise> {
+    pub(super) fn promises(&self, except: Option<Uid>) -> Vec<MemoryReservation> {
         let others = self.entries.values().filter(|entry| Some(entry.uid) != except);
-        let others = others.filter_map(|entry| Some(Promise { limit: entry.limit?, used: entry.used }));
+        let others = others.filter_map(|entry| Some(MemoryReservation { limit: entry.limit?, used: entry.used }));
         let accelerator = self.verdict.borrow().as_ref().map_or(Accelerator::Tcg, |verdict| verdict.accelerator);
         let coming = self.arrivals.memory().into_iter().filter(|(uid, _memory)| !self.entries.contains_key(uid));
         let coming = coming.map(|(_uid, memory)| limits::memory_limit(memory, accelerator));
-        others.chain(coming.map(|limit| Promise { limit, used: acp_base::ByteSize(0) })).collect()
+        others.chain(coming.map(|limit| MemoryReservation { limit, used: acp_base::ByteSize(0) })).collect()
     }
 
     /// Begins to watch a machine as soon as its monitor runs. After a migration, it begins only when the guest has been
@@ -283,7 +282,7 @@ impl Owner {
         // The output of a container is deleted together with its disks, when a user deletes the container.
         let templates: &[&str] = if entry.spec.is_container() { &[VMM] } else { &[QEMU, VMM] };
         let client = self.client.clone();
-        self.context.spawn("logs of a system", async move { forget_said(&client, uid, templates).await });
+        self.context.spawn("logs of a system", async move { delete_output(&client, uid, templates).await });
         self.leases.claims.release(uid);
         entry.forget_machine();
         if let Err(error) = self.store.remove(uid) {
@@ -309,7 +308,7 @@ fn save(store: &crate::persist::Store, entry: &mut Entry, effects: &[Effect], is
 }
 
 /// Finishes the job and writes an entry to the audit log. A deletion is in the log anyway.
-fn finish(entry: &mut Entry, notes: &Notes, task: Task, result: Result<(), Failure>) {
+fn finish(entry: &mut Entry, notes: &AuditQueue, task: Task, result: Result<(), Failure>) {
     if task.same(Task::Start)
         && result.is_ok()
         && let Some(began) = entry.start_began.take()

@@ -15,11 +15,11 @@ use acp_wire_model::{
 use serde_json::{Value, json};
 
 use super::{Message, Owner};
-use crate::{disks::Made, entry::Entry};
+use crate::{disks::CreatedVolumes, entry::Entry};
 
 /// Lists the volumes that other nodes have created for a system. They exist, and are deleted with it. Their sizes are
 /// unknown, so they may have to be expanded before a guest uses them.
-pub(super) fn made(spec: &SystemSpec) -> Made {
+pub(super) fn made(spec: &SystemSpec) -> CreatedVolumes {
     spec.made.iter().flatten().map(|key| (key.clone(), Some(ByteSize(0)))).collect()
 }
 
@@ -72,7 +72,7 @@ impl Owner {
     }
 
     /// Returns whether the log does not know all volumes of a floating system yet.
-    pub(super) fn has_untold_volumes(&self, uid: Uid) -> bool {
+    pub(super) fn has_unrecorded_volumes(&self, uid: Uid) -> bool {
         let can_start = |entry: &&Entry| entry.spec.floating && !entry.orphan && !entry.system.durable().deleting;
         let entry = self.entries.get(&uid).filter(can_start);
         entry.is_some_and(|entry| {
@@ -84,8 +84,8 @@ impl Owner {
     }
 
     /// Records the volumes of a system in the log, if necessary. Returns whether an update is in progress.
-    pub(super) fn tell_volumes(&mut self, uid: Uid) -> bool {
-        if !self.has_untold_volumes(uid) || !self.begin_disks(uid) {
+    pub(super) fn record_volumes(&mut self, uid: Uid) -> bool {
+        if !self.has_unrecorded_volumes(uid) || !self.begin_disks(uid) {
             return false;
         }
         let (client, inbox) = (self.client.clone(), self.inbox.clone());

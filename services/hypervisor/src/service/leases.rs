@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use acp_base::{BootInstant, Failure, Uid};
-use acp_core_lease::{Claims, Deadlines, News, Timing};
+use acp_core_lease::{Claims, Deadlines, LeaseEvent, Timing};
 use acp_io_daemon::boot_now;
 use acp_wire_api::hub::RenewSessionReply;
 use tokio::sync::watch;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::{Message, Owner};
 use crate::{
     effects::{QEMU, VMM, unit_name},
-    entry::{Entry, Standing},
+    entry::{Entry, LeaseState},
     lease,
 };
 
@@ -55,7 +55,7 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.leased) else { return };
         if !entry.system.needs_lease() {
             // Tasks that still wait for the lease get no answer.
-            let standing = Standing { deadlines: None, ..entry.lease.borrow().clone() };
+            let standing = LeaseState { deadlines: None, ..entry.lease.borrow().clone() };
             entry.lease = watch::Sender::new(standing);
             if self.leases.claims.has(uid) {
                 // Send the release at once: another node may wait for the lease, and this node may be about to shut
@@ -79,7 +79,7 @@ impl Owner {
         let deadlines = self.leases.claims.deadlines(uid, boot_now());
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let was_leased = std::mem::replace(&mut entry.leased, entry.spec.floating);
-        entry.lease = watch::Sender::new(Standing { deadlines, reason: String::new() });
+        entry.lease = watch::Sender::new(LeaseState { deadlines, reason: String::new() });
         if let Some(job) = entry.job().filter(|_| entry.leased) {
             job.step("waiting for its lease", None);
         }
@@ -90,9 +90,9 @@ impl Owner {
     }
 
     /// Sends a renewal if it is due, and handles expired leases.
-    pub(super) fn keep_leases(&mut self) {
+    pub(super) fn renew_leases(&mut self) {
         let now = boot_now();
-        self.heed_due();
+        self.handle_due();
         if self.leases.is_renewing || self.leases.claims.is_empty() || self.leases.next.is_some_and(|next| next > now) {
             return;
         }
@@ -110,9 +110,9 @@ impl Owner {
 
     /// Handles expired leases. This must happen before other news about a guest is processed. Otherwise a guest that
     /// was killed because of its lease would seem to have ended by itself.
-    pub(super) fn heed_due(&mut self) {
+    pub(super) fn handle_due(&mut self) {
         for news in self.leases.claims.due(boot_now()) {
-            self.heed(news);
+            self.handle_news(news);
         }
     }
 
@@ -130,11 +130,11 @@ impl Owner {
         match taken {
             Ok(news) => {
                 self.leases.trouble.clear();
-                news.into_iter().for_each(|news| self.heed(news));
+                news.into_iter().for_each(|news| self.handle_news(news));
             }
             Err(failure) => self.not_renewed(&failure, now),
         }
-        self.say_health();
+        self.report_health();
     }
 
     fn not_renewed(&mut self, failure: &Failure, now: BootInstant) {
@@ -148,30 +148,30 @@ impl Owner {
         let waits = |entry: &&Entry| entry.leased && claims.deadlines(entry.uid, now).is_none();
         let waiting: Vec<Uid> = self.entries.values().filter(waits).map(|entry| entry.uid).collect();
         for uid in waiting {
-            self.stand(uid, None, self.leases.trouble.clone());
+            self.set_lease_state(uid, None, self.leases.trouble.clone());
         }
     }
 
-    fn heed(&mut self, news: News) {
+    fn handle_news(&mut self, news: LeaseEvent) {
         match news {
-            News::Extended { system, deadlines } => {
-                self.stand(system, Some(deadlines), String::new());
+            LeaseEvent::Extended { system, deadlines } => {
+                self.set_lease_state(system, Some(deadlines), String::new());
                 self.tell(system, deadlines);
             }
-            News::Refused { system, reason, deadlines } => {
-                self.stand(system, None, reason);
+            LeaseEvent::Refused { system, reason, deadlines } => {
+                self.set_lease_state(system, None, reason);
                 if let Some(deadlines) = deadlines {
                     self.tell(system, deadlines);
                 }
             }
-            News::Lost { system, term } => self.lost(system, term),
+            LeaseEvent::Lost { system, term } => self.lost(system, term),
         }
     }
 
     /// Updates the state of a lease, for tasks that wait for it and in the system's status.
-    fn stand(&mut self, uid: Uid, deadlines: Option<Deadlines>, reason: String) {
+    fn set_lease_state(&mut self, uid: Uid, deadlines: Option<Deadlines>, reason: String) {
         let Some(entry) = self.entries.get(&uid) else { return };
-        let standing = Standing { deadlines, reason };
+        let standing = LeaseState { deadlines, reason };
         let is_new = entry.lease.borrow().reason != standing.reason;
         entry.lease.send_replace(standing);
         if is_new {
@@ -201,7 +201,7 @@ impl Owner {
             trouble => format!("its lease was lost; {trouble}"),
         };
         tracing::error!(system = %uid, term, reason, "lost a lease; ending the guest");
-        self.stand(uid, None, reason);
+        self.set_lease_state(uid, None, reason);
         if let Some(entry) = self.entries.get_mut(&uid) {
             entry.system.lease_lost();
             entry.guest_end.cancel();

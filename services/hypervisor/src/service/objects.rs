@@ -20,7 +20,7 @@ const SETTLING_PAUSE: Duration = Duration::from_secs(1);
 impl Owner {
     pub(super) fn take_object(&mut self, change: Change) {
         match change {
-            Change::Put(object) if object.kind == Kind::Pool => self.mind_room(),
+            Change::Put(object) if object.kind == Kind::Pool => self.check_pool_space(),
             Change::Ended(object) if object.kind == Kind::Pool => {}
             Change::Put(object) => self.put(&object),
             // The system was deleted, or a floating system is on another node now.
@@ -76,7 +76,7 @@ impl Owner {
         if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.orphan) {
             tracing::info!(system = %entry.name, "an orphan is declared again");
             entry.orphan = false;
-            self.say_health();
+            self.report_health();
         }
     }
 
@@ -168,7 +168,7 @@ impl Owner {
         }
         tracing::warn!(system = %entry.name, %uid, "a system is missing in the cluster database, but was not deleted; marking it as an orphan");
         entry.orphan = true;
-        self.say_health();
+        self.report_health();
     }
 
     pub(super) fn begin_job(

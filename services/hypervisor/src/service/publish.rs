@@ -10,11 +10,11 @@ use acp_wire_model::{
     system::{ExitReason, SystemState, SystemStats, SystemStatus},
 };
 
-use super::{Owner, room};
+use super::{Owner, full_pools};
 use crate::{
     effects::{CONTAINER, QEMU, machine_template, unit_name},
     entry::Entry,
-    host::{Busy, HostLook},
+    host::{CpuUsage, HostSample},
     metrics,
 };
 
@@ -67,7 +67,7 @@ impl Owner {
             && !entry.made.values().any(Option::is_some);
         let reason = match entry.system.is_queued() {
             true => "waits for systems that start before it".to_owned(),
-            false if report.state == SystemState::Paused => room::reason(entry, &self.objects),
+            false if report.state == SystemState::Paused => full_pools::reason(entry, &self.objects),
             false if report.state == SystemState::Running && entry.is_looping && entry.run().is_container() => {
                 looping_container(entry)
             }
@@ -132,7 +132,7 @@ impl Owner {
                 self.publish_system(uid);
             }
         }
-        self.look_at_node();
+        self.sample_node();
         self.publish_node();
         let unsaved = self.entries.values().filter(|entry| entry.unsaved.is_some());
         let unsaved: Vec<Uid> = unsaved.map(|entry| entry.uid).collect();
@@ -140,15 +140,15 @@ impl Owner {
             self.save_now(*uid);
         }
         self.make_disks_again();
-        self.mind_room();
+        self.check_pool_space();
         self.agree_again();
         self.plug_again();
-        self.say_health();
+        self.report_health();
         metrics::systems(self.entries.len());
     }
 
     /// Updates the health of this service.
-    pub(super) fn say_health(&self) {
+    pub(super) fn report_health(&self) {
         let unsaved = self.entries.values().find_map(|entry| Some((&entry.name, entry.unsaved.as_ref()?)));
         if let Some((name, failure)) = unsaved {
             self.context.health.degrade(format!("cannot save the state of system {name}: {}", failure.message));
@@ -185,7 +185,7 @@ impl Owner {
         // Measurements can arrive after the guest has ended.
         let entry = entry.filter(|entry| entry.report.as_ref().is_some_and(|report| runs(report.state)))?;
         entry.used = ByteSize(unit.stats.memory_bytes);
-        let busy = Busy::after(entry.measured, unit.stats.cpu_ms, now_ms);
+        let busy = CpuUsage::after(entry.measured, unit.stats.cpu_ms, now_ms);
         entry.measured = Some(busy);
         let stats = SystemStats { cpu_percent: busy.percent, memory_bytes: unit.stats.memory_bytes };
         self.reporter.put(Kind::System, entry.uid, None, Facet::Stats, &stats);
@@ -200,8 +200,8 @@ impl Owner {
     }
 
     /// Measures the host.
-    pub(super) fn look_at_node(&mut self) {
-        let look = match HostLook::take() {
+    pub(super) fn sample_node(&mut self) {
+        let look = match HostSample::take() {
             Ok(look) => look,
             Err(error) => {
                 tracing::warn!(%error, "cannot read /proc");

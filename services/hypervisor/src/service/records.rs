@@ -8,13 +8,13 @@ use acp_wire_model::system::PowerIntent;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Message, Owner};
-use crate::persist::{Leaves, Record};
+use crate::persist::{OutgoingRecord, Record};
 
 /// Change of a record.
 #[derive(Debug)]
 pub(crate) enum Change {
     /// State of a migration to another node.
-    Leaves(Leaves),
+    Leaves(OutgoingRecord),
     /// Snapshot to which disks are being reverted; `None`: all disks are consistent.
     Reverts(Option<Name>),
     /// Whether a revert that stops the system begins. If it runs now, it starts again after the revert, also after a
@@ -25,7 +25,7 @@ pub(crate) enum Change {
 }
 
 /// Sends a change to the owner task, and returns when it is durable.
-pub(crate) async fn write_down(owner: &mpsc::Sender<Message>, uid: Uid, change: Change) -> Result<(), Failure> {
+pub(crate) async fn persist_change(owner: &mpsc::Sender<Message>, uid: Uid, change: Change) -> Result<(), Failure> {
     let ending = || Failure::unavailable("the hypervisor is ending");
     let (reply, written) = oneshot::channel();
     owner.send(Message::WriteDown { uid, change, reply }).await.map_err(|_closed| ending())?;
@@ -33,7 +33,7 @@ pub(crate) async fn write_down(owner: &mpsc::Sender<Message>, uid: Uid, change: 
 }
 
 impl Owner {
-    pub(super) fn write_down(&mut self, uid: Uid, change: Change) -> Result<(), Failure> {
+    pub(super) fn persist_change(&mut self, uid: Uid, change: Change) -> Result<(), Failure> {
         let gone = || Failure::not_found("the system was deleted");
         let entry = match (self.entries.get_mut(&uid), &change) {
             (None, Change::Comes(record)) => return self.store.save(record),

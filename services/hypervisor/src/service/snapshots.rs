@@ -6,16 +6,16 @@ use acp_wire_model::system::SystemState;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::{Message, Owner, Plugging, work::Cancel};
+use super::{HotplugState, Message, Owner, work::Cancel};
 use crate::{
     effects::Subject,
-    snapshots::{Deed, DeedOutcome, Stacks},
+    snapshots::{DiskChains, LayerOperation, LayerOutcome},
 };
 
 /// Channel for the reply.
-pub(crate) type SnapshotReply = oneshot::Sender<Result<DeedOutcome, Failure>>;
+pub(crate) type SnapshotReply = oneshot::Sender<Result<LayerOutcome, Failure>>;
 
-impl Deed {
+impl LayerOperation {
     pub(crate) const fn work(&self) -> Work {
         match self {
             Self::Take { .. } | Self::TakeBase { .. } => Work::Snapshot,
@@ -27,7 +27,7 @@ impl Deed {
 
 impl Owner {
     /// Begins a change that was admitted.
-    pub(super) fn begin_layers(&mut self, uid: Uid, deed: Deed, is_wanted: bool, reply: SnapshotReply) {
+    pub(super) fn begin_layers(&mut self, uid: Uid, deed: LayerOperation, is_wanted: bool, reply: SnapshotReply) {
         let cancel = CancellationToken::new();
         let stacks = match self.stacks(uid, &deed, cancel.clone()) {
             Ok(stacks) => stacks,
@@ -39,7 +39,7 @@ impl Owner {
             let cancel = if work == Work::Merge { Cancel::Token(cancel) } else { Cancel::Never };
             entry.begin_work(work, is_wanted, cancel);
         }
-        if let Deed::TakeBase { reading, .. } = &deed {
+        if let LayerOperation::TakeBase { reading, .. } = &deed {
             self.begin_reading(uid, is_wanted, reading.clone());
         }
         self.context.spawn("snapshot", async move {
@@ -78,7 +78,7 @@ impl Owner {
     /// are off.
     pub(super) fn merge_layers(&mut self, uid: Uid) {
         match self.may_begin(uid, Work::Merge, false) {
-            Ok(true) => self.begin_layers(uid, Deed::Merge, false, oneshot::channel().0),
+            Ok(true) => self.begin_layers(uid, LayerOperation::Merge, false, oneshot::channel().0),
             Err(failure) if failure.code != Code::Conflict => {}
             Ok(false) | Err(_) => {
                 if let Some(entry) = self.entries.get_mut(&uid) {
@@ -89,7 +89,7 @@ impl Owner {
     }
 
     /// Collects the disks of a system, and the data that the change needs.
-    fn stacks(&mut self, uid: Uid, deed: &Deed, cancelled: CancellationToken) -> Result<Stacks, Failure> {
+    fn stacks(&mut self, uid: Uid, deed: &LayerOperation, cancelled: CancellationToken) -> Result<DiskChains, Failure> {
         let (client, owner, is_running) = (self.client.clone(), self.inbox.clone(), self.qemu_pid(uid).is_some());
         let (memory, variables, verdict) = (self.store.memory(uid), self.store.variables(uid), self.verdict.clone());
         let guest_end = self.guest_end(uid);
@@ -101,7 +101,7 @@ impl Owner {
             )));
         }
         let runs = entry.report.as_ref().is_some_and(|report| report.state == SystemState::Running);
-        if !runs && matches!(deed, Deed::Take { memory: true, .. }) {
+        if !runs && matches!(deed, LayerOperation::Take { memory: true, .. }) {
             let text = if is_running {
                 format!(
                     "system {name} is not running at the moment, and its memory can only be saved while it runs: \
@@ -121,15 +121,26 @@ impl Owner {
         let (made, reverts) = (entry.made.clone(), entry.reverts.clone());
         let system = Subject { uid, name: name.clone(), spec, made, variables, memory, reverts, verdict };
         let lease = (is_running && entry.leased).then(|| entry.lease.subscribe());
-        Ok(Stacks { client, owner, uid, name: name.clone(), system, disks, is_running, guest_end, cancelled, lease })
+        Ok(DiskChains {
+            client,
+            owner,
+            uid,
+            name: name.clone(),
+            system,
+            disks,
+            is_running,
+            guest_end,
+            cancelled,
+            lease,
+        })
     }
 
     /// Updates the state of a system after its disks were reverted.
-    pub(super) fn reverted(&mut self, uid: Uid, outcome: &DeedOutcome) {
+    pub(super) fn reverted(&mut self, uid: Uid, outcome: &LayerOutcome) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if outcome.has_memory {
             // The saved memory contains the former sizes of the disks. They are expanded when the guest runs.
-            entry.plugging = Plugging::unsure();
+            entry.plugging = HotplugState::unsure();
             return;
         }
         // The disks may be smaller than the spec requires, and are expanded.

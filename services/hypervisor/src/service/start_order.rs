@@ -11,14 +11,14 @@ use crate::entry::Entry;
 
 /// State of starting or shutting down the systems in order.
 #[derive(Debug)]
-pub(super) struct Turns {
+pub(super) struct StartOrderState {
     /// Time at which the last group was started.
     started: BootInstant,
     /// Deadline for guests to power off; `None` if the node is not shutting down.
     ends: Option<BootInstant>,
 }
 
-impl Default for Turns {
+impl Default for StartOrderState {
     fn default() -> Self {
         Self { started: boot_now(), ends: None }
     }
@@ -41,7 +41,7 @@ impl Owner {
     }
 
     /// Starts or ends the systems whose turn it is.
-    pub(super) fn keep_turns(&mut self) {
+    pub(super) fn advance_start_order(&mut self) {
         match self.turns.ends {
             Some(until) => self.end_next(until),
             None => self.start_next(),
@@ -56,12 +56,12 @@ impl Owner {
         if waiting.is_empty() {
             return;
         }
-        let (on_their_way, now) = (numbers(|entry| entry.system.is_on_its_way()), boot_now());
+        let (on_their_way, now) = (numbers(|entry| entry.system.is_starting()), boot_now());
         let Some(number) = start_order::to_start(&waiting, &on_their_way, now.since(self.turns.started)) else {
             return;
         };
         self.turns.started = now;
-        for uid in self.those(|entry| entry.system.is_queued() && entry.spec.start_order() == number) {
+        for uid in self.systems_where(|entry| entry.system.is_queued() && entry.spec.start_order() == number) {
             self.drive(uid, Input::Turn);
         }
     }
@@ -73,12 +73,12 @@ impl Owner {
         let running: BTreeSet<u32> = running.map(|entry| entry.spec.start_order()).collect();
         let (number, limit) = start_order::to_end(&running, now, until).unwrap_or((0, until));
         let has_turn = |entry: &Entry| !entry.system.has_guest() || entry.spec.start_order() == number;
-        for uid in self.those(|entry| entry.system.is_to_leave() && has_turn(entry)) {
+        for uid in self.systems_where(|entry| entry.system.is_to_leave() && has_turn(entry)) {
             self.drive(uid, Input::NodeEnds { until: limit });
         }
     }
 
-    fn those(&self, is_such: impl Fn(&Entry) -> bool) -> Vec<Uid> {
+    fn systems_where(&self, is_such: impl Fn(&Entry) -> bool) -> Vec<Uid> {
         self.entries.values().filter(|entry| is_such(entry)).map(|entry| entry.uid).collect()
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::{Uid, WallTime};
-use acp_core_system::{Input, Sight, command_line::Accelerator, limits};
+use acp_core_system::{Input, UnitObservation, command_line::Accelerator, limits};
 use acp_wire_api::framework::Unit;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +23,7 @@ impl Owner {
     /// Processes the complete list of units, which the framework sends at the beginning of each watch.
     pub(super) fn all_units(&mut self, units: Vec<Unit>) {
         self.units = Some(units.into_iter().map(|unit| (unit.name.clone(), unit)).collect());
-        self.say_health();
+        self.report_health();
         let uids: Vec<Uid> = self.entries.keys().copied().collect();
         for uid in uids {
             self.learn_identities(uid);
@@ -79,7 +79,7 @@ impl Owner {
 
     /// Passes the state of its units to a system's state machine.
     pub(super) fn feed_units(&mut self, uid: Uid) {
-        self.heed_due();
+        self.handle_due();
         if self.qemu_pid(uid).is_none()
             && let Some(entry) = self.entries.get(&uid)
         {
@@ -108,7 +108,7 @@ impl Owner {
     /// Returns whether the process of a unit has ended, while the unit still exists.
     pub(super) fn has_ended(&self, name: &str) -> bool {
         let unit = self.units.as_ref().and_then(|units| units.get(name));
-        matches!(sight(unit), Sight::Ended(_))
+        matches!(sight(unit), UnitObservation::Ended(_))
     }
 
     /// Returns the process ID of a system's QEMU, or of the process that runs its container.
@@ -138,11 +138,11 @@ impl Owner {
     }
 
     /// Reserves the memory of a system that was already running when this service started.
-    fn remember_limit(&mut self, uid: Uid, qemu: &Sight) {
+    fn remember_limit(&mut self, uid: Uid, qemu: &UnitObservation) {
         let decided = self.verdict.borrow().as_ref().map_or(Accelerator::Tcg, |verdict| verdict.accelerator);
         let decided = self.accelerator_of(uid, decided);
         if let Some(entry) = self.entries.get_mut(&uid)
-            && *qemu == Sight::Alive
+            && *qemu == UnitObservation::Alive
             && entry.limit.is_none()
         {
             entry.limit = Some(limits::memory_limit(entry.run().memory_bytes, decided));

@@ -12,14 +12,14 @@ use acp_core_system::{
     work::{ActiveWork, Admission, Work},
 };
 use acp_io_jobs::JobHandle;
-use acp_wire_api::jobs::Started;
+use acp_wire_api::jobs::StartedJob;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{Owner, snapshots::SnapshotReply};
 use crate::{
     entry::{Entry, StartedReply},
-    snapshots::Deed,
+    snapshots::LayerOperation,
 };
 
 /// Maximum time for which a call waits for other operations.
@@ -83,7 +83,7 @@ pub(crate) enum PendingCall {
     /// Starts, stops or deletes the system.
     Task { task: Task, by: String, reply: StartedReply },
     /// Takes a snapshot, reverts to one, or merges layers. `is_wanted`: a user has requested it.
-    Layers { deed: Deed, is_wanted: bool, reply: SnapshotReply },
+    Layers { deed: LayerOperation, is_wanted: bool, reply: SnapshotReply },
     /// Migrates the system. `by` is the user who has requested it, and the reason.
     Move { to: Name, by: (String, String), reply: StartedReply },
 }
@@ -220,7 +220,9 @@ impl Owner {
     /// Begins the operation of a call, or queues the call.
     pub(super) fn call(&mut self, name: &Name, call: PendingCall) {
         match self.find(name).map(|entry| entry.uid) {
-            Some(uid) if matches!(call, PendingCall::Layers { deed: Deed::Merge, .. }) => self.merge_layers(uid),
+            Some(uid) if matches!(call, PendingCall::Layers { deed: LayerOperation::Merge, .. }) => {
+                self.merge_layers(uid)
+            }
             Some(uid) => self.begin_or_wait(uid, call, Instant::now() + WAIT_MAX),
             None => call.refuse(self.unknown(name)),
         }
@@ -259,10 +261,10 @@ impl Owner {
         }
     }
 
-    fn begin_task(&mut self, uid: Uid, task: Task, by: String) -> Result<Started, Failure> {
+    fn begin_task(&mut self, uid: Uid, task: Task, by: String) -> Result<StartedJob, Failure> {
         match self.entries.get(&uid).map(|entry| entry.system.admit(task)) {
             Some(Verdict::Begin { cancels }) => self.begin(uid, task, by, cancels),
-            _ => Ok(Started::default()),
+            _ => Ok(StartedJob::default()),
         }
     }
 

@@ -11,11 +11,11 @@ use acp_io_failpoint::point;
 use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::{Kind, snapshot::SnapshotStatus, system::DiskSpec};
 
-use super::{DeedOutcome, Disk, Stacks};
+use super::{Disk, DiskChains, LayerOutcome};
 use crate::{
     memory::{self, Memory},
     names::name_of,
-    service::{Change as RecordChange, write_down},
+    service::{Change as RecordChange, persist_change},
 };
 
 /// Name of the snapshot that is taken automatically before a revert.
@@ -24,14 +24,14 @@ const BEFORE_REVERT: &str = "before-revert";
 const REVERTS_MAX: u32 = 8;
 const BEFORE_REVERT_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-impl Stacks {
+impl DiskChains {
     /// Reverts all disks or only this one, and the memory unless `no_memory` is set.
     pub(super) async fn revert(
         &self,
         snapshot: &Name,
         disk: Option<&Name>,
         no_memory: bool,
-    ) -> Result<DeedOutcome, Failure> {
+    ) -> Result<LayerOutcome, Failure> {
         let volumes = find_whole(&self.client, &self.name, snapshot).await?;
         let (mut back, mut notes) = self.compare(snapshot, volumes).await?;
         if let Some(disk) = disk {
@@ -57,12 +57,12 @@ impl Stacks {
         back?;
         point("hypervisor.revert.disks-back")?;
         memory.as_ref().map_or(Ok(()), |memory| memory.note(&self.system.memory))?;
-        Ok(DeedOutcome { has_memory: memory.is_some(), notes, variables: None })
+        Ok(LayerOutcome { has_memory: memory.is_some(), notes, variables: None })
     }
 
     /// Notes in the record that the disks are being reverted to this snapshot, or that all disks are consistent again.
     async fn note_revert(&self, snapshot: Option<&Name>) -> Result<(), Failure> {
-        write_down(&self.owner, self.uid, RecordChange::Reverts(snapshot.cloned())).await
+        persist_change(&self.owner, self.uid, RecordChange::Reverts(snapshot.cloned())).await
     }
 
     /// Compares the system's disks with the volumes of a snapshot (`None`: all disks). Returns the volumes to revert,
@@ -70,11 +70,11 @@ impl Stacks {
     async fn compare(
         &self,
         snapshot: &Name,
-        volumes: Option<Vec<Frozen>>,
+        volumes: Option<Vec<SnapshotVolume>>,
     ) -> Result<(BTreeSet<String>, Vec<String>), Failure> {
         let own: BTreeSet<String> = self.disks.iter().map(place).collect();
         let Some(then) = volumes else { return Ok((own, Vec::new())) };
-        let is_own = |volume: &&Frozen| own.contains(&volume.place);
+        let is_own = |volume: &&SnapshotVolume| own.contains(&volume.place);
         let back: BTreeSet<String> = then.iter().filter(is_own).map(|volume| volume.place.clone()).collect();
         let gone = then.iter().filter(|volume| !is_own(volume)).map(|volume| volume.name.as_str());
         let gone = gone.collect::<Vec<_>>().join(", ");
@@ -128,7 +128,7 @@ impl Stacks {
 
 /// Volume of a snapshot.
 #[derive(Clone, Debug)]
-pub(crate) struct Frozen {
+pub(crate) struct SnapshotVolume {
     /// `POOL/VOLUME` with the pool's ID.
     place: String,
     /// `POOL/VOLUME` with the pool's name.
@@ -145,7 +145,7 @@ pub(crate) async fn find_whole(
     client: &Client,
     system: &Name,
     snapshot: &Name,
-) -> Result<Option<Vec<Frozen>>, Failure> {
+) -> Result<Option<Vec<SnapshotVolume>>, Failure> {
     let request = GetRequest { here: Some(true), ..GetRequest::named(Kind::Snapshot, format!("{system}/{snapshot}")) };
     let found = client.service("cluster").call::<Get>(request).await.map_err(|failure| match failure.code {
         Code::NotFound => Failure::precondition(format!(
@@ -156,7 +156,7 @@ pub(crate) async fn find_whole(
     let Some(status) = found.object.status_as::<SnapshotStatus>() else { return Ok(None) };
     if status.reason.is_empty() {
         let volumes = status.places.into_iter().zip(status.volumes);
-        return Ok(Some(volumes.map(|(place, name)| Frozen { place, name }).collect()));
+        return Ok(Some(volumes.map(|(place, name)| SnapshotVolume { place, name }).collect()));
     }
     Err(Failure::precondition(format!("snapshot {system}/{snapshot} cannot be used: {}", status.reason)))
 }

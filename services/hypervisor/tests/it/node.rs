@@ -10,7 +10,7 @@ use acp_io_daemon::{Context, Daemon, NodeFile};
 use acp_wire_api::{
     Empty, Method,
     hypervisor::{DeleteSystemRequest, GetNode, SystemRequest},
-    jobs::{self, JobRequest, Started},
+    jobs::{self, JobRequest, StartedJob},
 };
 use acp_wire_model::{
     Kind, Object,
@@ -138,19 +138,21 @@ impl Node {
         uid
     }
 
-    pub(crate) async fn begin<M: Method<Request = SystemRequest, Reply = Started>>(&self) -> Result<Started, Failure> {
+    pub(crate) async fn begin<M: Method<Request = SystemRequest, Reply = StartedJob>>(
+        &self,
+    ) -> Result<StartedJob, Failure> {
         self.call::<M>(request()).await
     }
 
     /// Starts or stops the system `demo`, and waits for the job to end.
-    pub(crate) async fn act<M: Method<Request = SystemRequest, Reply = Started>>(&self) -> Result<(), Failure> {
+    pub(crate) async fn act<M: Method<Request = SystemRequest, Reply = StartedJob>>(&self) -> Result<(), Failure> {
         self.run_job::<M>(request()).await
     }
 
     /// Starts or stops another system.
     pub(crate) async fn act_on<M>(&self, system: &str) -> Result<(), Failure>
     where
-        M: Method<Request = SystemRequest, Reply = Started>,
+        M: Method<Request = SystemRequest, Reply = StartedJob>,
     {
         self.run_job::<M>(SystemRequest { name: system.parse().expect("a name") }).await
     }
@@ -164,7 +166,7 @@ impl Node {
     }
 
     /// Calls a method that starts a job, and waits for the job to end.
-    pub(crate) async fn run_job<M: Method<Reply = Started>>(&self, request: M::Request) -> Result<(), Failure> {
+    pub(crate) async fn run_job<M: Method<Reply = StartedJob>>(&self, request: M::Request) -> Result<(), Failure> {
         let started = self.call::<M>(request).await?;
         self.wait_for_job(started.job.expect("there is something to do")).await
     }

@@ -6,7 +6,7 @@ use acp_core_netplan::{Alias, LinkKind, Mac, ObservedLink, bond_link, bridge_mac
 use acp_io_netlink::{Kind, Link};
 use rustix::io::Errno;
 
-use super::{LACP, Obstacle, Uplinks, Wish};
+use super::{DesiredUplink, LACP, Obstacle, Uplinks};
 use crate::observe::find;
 
 /// First byte of the highest locally administered hardware addresses.
@@ -26,7 +26,7 @@ impl Uplinks {
     }
 
     /// Returns the link for the uplink of a network, and creates it if it is a connection to a bridge or a bond.
-    pub(super) async fn link(&mut self, network: Uid, wish: &Wish) -> Result<ObservedLink, Obstacle> {
+    pub(super) async fn link(&mut self, network: Uid, wish: &DesiredUplink) -> Result<ObservedLink, Obstacle> {
         let uplink = wish.link.as_str();
         if !uplink.contains('+') {
             let Some(link) = find(&self.netlink, uplink).await? else { return Err(self.missing(wish, uplink).await) };
@@ -99,7 +99,7 @@ impl Uplinks {
 
     /// Returns the error for a missing link, with the new name of its network card if it was found. Another kernel or
     /// slot can change the name.
-    async fn missing(&self, wish: &Wish, link: &str) -> Obstacle {
+    async fn missing(&self, wish: &DesiredUplink, link: &str) -> Obstacle {
         let gone = format!("link {link} does not exist");
         let card = self.notes.card(link);
         let links = self.netlink.links().await.unwrap_or_default();

@@ -64,9 +64,9 @@ fn a_killed_program_is_started_again_and_a_terminated_guard_takes_it_along() {
 }
 
 /// Ends the guard and its program at the end of a test, also after a failure.
-struct Ended(Child);
+struct KillOnDrop(Child);
 
-impl Drop for Ended {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         drop(self.0.kill());
         drop(self.0.wait());
@@ -90,7 +90,7 @@ if os.fork() == 0:
         s.send(b'WATCHDOG=1')
         select.select([], [], [], 0.1)
 signal.pause()";
-    let _guard = Ended(command.args(["--", "python3", "-c", script]).spawn().expect("the guard runs"));
+    let _guard = KillOnDrop(command.args(["--", "python3", "-c", script]).spawn().expect("the guard runs"));
     let started = std::time::Instant::now();
     let pids = lives(directory.path(), 2);
     assert_ne!(pids[0], pids[1]);
@@ -140,7 +140,7 @@ while True:
         continue
     open('heard', 'w')";
     let program = ["--", "python3", "-c", script];
-    let _guard = Ended(command.args(program).current_dir(directory.path()).spawn().expect("the guard runs"));
+    let _guard = KillOnDrop(command.args(program).current_dir(directory.path()).spawn().expect("the guard runs"));
     wait_for("the socket", LIMIT, || seen((), |()| directory.path().join("heard").exists())).expect("made anew");
     assert_eq!(lives(directory.path(), 1).len(), 1, "it was killed");
 }

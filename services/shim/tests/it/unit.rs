@@ -11,7 +11,7 @@ use std::{
 };
 
 use acp_dev_wait::{seen, wait_for};
-use acp_io_unit::{Process, SpawnError, Spawned, launch::Launch, record::Ended, spawn, wait_for_end};
+use acp_io_unit::{Process, SpawnError, SpawnedUnit, launch::Launch, record::ExitRecord, spawn, wait_for_end};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -22,9 +22,9 @@ const UNIT: u32 = 61_990;
 const SHIM_USER: u32 = 61_991;
 
 /// A running unit. It is killed at the end of a test, also after a failure.
-struct Running(Spawned);
+struct RunningUnit(SpawnedUnit);
 
-impl Drop for Running {
+impl Drop for RunningUnit {
     fn drop(&mut self) {
         self.0.main.signal(Signal::KILL).expect("root may");
         let has_ended = || seen(self.0.shim.has_ended(), |has_ended| *has_ended);
@@ -76,7 +76,7 @@ impl Bench {
     }
 
     /// Runs the unit to its end and returns the record.
-    async fn end(&self, launch: &Launch) -> Ended {
+    async fn end(&self, launch: &Launch) -> ExitRecord {
         match start(launch).await {
             Ok(unit) => {
                 let ended = wait_for_end(&unit.main, Some(&unit.shim), self.path()).await.expect("a record");
@@ -90,12 +90,12 @@ impl Bench {
     }
 }
 
-async fn start(launch: &Launch) -> Result<Spawned, SpawnError> {
+async fn start(launch: &Launch) -> Result<SpawnedUnit, SpawnError> {
     spawn(Path::new(SHIM), &[], launch, &[]).await
 }
 
-async fn running(launch: &Launch) -> Running {
-    Running(start(launch).await.expect("it runs"))
+async fn running(launch: &Launch) -> RunningUnit {
+    RunningUnit(start(launch).await.expect("it runs"))
 }
 
 fn status(pid: u32, key: &str) -> String {
@@ -130,7 +130,7 @@ async fn a_program_has_only_what_it_was_given() {
     let mut launch = bench.shell("exec sleep 1000");
     launch.capabilities = vec!["CAP_NET_ADMIN".parse().expect("known")];
     launch.open_files_max = Some(777);
-    let Running(unit) = &running(&launch).await;
+    let RunningUnit(unit) = &running(&launch).await;
     let pid = unit.main.pid();
     let ids = format!("{UNIT} {UNIT} {UNIT} {UNIT}");
     assert_eq!(
@@ -163,7 +163,7 @@ async fn the_shim_itself_has_nothing() {
         return;
     }
     let bench = Bench::new();
-    let Running(unit) = &running(&bench.shell("exec sleep 1000")).await;
+    let RunningUnit(unit) = &running(&bench.shell("exec sleep 1000")).await;
     let pid = unit.shim.pid();
     // The shim drops its privileges before it reports. Otherwise the test would see them.
     let ids = format!("{SHIM_USER} {SHIM_USER} {SHIM_USER} {SHIM_USER}");
@@ -181,7 +181,7 @@ async fn signals_that_ask_do_not_end_the_shim() {
         return;
     }
     let bench = Bench::new();
-    let Running(unit) = &running(&bench.shell("exec sleep 1000")).await;
+    let RunningUnit(unit) = &running(&bench.shell("exec sleep 1000")).await;
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
         unit.shim.signal(signal).expect("root may");
     }
@@ -197,7 +197,7 @@ async fn a_shim_is_small() {
         return;
     }
     let bench = Bench::new();
-    let Running(unit) = &running(&bench.shell("echo started; exec sleep 1000")).await;
+    let RunningUnit(unit) = &running(&bench.shell("echo started; exec sleep 1000")).await;
     wait_for("output", LIMIT, || seen(bench.logged(), |text| text == "started\n")).expect("it writes");
     let rollup = fs::read_to_string(format!("/proc/{}/smaps_rollup", unit.shim.pid())).expect("root may");
     // This is the additional memory for each shim. All shims share the text of the program.
@@ -291,12 +291,12 @@ async fn a_long_log_is_set_aside() {
 }
 
 /// Starts a program in its own namespaces, with the file system in a file mounted at `/mnt`.
-async fn with_mount(bench: &Bench, disk: &Path, script: &str, read_only: bool) -> Running {
+async fn with_mount(bench: &Bench, disk: &Path, script: &str, read_only: bool) -> RunningUnit {
     let file = File::options().read(true).write(true).open(disk).expect("it is there");
     let mut launch = bench.shell(script);
     (launch.namespaced_ids, launch.mount, launch.mount_read_only) = (Some(0x7000_0000), Some(0), read_only);
     (launch.descriptors, launch.groups) = (1, Vec::new());
-    Running(spawn(Path::new(SHIM), &[], &launch, &[file.as_fd()]).await.expect("it runs"))
+    RunningUnit(spawn(Path::new(SHIM), &[], &launch, &[file.as_fd()]).await.expect("it runs"))
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use acp_base::{Code, Failure, Name};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
-    jobs::Started,
+    jobs::StartedJob,
     worker::{Copy, CopyRequest},
 };
 use acp_wire_model::Kind;
@@ -32,13 +32,13 @@ pub(crate) struct CloneDetail {
 }
 
 /// Starts a job that copies a volume.
-pub(crate) fn start_clone(api: &Api, detail: CloneDetail) -> Result<Started, Failure> {
+pub(crate) fn start_clone(api: &Api, detail: CloneDetail) -> Result<StartedJob, Failure> {
     let name = format!("{}/{}", api.pool_name(&detail.pool), detail.target);
     let job = api.jobs.begin(CLONE, Kind::Volume, &name, stored(&detail)?, true)?;
     let id = job.id();
     let own = api.clone();
     api.context.tasks.spawn("clone", async move { run(own, job, detail).await });
-    Ok(Started::new(id))
+    Ok(StartedJob::new(id))
 }
 
 /// Resumes the job: if the target exists, the job is complete, otherwise it starts again.
@@ -66,7 +66,7 @@ async fn run(api: Api, job: JobHandle, detail: CloneDetail) {
     let result = tokio::select! {
         () = api.context.drain.cancelled() => return,
         () = job.cancelled() => Err(cancelled()),
-        result = copy_surely(&api, &job, &detail) => result,
+        result = copy_and_confirm(&api, &job, &detail) => result,
     };
     metrics::job_ended(CLONE, result.is_ok());
     api.changed(&detail.pool).await;
@@ -74,8 +74,8 @@ async fn run(api: Api, job: JobHandle, detail: CloneDetail) {
 }
 
 /// Copies the volume. If the worker's answer is lost, checks whether the copy exists.
-async fn copy_surely(api: &Api, job: &JobHandle, detail: &CloneDetail) -> Result<(), Failure> {
-    let copied = api.heed(&detail.pool, copy(api, job, detail).await);
+async fn copy_and_confirm(api: &Api, job: &JobHandle, detail: &CloneDetail) -> Result<(), Failure> {
+    let copied = api.check_reply(&detail.pool, copy(api, job, detail).await);
     match copied {
         Err(failure) if failure.code == Code::Unavailable => {
             job.step("looking for the copy", None);

@@ -10,7 +10,7 @@ use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_io_pieces::{deliver, pass};
 use acp_wire_api::{
-    jobs::Started,
+    jobs::StartedJob,
     storage::{PACK_MAX, WriteVolume, WriteVolumeEnd, WriteVolumeRequest},
     worker::{FileRequest, Read, ReadRequest, Remove},
 };
@@ -45,13 +45,13 @@ pub(crate) struct CopyDetail {
 }
 
 /// Starts a job that copies a volume.
-pub(crate) fn start_copy(api: &Api, detail: CopyDetail) -> Result<Started, Failure> {
+pub(crate) fn start_copy(api: &Api, detail: CopyDetail) -> Result<StartedJob, Failure> {
     let name = format!("{}/{}", api.pool_name(&detail.pool), detail.volume);
     let job = api.jobs.begin(COPY, Kind::Volume, &name, stored(&detail)?, true)?;
     let id = job.id();
     let own = api.clone();
     api.context.tasks.spawn("copy", async move { run(own, job, detail).await });
-    Ok(Started::new(id))
+    Ok(StartedJob::new(id))
 }
 
 /// Resumes the job. An incomplete copy is sent again from the beginning.
@@ -97,14 +97,14 @@ async fn perform(api: &Api, job: &JobHandle, detail: &mut CopyDetail) -> Result<
     volumes::check_unused(api, &detail.pool, &detail.volume).await.map_err(left)?;
     let worker = api.worker(&detail.pool);
     let removed = worker.call::<Remove>(FileRequest { file: volume_file(&detail.volume) });
-    api.hear(&detail.pool, removed).await.map(drop).map_err(left)
+    api.await_reply(&detail.pool, removed).await.map(drop).map_err(left)
 }
 
 async fn carry(api: &Api, job: &JobHandle, detail: &CopyDetail) -> Result<(), Failure> {
     job.step("reading", None);
     let request = ReadRequest { file: volume_file(&detail.volume), offset: 0 };
     let worker = api.worker(&detail.pool).deadline(PACK_MAX);
-    let (reply, from) = api.hear(&detail.pool, worker.upgrade::<Read>(request)).await?;
+    let (reply, from) = api.await_reply(&detail.pool, worker.upgrade::<Read>(request)).await?;
     let request = WriteVolumeRequest {
         pool: detail.target_pool.clone(),
         volume: detail.target.clone(),

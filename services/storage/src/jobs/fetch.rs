@@ -12,13 +12,13 @@ use std::{
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_core_storeplan::Source;
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Pace, new_uid};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
-use acp_io_pieces::{Broken, pass};
+use acp_io_pieces::{TransferError, pass};
 use acp_wire_api::{
-    jobs::Started,
+    jobs::StartedJob,
     storage::{ReadImage, ReadImageRequest},
 };
 use acp_wire_model::{
@@ -33,7 +33,7 @@ use tokio::{
 
 use super::{
     FETCH,
-    import::{ImportDetail, Imported, start_import},
+    import::{ImportDetail, ImportedFile, start_import},
 };
 use crate::{
     api::{Api, Image},
@@ -73,7 +73,7 @@ const HEARD_PAUSE: Duration = Duration::from_millis(200);
 
 /// Starts to fetch an image, unless it is already here or a job already fetches it. `pool` is the pool of the disks that need the image, if
 /// it is not the image's own pool.
-pub(crate) async fn fetch(api: &Api, image: &Image, pool: Option<&Name>) -> Result<Started, Failure> {
+pub(crate) async fn fetch(api: &Api, image: &Image, pool: Option<&Name>) -> Result<StartedJob, Failure> {
     let Image { uid, name, spec } = image;
     let (uid, home) = (*uid, api.pool_id(&spec.pool));
     let second = pool.map(|pool| api.pool_id(pool)).filter(|pool| *pool != home);
@@ -87,11 +87,11 @@ pub(crate) async fn fetch(api: &Api, image: &Image, pool: Option<&Name>) -> Resu
         }
     };
     if is_there {
-        return Ok(Started::default());
+        return Ok(StartedJob::default());
     }
     let at_work = || api.jobs.running_on(Kind::Image, name.as_str()).map(|job| job.id());
     if let Some(id) = at_work() {
-        return Ok(Started::new(id));
+        return Ok(StartedJob::new(id));
     }
     let begun = Instant::now();
     while sources(api, uid, name).await?.is_empty() && !has_file(api, uid, spec, &spec.pool) {
@@ -106,7 +106,7 @@ pub(crate) async fn fetch(api: &Api, image: &Image, pool: Option<&Name>) -> Resu
     let is_second = second.is_some();
     match start_import(api, ImportDetail::fetched(image, second.unwrap_or(home), is_second), Vec::new()) {
         // Another caller was faster.
-        Err(failure) if failure.code == Code::Conflict => at_work().map(Started::new).ok_or(failure),
+        Err(failure) if failure.code == Code::Conflict => at_work().map(StartedJob::new).ok_or(failure),
         started => started,
     }
 }
@@ -202,7 +202,7 @@ pub(super) fn deleted(name: &Name) -> Failure {
 }
 
 /// Transfer of an image to this node.
-pub(super) struct Way<'a> {
+pub(super) struct ImageTransfer<'a> {
     pub(super) api: &'a Api,
     pub(super) job: &'a JobHandle,
     pub(super) detail: &'a ImportDetail,
@@ -210,9 +210,9 @@ pub(super) struct Way<'a> {
     pub(super) position: u64,
 }
 
-impl Way<'_> {
+impl ImageTransfer<'_> {
     /// Finds a source that sends the missing part. Sources that are busy are asked again.
-    pub(super) async fn open(&self) -> Result<(Name, Upgraded), Failure> {
+    pub(super) async fn open(&self) -> Result<(Name, UpgradedStream), Failure> {
         let begun = Instant::now();
         loop {
             let (mut is_busy, mut why) = (false, None);
@@ -244,7 +244,7 @@ impl Way<'_> {
         }
     }
 
-    async fn ask(&self, node: &Name) -> Result<Upgraded, Failure> {
+    async fn ask(&self, node: &Name) -> Result<UpgradedStream, Failure> {
         let request = ReadImageRequest { uid: self.detail.uid, offset: self.position };
         let there = if *node == self.api.node() { self.api.own() } else { self.api.on(node) };
         let there = there.deadline(ANSWER_MAX);
@@ -252,7 +252,7 @@ impl Way<'_> {
     }
 
     /// Passes the data to the worker, beginning with the source `from`, until the end of the image.
-    pub(super) async fn carry(mut self, from: (Name, Upgraded), mut to: UnixStream) -> Result<(), Failure> {
+    pub(super) async fn carry(mut self, from: (Name, UpgradedStream), mut to: UnixStream) -> Result<(), Failure> {
         let (mut node, mut stream) = from;
         loop {
             let begun = self.position;
@@ -263,8 +263,8 @@ impl Way<'_> {
             match pass(&mut stream, &mut to, SILENCE_MAX, on_passed).await {
                 Ok(()) => return Ok(()),
                 // The worker reports the reason.
-                Err(Broken::Taker(_closed)) => return std::future::pending().await,
-                Err(Broken::Sender(error)) => {
+                Err(TransferError::Taker(_closed)) => return std::future::pending().await,
+                Err(TransferError::Sender(error)) => {
                     tracing::info!(image = %self.detail.name, %node, at = self.position, %error, "a source has failed; trying the next one");
                 }
             }
@@ -300,18 +300,18 @@ impl ImportDetail {
 }
 
 /// Returns an existing copy for which this node only has to be added to the image's list of nodes.
-pub(super) fn found(api: &Api, detail: &ImportDetail, size_bytes: ByteSize) -> Option<Imported> {
+pub(super) fn found(api: &Api, detail: &ImportDetail, size_bytes: ByteSize) -> Option<ImportedFile> {
     api.look(|view| {
         let info = view.pools.get(&detail.pool)?.image(detail.uid)?;
         let is_whole = info.reason.is_empty() && info.file_bytes == size_bytes;
-        is_whole.then(|| Imported::of(info, detail.sha256.clone().unwrap_or_default()))
+        is_whole.then(|| ImportedFile::of(info, detail.sha256.clone().unwrap_or_default()))
     })
 }
 
 /// Periodically fetches the copies that are missing on this node according to the images' specs.
 pub(super) async fn keep_copies(api: Api) {
     let mut reconciler = api.context.reconciler("copies of images", Pace::every(LOOK_PAUSE));
-    let mut tried: BTreeMap<Uid, (Instant, Result<Started, Failure>)> = BTreeMap::new();
+    let mut tried: BTreeMap<Uid, (Instant, Result<StartedJob, Failure>)> = BTreeMap::new();
     while reconciler.due().await {
         let missing = api.look(View::missing_images);
         tried.retain(|uid, (at, _)| missing.contains_key(uid) && at.elapsed() < AGAIN_AFTER);

@@ -8,7 +8,7 @@ use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
     cluster::{Create, CreateRequest, Update, UpdateRequest},
-    jobs::Started,
+    jobs::StartedJob,
     worker::{FileInfo, FileRef, FileRequest, Import, ImportReply, ImportRequest, Remove},
 };
 use acp_wire_model::{
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::{
     FETCH, IMPORT, cancelled,
-    fetch::{self, Way},
+    fetch::{self, ImageTransfer},
     orphans, stored, wait_for_pool,
 };
 use crate::{
@@ -71,12 +71,12 @@ pub(crate) struct ImportDetail {
     #[serde(default)]
     pub(crate) template: Option<Template>,
     /// The complete file, if it has been written.
-    pub(crate) done: Option<Imported>,
+    pub(crate) done: Option<ImportedFile>,
 }
 
 /// A complete file that is not declared yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Imported {
+pub(crate) struct ImportedFile {
     format: ImageFormat,
     size_bytes: ByteSize,
     virtual_size_bytes: ByteSize,
@@ -88,7 +88,7 @@ pub(crate) struct Imported {
     source: Option<String>,
 }
 
-impl Imported {
+impl ImportedFile {
     fn new(info: &FileInfo, sha256: String, reply: ImportReply) -> Self {
         let (size_bytes, virtual_size_bytes) = (info.file_bytes, info.virtual_size_bytes);
         let format = if reply.iso { ImageFormat::Iso } else { info.format.into() };
@@ -109,12 +109,12 @@ impl ImportDetail {
 }
 
 /// Starts a job that imports an image.
-pub(crate) fn start_import(api: &Api, detail: ImportDetail, fds: Vec<OwnedFd>) -> Result<Started, Failure> {
+pub(crate) fn start_import(api: &Api, detail: ImportDetail, fds: Vec<OwnedFd>) -> Result<StartedJob, Failure> {
     let job = api.jobs.begin(detail.verb(), Kind::Image, detail.name.as_str(), stored(&detail)?, true)?;
     let id = job.id();
     let own = api.clone();
     api.context.tasks.spawn("import", async move { run(own, job, detail, fds).await });
-    Ok(Started::new(id))
+    Ok(StartedJob::new(id))
 }
 
 /// Resumes an import: declares a complete file, downloads it again from its URL, or fails if the source is gone.
@@ -152,7 +152,7 @@ async fn run(api: Api, job: JobHandle, mut detail: ImportDetail, fds: Vec<OwnedF
             () = job.cancelled() => Err(cancelled()),
             fetched = fetch(&api, &job, &detail, fds) => fetched,
         };
-        match api.heed(&detail.pool, fetched) {
+        match api.check_reply(&detail.pool, fetched) {
             Ok(imported) => detail.done = Some(imported),
             Err(failure) => return end(&api, &job, &detail, Err(failure)).await,
         }
@@ -179,7 +179,7 @@ async fn end(api: &Api, job: &JobHandle, detail: &ImportDetail, result: Result<(
     job.finish(result);
 }
 
-async fn fetch(api: &Api, job: &JobHandle, detail: &ImportDetail, fds: Vec<OwnedFd>) -> Result<Imported, Failure> {
+async fn fetch(api: &Api, job: &JobHandle, detail: &ImportDetail, fds: Vec<OwnedFd>) -> Result<ImportedFile, Failure> {
     let step = if detail.url.is_some() { "downloading" } else { "copying" };
     job.step(step, None);
     if detail.sha256.is_some() {
@@ -201,7 +201,7 @@ async fn fetch(api: &Api, job: &JobHandle, detail: &ImportDetail, fds: Vec<Owned
     if detail.fetched_bytes.is_none() {
         return receive(api, job, detail, step, fds).await;
     }
-    let way = Way { api, job, detail, position: 0 };
+    let way = ImageTransfer { api, job, detail, position: 0 };
     let from = match way.open().await {
         Ok(from) => from,
         Err(failure) => return download(api, job, detail, failure).await,
@@ -221,7 +221,12 @@ async fn fetch(api: &Api, job: &JobHandle, detail: &ImportDetail, fds: Vec<Owned
 }
 
 /// Downloads the image from its original URL, because no node provides it.
-async fn download(api: &Api, job: &JobHandle, detail: &ImportDetail, failure: Failure) -> Result<Imported, Failure> {
+async fn download(
+    api: &Api,
+    job: &JobHandle,
+    detail: &ImportDetail,
+    failure: Failure,
+) -> Result<ImportedFile, Failure> {
     let Some(url) = fetch::origin(&detail.source) else { return Err(failure) };
     let step = format!("downloading from {url}, since {}", failure.message);
     tracing::info!(image = %detail.name, step);
@@ -241,7 +246,7 @@ async fn receive(
     detail: &ImportDetail,
     step: &str,
     fds: Vec<OwnedFd>,
-) -> Result<Imported, Failure> {
+) -> Result<ImportedFile, Failure> {
     let request = ImportRequest {
         file: image_file(detail.uid),
         in_pieces: detail.fetched_bytes.or(detail.uploaded_bytes),
@@ -255,7 +260,7 @@ async fn receive(
     };
     let (info, sha256, reply) = write(api, job, &detail.pool, step, request, fds).await?;
     point("storage.import.fetched")?;
-    Ok(Imported::new(&info, sha256, reply))
+    Ok(ImportedFile::new(&info, sha256, reply))
 }
 
 /// Has the worker of a pool write and check a file. Returns the file with its SHA-256 and other properties.

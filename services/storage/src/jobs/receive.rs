@@ -3,11 +3,11 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_client::{Upgraded, socket_pair};
+use acp_io_client::{UpgradedStream, socket_pair};
 use acp_io_jobs::JobHandle;
-use acp_io_pieces::{Broken, pass};
+use acp_io_pieces::{TransferError, pass};
 use acp_wire_api::{
-    jobs::Started,
+    jobs::StartedJob,
     storage::{WriteVolumeEnd, WriteVolumeRequest},
     worker::{ImportRequest, Open, OpenRequest},
 };
@@ -34,18 +34,18 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const HEARD_WITHIN: Duration = Duration::from_secs(10);
 
 /// Receives a volume, and sends the result.
-pub(crate) async fn receive_volume(api: Api, request: WriteVolumeRequest, mut stream: Upgraded) {
+pub(crate) async fn receive_volume(api: Api, request: WriteVolumeRequest, mut stream: UpgradedStream) {
     let received = take(&api, &request, &mut stream).await;
-    say_end(received, stream).await;
+    send_result(received, stream).await;
 }
 
 /// Receives and imports the file of an image, and sends the result.
-pub(crate) async fn receive_image(api: Api, detail: ImportDetail, mut stream: Upgraded) {
+pub(crate) async fn receive_image(api: Api, detail: ImportDetail, mut stream: UpgradedStream) {
     let received = import(&api, detail, &mut stream).await;
-    say_end(received, stream).await;
+    send_result(received, stream).await;
 }
 
-async fn import(api: &Api, detail: ImportDetail, stream: &mut Upgraded) -> Result<(), Failure> {
+async fn import(api: &Api, detail: ImportDetail, stream: &mut UpgradedStream) -> Result<(), Failure> {
     let (near, far) = socket_pair()?;
     let started = start_import(api, detail, vec![far])?;
     let gone = || Failure::unavailable("the result of the import is unknown: see `acpctl image list`");
@@ -61,7 +61,7 @@ async fn import(api: &Api, detail: ImportDetail, stream: &mut Upgraded) -> Resul
 }
 
 /// Sends the result of a transfer to the sender, which is its last message.
-pub(crate) async fn say_end(received: Result<(), Failure>, mut stream: Upgraded) {
+pub(crate) async fn send_result(received: Result<(), Failure>, mut stream: UpgradedStream) {
     let end = WriteVolumeEnd { error: received.err().as_ref().map(JobError::from) };
     let said = async {
         let line = [&serde_json::to_vec(&end)?[..], b"\n"].concat();
@@ -94,7 +94,7 @@ async fn is_copied(api: &Api, request: &WriteVolumeRequest) -> Result<bool, Fail
     }
 }
 
-async fn take(api: &Api, request: &WriteVolumeRequest, stream: &mut Upgraded) -> Result<(), Failure> {
+async fn take(api: &Api, request: &WriteVolumeRequest, stream: &mut UpgradedStream) -> Result<(), Failure> {
     if is_copied(api, request).await? {
         return Ok(());
     }
@@ -107,8 +107,8 @@ async fn take(api: &Api, request: &WriteVolumeRequest, stream: &mut Upgraded) ->
             written = &mut written => written,
             passed = pass(stream, near, SILENCE_MAX, |_bytes| Ok(())) => match passed {
                 // The worker reports the reason.
-                Ok(()) | Err(Broken::Taker(_)) => written.await,
-                Err(Broken::Sender(error)) => Err(Failure::unavailable(format!("only a part of it has arrived: {error}"))),
+                Ok(()) | Err(TransferError::Taker(_)) => written.await,
+                Err(TransferError::Sender(error)) => Err(Failure::unavailable(format!("only a part of it has arrived: {error}"))),
             },
         }
     };
@@ -116,7 +116,11 @@ async fn take(api: &Api, request: &WriteVolumeRequest, stream: &mut Upgraded) ->
 }
 
 /// Starts a job that creates a volume from a file. The file arrives in pieces through the socket `from`.
-pub(crate) async fn start_receive(api: &Api, request: WriteVolumeRequest, from: OwnedFd) -> Result<Started, Failure> {
+pub(crate) async fn start_receive(
+    api: &Api,
+    request: WriteVolumeRequest,
+    from: OwnedFd,
+) -> Result<StartedJob, Failure> {
     let job = begin(api, &request).await?;
     let (id, own) = (job.id(), api.clone());
     api.context.tasks.spawn("receive", async move {
@@ -125,7 +129,7 @@ pub(crate) async fn start_receive(api: &Api, request: WriteVolumeRequest, from: 
             tracing::info!(volume = %request.volume, reason = %failure, "cannot create a volume from a file");
         }
     });
-    Ok(Started::new(id))
+    Ok(StartedJob::new(id))
 }
 
 async fn begin(api: &Api, request: &WriteVolumeRequest) -> Result<JobHandle, Failure> {
@@ -146,7 +150,7 @@ async fn end(
     let taken = tokio::select! {
         () = api.context.drain.cancelled() => Err(Failure::unavailable("the storage service was stopped: start again")),
         () = job.cancelled() => Err(cancelled()),
-        taken = written => api.heed(pool, taken),
+        taken = written => api.check_reply(pool, taken),
     };
     metrics::job_ended(RECEIVE, taken.is_ok());
     api.changed(pool).await;

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_core_storeplan::{HEAD_BYTES, Place, Tables, above_layer, covered};
+use acp_core_storeplan::{HEAD_BYTES, PoolFile, Tables, above_layer, covered};
 use acp_io_failpoint::point;
 use acp_io_pieces::next_data;
 use acp_wire_model::image::DiskFormat;
@@ -63,28 +63,28 @@ const IS_MERGED: Mode = Mode::XGRP;
 #[derive(Debug, Default)]
 pub(super) struct Layers {
     /// Layers that have had a label.
-    labelled: BTreeSet<Place>,
+    labelled: BTreeSet<PoolFile>,
     /// Time at which each layer was first seen.
-    since: BTreeMap<Place, Instant>,
+    since: BTreeMap<PoolFile, Instant>,
     /// Space of each layer and the files above it at the last search. A layer is searched again only after a change.
-    looked: BTreeMap<Place, u64>,
+    looked: BTreeMap<PoolFile, u64>,
     /// Unused data below running guests. It can be freed when no earlier read can still be in progress.
-    waiting: BTreeMap<Place, (Instant, Suspect)>,
+    waiting: BTreeMap<PoolFile, (Instant, Candidate)>,
     /// Time of the last failed merge into each layer.
-    failed: BTreeMap<Place, Instant>,
+    failed: BTreeMap<PoolFile, Instant>,
 }
 
 /// A layer that may contain unused data, and the files through which it is read.
 #[derive(Clone, Debug)]
-struct Suspect {
-    layer: Place,
-    above: Vec<Place>,
-    found: Option<Covered>,
+struct Candidate {
+    layer: PoolFile,
+    above: Vec<PoolFile>,
+    found: Option<CoveredRanges>,
 }
 
 /// Unused data of a layer.
 #[derive(Clone, Debug)]
-struct Covered {
+struct CoveredRanges {
     /// Inodes of the layer and of the files above it with newer data. Names are not sufficient, because a merged layer takes the name of
     /// another one.
     files: Vec<u64>,
@@ -92,7 +92,7 @@ struct Covered {
     ranges: Vec<Range<u64>>,
 }
 
-impl Covered {
+impl CoveredRanges {
     fn bytes(&self) -> u64 {
         self.ranges.iter().map(|range| range.end - range.start).sum()
     }
@@ -106,13 +106,13 @@ impl Layers {
     /// Updates the state after a scan.
     pub(super) fn note(&mut self, inventory: &Inventory) {
         let now = Instant::now();
-        let is_there = |place: &Place| inventory.files.get(place).is_some();
+        let is_there = |place: &PoolFile| inventory.files.get(place).is_some();
         self.labelled.retain(is_there);
         self.since.retain(|place, _| is_there(place));
         self.looked.retain(|place, _| is_there(place));
         self.waiting.retain(|place, _| is_there(place));
         self.failed.retain(|place, failed| is_there(place) && failed.elapsed() < PUT_OFF);
-        for (place, _) in inventory.files.iter().filter(|(place, _)| matches!(place, Place::Layer(..))) {
+        for (place, _) in inventory.files.iter().filter(|(place, _)| matches!(place, PoolFile::Layer(..))) {
             self.since.entry(place.clone()).or_insert(now);
             if inventory.is_kept(place) {
                 self.labelled.insert(place.clone());
@@ -121,35 +121,35 @@ impl Layers {
     }
 
     /// Postpones a merge that has failed, so that others can proceed.
-    pub(super) fn put_off(&mut self, lower: Place) {
+    pub(super) fn put_off(&mut self, lower: PoolFile) {
         self.failed.insert(lower, Instant::now());
     }
 
-    pub(super) fn is_put_off(&self, lower: &Place) -> bool {
+    pub(super) fn is_put_off(&self, lower: &PoolFile) -> bool {
         self.failed.contains_key(lower)
     }
 
     /// Keeps the unused data found below a running guest for later, if it is enough and the limit for waiting ranges is not exceeded.
-    fn wait(&mut self, suspect: Suspect) {
-        let ranges = |suspect: &Suspect| suspect.found.as_ref().map_or(0, |found| found.ranges.len());
+    fn wait(&mut self, suspect: Candidate) {
+        let ranges = |suspect: &Candidate| suspect.found.as_ref().map_or(0, |found| found.ranges.len());
         let waiting: usize = self.waiting.values().map(|(_since, suspect)| ranges(suspect)).sum();
         if waiting > 0 && waiting + ranges(&suspect) > RANGES_MAX {
             self.looked.remove(&suspect.layer);
-        } else if suspect.found.as_ref().is_some_and(Covered::is_enough) {
+        } else if suspect.found.as_ref().is_some_and(CoveredRanges::is_enough) {
             self.waiting.insert(suspect.layer.clone(), (Instant::now(), suspect));
         }
     }
 
     /// Returns the layers that have to be searched or freed.
-    fn suspects(&mut self, inventory: &Inventory) -> Vec<Suspect> {
+    fn suspects(&mut self, inventory: &Inventory) -> Vec<Candidate> {
         if inventory.files.unread().next().is_some() {
             return Vec::new();
         }
-        let is_new = |place: &Place| self.since.get(place).is_none_or(|since| since.elapsed() < MAKING_MAX);
-        let is_kept = |place: &Place| inventory.is_kept(place) || !self.labelled.contains(place) && is_new(place);
+        let is_new = |place: &PoolFile| self.since.get(place).is_none_or(|since| since.elapsed() < MAKING_MAX);
+        let is_kept = |place: &PoolFile| inventory.is_kept(place) || !self.labelled.contains(place) && is_new(place);
         let mut found = Vec::new();
         for (layer, facts) in inventory.files.iter() {
-            if !matches!(layer, Place::Layer(..)) || facts.format != DiskFormat::Qcow2 || is_kept(layer) {
+            if !matches!(layer, PoolFile::Layer(..)) || facts.format != DiskFormat::Qcow2 || is_kept(layer) {
                 continue;
             }
             if self.waiting.get(layer).is_some_and(|(since, _)| since.elapsed() < READ_MAX) {
@@ -159,12 +159,12 @@ impl Layers {
             if let Some((_since, suspect)) = self.waiting.remove(layer) {
                 // The search result does not apply to other files.
                 let is_same = suspect.above == above;
-                found.push(Suspect { found: suspect.found.filter(|_| is_same), layer: layer.clone(), above });
+                found.push(Candidate { found: suspect.found.filter(|_| is_same), layer: layer.clone(), above });
                 continue;
             }
             let taken = above.iter().chain([layer]).map(|place| inventory.allocated_of(place)).sum();
             if !above.is_empty() && self.looked.insert(layer.clone(), taken) != Some(taken) {
-                found.push(Suspect { layer: layer.clone(), above, found: None });
+                found.push(Candidate { layer: layer.clone(), above, found: None });
             }
         }
         found
@@ -232,11 +232,11 @@ impl Worker {
 /// Returns whether nobody writes to these layers. A system does that when it merges layers, or when it did not switch to the new file after
 /// a freeze. In a shared pool, neither the volume nor the layer may be in use at all: data written by another node may not be durable yet,
 /// and a backup may be reading the layer there.
-async fn may_free(directory: &Directory, layer: &Place, above: &[Place]) -> Result<bool, WorkerError> {
-    let open = |place: &Place| {
+async fn may_free(directory: &Directory, layer: &PoolFile, above: &[PoolFile]) -> Result<bool, WorkerError> {
+    let open = |place: &PoolFile| {
         directory.open(place, DiskFormat::Qcow2, OFlags::RDONLY).map_err(WorkerError::errno(format!("open {place}")))
     };
-    for place in above.iter().chain([layer]).filter(|place| matches!(place, Place::Layer(..))) {
+    for place in above.iter().chain([layer]).filter(|place| matches!(place, PoolFile::Layer(..))) {
         if lock::is_or_will_be_written(&open(place)?).await? {
             return Ok(false);
         }
@@ -250,20 +250,20 @@ async fn may_free(directory: &Directory, layer: &Place, above: &[Place]) -> Resu
 }
 
 /// Returns whether a guest may be reading through these files and writing to the last one.
-fn is_read_by_a_guest(directory: &Directory, above: &[Place]) -> Result<bool, WorkerError> {
-    let Some(top @ Place::Volume(_)) = above.last() else { return Ok(false) };
+fn is_read_by_a_guest(directory: &Directory, above: &[PoolFile]) -> Result<bool, WorkerError> {
+    let Some(top @ PoolFile::Volume(_)) = above.last() else { return Ok(false) };
     let opened = directory.open(top, DiskFormat::Qcow2, OFlags::RDONLY);
     lock::seems_in_use(&opened.map_err(WorkerError::errno(format!("open {top}")))?)
 }
 
 /// A layer, opened for writing, and the files above it whose data replaces that of the layer.
-struct Opened {
+struct OpenChain {
     layer: File,
     newer: Vec<File>,
 }
 
-impl Opened {
-    fn open(directory: &Directory, layer: &Place, above: &[Place]) -> std::io::Result<Self> {
+impl OpenChain {
+    fn open(directory: &Directory, layer: &PoolFile, above: &[PoolFile]) -> std::io::Result<Self> {
         let mut newer = Vec::new();
         for place in above {
             let file = directory.open(place, DiskFormat::Qcow2, OFlags::RDONLY)?;
@@ -280,18 +280,18 @@ impl Opened {
 }
 
 /// Searches a layer for unused data. Blocks.
-fn find(directory: &Directory, layer: &Place, above: &[Place]) -> Result<Covered, WorkerError> {
+fn find(directory: &Directory, layer: &PoolFile, above: &[PoolFile]) -> Result<CoveredRanges, WorkerError> {
     let look = || {
-        let opened = Opened::open(directory, layer, above)?;
-        Ok(Covered { files: opened.inodes()?, ranges: in_vain(&opened.layer, &opened.newer)? })
+        let opened = OpenChain::open(directory, layer, above)?;
+        Ok(CoveredRanges { files: opened.inodes()?, ranges: overwritten_ranges(&opened.layer, &opened.newer)? })
     };
     look().map_err(WorkerError::io(format!("look for unused data in {layer}")))
 }
 
 /// Frees the data that was found, and returns its size in bytes. Blocks.
-fn free(directory: &Directory, Suspect { layer, above, found }: &Suspect) -> Result<u64, WorkerError> {
+fn free(directory: &Directory, Candidate { layer, above, found }: &Candidate) -> Result<u64, WorkerError> {
     let free = || {
-        let opened = Opened::open(directory, layer, above)?;
+        let opened = OpenChain::open(directory, layer, above)?;
         let files = opened.inodes()?;
         // Layers may have been merged since the search, or a running system may have started a merge.
         let found = found.as_ref().filter(|found| found.files == files && found.is_enough());
@@ -336,21 +336,21 @@ fn set_mark(file: &File, mark: Mode, is_set: bool) -> std::io::Result<()> {
 }
 
 /// Marks a merged layer as incomplete if the upper layer was incomplete, because it now has the content of the upper one. Blocks.
-pub(super) fn inherit(directory: &Directory, upper: &Place, merged: &File) -> Result<(), WorkerError> {
+pub(super) fn inherit(directory: &Directory, upper: &PoolFile, merged: &File) -> Result<(), WorkerError> {
     let failed = || WorkerError::io(format!("record the new form of {upper}"));
     let file = directory.open(upper, DiskFormat::Qcow2, OFlags::RDONLY).map_err(|errno| failed()(errno.into()))?;
     has(&file, IS_HOLLOW).and_then(|is_hollow| set_mark(merged, IS_HOLLOW, is_hollow)).map_err(failed())
 }
 
 /// Marks a layer before a running system merges it into the layer below. Blocks.
-pub(super) fn begin_merge(directory: &Directory, upper: &Place) -> Result<(), WorkerError> {
+pub(super) fn begin_merge(directory: &Directory, upper: &PoolFile) -> Result<(), WorkerError> {
     let failed = || WorkerError::io(format!("mark {upper}"));
     let file = directory.open(upper, DiskFormat::Qcow2, OFlags::RDONLY).map_err(|errno| failed()(errno.into()))?;
     mark(&file, IS_MERGED).map_err(failed())
 }
 
 /// Returns a failure if a layer is incomplete, so it cannot become a snapshot. Blocks.
-pub(super) fn check_whole(directory: &Directory, layer: &Place, format: DiskFormat) -> Result<(), WorkerError> {
+pub(super) fn check_whole(directory: &Directory, layer: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
     let failed = || WorkerError::io(format!("look at {layer}"));
     let file = directory.open(layer, format, OFlags::RDONLY).map_err(|errno| failed()(errno.into()))?;
     if has(&file, IS_HOLLOW).map_err(failed())? { Err(WorkerError::Hollow(layer.clone())) } else { Ok(()) }
@@ -358,7 +358,7 @@ pub(super) fn check_whole(directory: &Directory, layer: &Place, format: DiskForm
 
 /// Returns the ranges of a layer's file whose data is replaced by the files above. A running system may write to those files at the same
 /// time: additions are found by the next search, and if a table is moved, the result is empty.
-fn in_vain(layer: &File, above: &[File]) -> std::io::Result<Vec<Range<u64>>> {
+fn overwritten_ranges(layer: &File, above: &[File]) -> std::io::Result<Vec<Range<u64>>> {
     let beginning = |file: &File| inventory::head(file, HEAD_BYTES);
     let heads = above.iter().map(beginning).collect::<std::io::Result<Vec<_>>>()?;
     let Some(tables) = Tables::parse(&beginning(layer)?) else { return Ok(Vec::new()) };

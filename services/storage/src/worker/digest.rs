@@ -17,12 +17,12 @@ pub(super) struct Digests {
     left_out: Option<Sha256>,
     zeros: u64,
     chunks: u64,
-    asked: Option<Asked>,
+    asked: Option<ChecksumHasher>,
 }
 
 /// Hash of the complete file, for comparison with the user's checksum.
 #[derive(Debug)]
-enum Asked {
+enum ChecksumHasher {
     Sha256(Sha256),
     Sha512(Sha512),
 }
@@ -31,8 +31,8 @@ impl Digests {
     /// Creates the hashes. `asked` is the algorithm of the user's checksum, if there is one.
     pub(super) fn new(asked: Option<Algorithm>) -> Self {
         let asked = asked.map(|algorithm| match algorithm {
-            Algorithm::Sha256 => Asked::Sha256(Sha256::new()),
-            Algorithm::Sha512 => Asked::Sha512(Sha512::new()),
+            Algorithm::Sha256 => ChecksumHasher::Sha256(Sha256::new()),
+            Algorithm::Sha512 => ChecksumHasher::Sha512(Sha512::new()),
         });
         Self { asked, ..Self::default() }
     }
@@ -57,8 +57,8 @@ impl Digests {
 
     fn update_asked(&mut self, chunk: &[u8]) {
         match &mut self.asked {
-            Some(Asked::Sha256(hash)) => hash.update(chunk),
-            Some(Asked::Sha512(hash)) => hash.update(chunk),
+            Some(ChecksumHasher::Sha256(hash)) => hash.update(chunk),
+            Some(ChecksumHasher::Sha512(hash)) => hash.update(chunk),
             None => {}
         }
     }
@@ -72,8 +72,12 @@ impl Digests {
             }
         };
         let asked = self.asked.map(|asked| match asked {
-            Asked::Sha256(hash) => Checksum { algorithm: Algorithm::Sha256, digits: hexadecimal(&hash.finalize()) },
-            Asked::Sha512(hash) => Checksum { algorithm: Algorithm::Sha512, digits: hexadecimal(&hash.finalize()) },
+            ChecksumHasher::Sha256(hash) => {
+                Checksum { algorithm: Algorithm::Sha256, digits: hexadecimal(&hash.finalize()) }
+            }
+            ChecksumHasher::Sha512(hash) => {
+                Checksum { algorithm: Algorithm::Sha512, digits: hexadecimal(&hash.finalize()) }
+            }
         });
         (hexadecimal(&image), asked)
     }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Mutex, Uid};
-use acp_core_storeplan::{Place, is_full, lacks_files, used_percent};
+use acp_core_storeplan::{PoolFile, is_full, lacks_files, used_percent};
 use acp_io_failpoint::point;
 use acp_wire_model::{image::DiskFormat, pool::PoolDriver};
 use rustix::{
@@ -23,7 +23,7 @@ use rustix::{
 };
 
 use self::mark::{MARK, MARK_ASIDE, mark_identity, read_mark, write_mark};
-use super::{Pool, WorkerError, mount, prepared::Prepared, shared};
+use super::{Pool, WorkerError, mount, prepared::PreparedFlag, shared};
 
 /// Directory of the shares, which are named by their uids.
 const SHARES: &str = "shares";
@@ -49,12 +49,12 @@ const SHARE_MODE: Mode = Mode::RWXU.union(Mode::RWXG).union(Mode::RWXO);
 #[derive(Debug)]
 pub(super) struct Root {
     pool: Pool,
-    prepared: Prepared,
+    prepared: PreparedFlag,
     is_swept: AtomicBool,
     /// File system that was mounted for the pool, unless the pool is a directory.
     mounted: Mutex<Option<OwnedFd>>,
     /// This worker's staging directory in a shared pool.
-    pub(super) own: Mutex<Option<shared::Staging>>,
+    pub(super) own: Mutex<Option<shared::StagingArea>>,
 }
 
 /// Open directory of a pool. Cheap to clone.
@@ -107,14 +107,14 @@ impl Space {
 
 impl Root {
     pub(super) fn new(pool: Pool) -> Self {
-        let prepared = Prepared::new(pool.is_prepared);
+        let prepared = PreparedFlag::new(pool.is_prepared);
         Self { pool, prepared, is_swept: AtomicBool::new(false), mounted: Mutex::default(), own: Mutex::default() }
     }
 
     /// Stores in the worker's directory whether the pool was prepared.
     pub(super) fn noted(mut self, directory: &Path) -> Self {
         self.prepared = self.prepared.noted(directory, self.pool.uid);
-        self.pool.is_prepared = self.prepared.is_so();
+        self.pool.is_prepared = self.prepared.is_set();
         self
     }
 
@@ -140,7 +140,7 @@ impl Root {
             let mut own = self.own.lock();
             let own = match &mut *own {
                 Some(own) => own,
-                none => none.insert(shared::Staging::make(&root, &staging)?),
+                none => none.insert(shared::StagingArea::make(&root, &staging)?),
             };
             let staging = own.directory(&self.pool.path)?;
             return Ok(Directory(Arc::new(Parts { root, images, volumes, staging, reserve_bytes, identity })));
@@ -169,7 +169,9 @@ impl Root {
         }
         match rustix::fs::open(&self.pool.path, DIRECTORY, Mode::empty()) {
             Ok(root) => Ok(root),
-            Err(Errno::NOENT) if self.prepared.is_so() || self.pool.shared => Err(WorkerError::NotMounted(self.path())),
+            Err(Errno::NOENT) if self.prepared.is_set() || self.pool.shared => {
+                Err(WorkerError::NotMounted(self.path()))
+            }
             Err(Errno::NOENT) => self.make_root(),
             Err(errno) => Err(self.refused(errno, "open the pool's directory")),
         }
@@ -193,7 +195,7 @@ impl Root {
                 Err(WorkerError::Mark { path: self.path(), found, uid: self.pool.uid })
             }
             Ok(Some(owner)) => Err(WorkerError::Foreign { path: self.path(), owner }),
-            Ok(None) if self.prepared.is_so() => Err(WorkerError::NotMounted(self.path())),
+            Ok(None) if self.prepared.is_set() => Err(WorkerError::NotMounted(self.path())),
             Ok(None) => self.mark(&root),
             Err(errno) => Err(self.refused(errno, "read the pool's mark")),
         }
@@ -241,10 +243,10 @@ impl Root {
 
 impl Directory {
     /// Returns the directory that contains the file of a place.
-    pub(super) fn of(&self, place: &Place) -> &OwnedFd {
+    pub(super) fn of(&self, place: &PoolFile) -> &OwnedFd {
         match place {
-            Place::Image(_) => &self.0.images,
-            Place::Volume(_) | Place::Layer(..) => &self.0.volumes,
+            PoolFile::Image(_) => &self.0.images,
+            PoolFile::Volume(_) | PoolFile::Layer(..) => &self.0.volumes,
         }
     }
 
@@ -301,25 +303,25 @@ impl Directory {
     }
 
     /// Opens the file of a place. Links are not followed, and opening a device or pipe does not block.
-    pub(super) fn open(&self, place: &Place, format: DiskFormat, access: OFlags) -> Result<File, Errno> {
+    pub(super) fn open(&self, place: &PoolFile, format: DiskFormat, access: OFlags) -> Result<File, Errno> {
         self.open_named(place, &place.file_name(format), access)
     }
 
     /// Opens a file with another name in the directory of a place.
-    pub(super) fn open_named(&self, place: &Place, name: &str, access: OFlags) -> Result<File, Errno> {
+    pub(super) fn open_named(&self, place: &PoolFile, name: &str, access: OFlags) -> Result<File, Errno> {
         let flags = access | OFlags::CLOEXEC | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
         rustix::fs::openat2(self.of(place), name, flags, Mode::empty(), CONFINED).map(File::from)
     }
 
     /// Renames a file over another one, durably.
-    pub(super) fn replace(&self, file: &Place, other: &Place, format: DiskFormat) -> Result<(), WorkerError> {
+    pub(super) fn replace(&self, file: &PoolFile, other: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
         let directory = self.of(file);
         let renamed = rustix::fs::renameat(directory, file.file_name(format), directory, other.file_name(format));
         renamed.and_then(|()| rustix::fs::fsync(directory)).map_err(WorkerError::errno(format!("replace {other}")))
     }
 
     /// Removes the files of a place in all formats, together with the files that belong to it, durably. Missing files are ignored.
-    pub(super) fn remove(&self, place: &Place) -> Result<(), WorkerError> {
+    pub(super) fn remove(&self, place: &PoolFile) -> Result<(), WorkerError> {
         let directory = self.of(place);
         let files = [DiskFormat::Qcow2, DiskFormat::Raw, DiskFormat::Oci].map(|format| place.file_name(format));
         for name in files.into_iter().chain(self.names_beside(place)) {

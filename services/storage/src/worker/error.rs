@@ -4,9 +4,9 @@ use std::{io, net::IpAddr};
 
 use acp_base::{Blame, ByteSize, Code, Failure, Name, Uid};
 use acp_core_storeplan::{
-    CHAIN_LAYERS_MAX, ChainError, Checksum, ChecksumError, InspectError, Place, SizeError, SourceError,
+    CHAIN_LAYERS_MAX, ChainError, Checksum, ChecksumError, InspectError, PoolFile, SizeError, SourceError,
 };
-use acp_io_failpoint::Injected;
+use acp_io_failpoint::InjectedFailure;
 use acp_io_process::ProcessError;
 
 /// Explanation and remedy for a file system without free inodes.
@@ -149,13 +149,13 @@ pub enum WorkerError {
     #[error("{place} already exists, {difference}")]
     Exists {
         /// The file.
-        place: Place,
+        place: PoolFile,
         /// Difference from the requested file.
         difference: String,
     },
     /// A process has the file open for writing.
     #[error("{0} is in use: stop the system that uses it, or wait until the copy is complete")]
-    InUse(Place),
+    InUse(PoolFile),
     /// No frozen layer of the volume contains the restore point.
     #[error("volume {:?} does not have the restore point {restore_point}", volume.as_str())]
     NoRestorePoint {
@@ -166,21 +166,21 @@ pub enum WorkerError {
     },
     /// A running system merges the layer.
     #[error("{0} is being merged: try again")]
-    Written(Place),
+    Written(PoolFile),
     /// The label has changed since the caller has read it.
     #[error("the label of {0} was changed meanwhile: try again")]
-    Relabelled(Place),
+    Relabelled(PoolFile),
     /// The snapshot took too long, and some data of its layer has been freed as unused.
     #[error("{0} was frozen over an hour ago and was released since: take the snapshot again")]
-    Hollow(Place),
+    Hollow(PoolFile),
     /// The snapshot was deleted just before it was used.
     #[error("the snapshot that {0} belonged to was deleted meanwhile: choose another one")]
-    Deleted(Place),
+    Deleted(PoolFile),
     /// The lease that allows this node to change the layers of a floating system has expired in the meantime.
     #[error(
         "{0} was not changed, because this node's lease of its system expired before the pool was ready: try again"
     )]
-    Late(Place),
+    Late(PoolFile),
     /// The chain has too many layers for another one.
     #[error("volume {:?} has {layers} layers, the limit is {CHAIN_LAYERS_MAX}{}: delete snapshots or clones of its \
              system", volume.as_str(), reserved(*.free))]
@@ -335,8 +335,8 @@ fn io_code(error: &io::Error) -> Code {
     }
 }
 
-impl From<Injected> for WorkerError {
-    fn from(injected: Injected) -> Self {
+impl From<InjectedFailure> for WorkerError {
+    fn from(injected: InjectedFailure) -> Self {
         Self::io("go on")(injected.into())
     }
 }

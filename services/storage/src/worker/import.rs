@@ -4,7 +4,7 @@ use std::{fs::File, io::Read as _, os::fd::OwnedFd};
 
 use acp_base::{ByteSize, Failure};
 use acp_core_storeplan::{
-    Algorithm, Checksum, Content, DISK_BYTES_MAX, HEAD_BYTES, HeaderError, InspectError, Place, RawKind, Source,
+    Algorithm, Checksum, Content, DISK_BYTES_MAX, HEAD_BYTES, HeaderError, InspectError, PoolFile, RawKind, Source,
     TABLE_BYTES, check_extent, firmware, inspect, listed, unpacker,
 };
 use acp_io_daemon::Sink;
@@ -21,9 +21,9 @@ use super::{
     download::Download,
     inventory,
     registry::{self, Layout},
-    retrieve::{self, Bounds, Input, Length, Progress, Retrieved, Stop},
-    staged::Staged,
-    tool::{self, Packing},
+    retrieve::{self, Bounds, Input, Length, Progress, RetrievalSummary, Stop},
+    staged::StagedFile,
+    tool::{self, OutputFormat},
     volume::{PROGRESS_PAUSE, open_layers, stage},
 };
 
@@ -36,14 +36,14 @@ enum Origin {
         url: Source,
         allow_local: bool,
     },
-    Layer(Place),
+    Layer(PoolFile),
 }
 
 /// Maximum size of a list of checksums. Some lists cover a whole folder of a mirror.
 const LIST_BYTES_MAX: u64 = 1 << 20;
 
 /// Request for an import, with the checksum and source from a list of checksums.
-struct Wanted {
+struct ImportPlan {
     request: ImportRequest,
     checksum: Option<Checksum>,
     /// Actual URL of the file, if the list of checksums determined it.
@@ -51,7 +51,7 @@ struct Wanted {
 }
 
 /// Properties of an imported file.
-struct Found {
+struct FileInspection {
     content: Content,
     firmware: Firmware,
 }
@@ -101,7 +101,7 @@ impl Worker {
         progress: watch::Sender<Progress>,
     ) -> Result<ImportReply, WorkerError> {
         let place = inventory::place(&request.file)?;
-        let Wanted { request, checksum: wanted, source } = self.wanted(request).await?;
+        let ImportPlan { request, checksum: wanted, source } = self.wanted(request).await?;
         let origin = origin(&request, fds)?;
         let directory = self.directory().await?;
         self.check_space(&directory, None).await?;
@@ -161,7 +161,7 @@ impl Worker {
         point("storage-worker.import.verified")?;
         let changing = self.change().await?;
         let info = self.put(changing, &directory, staged, place, format).await?;
-        let is_iso = |found: &Found| matches!(found.content, Content::Raw { kind: RawKind::Iso9660, .. });
+        let is_iso = |found: &FileInspection| matches!(found.content, Content::Raw { kind: RawKind::Iso9660, .. });
         Ok(ImportReply {
             percent: Some(100),
             bytes: None,
@@ -174,10 +174,10 @@ impl Worker {
     }
 
     /// Completes the request: if the checksum is the URL of a list, reads the checksum and the exact file name from the list.
-    async fn wanted(&self, mut request: ImportRequest) -> Result<Wanted, WorkerError> {
+    async fn wanted(&self, mut request: ImportRequest) -> Result<ImportPlan, WorkerError> {
         let Some(list) = request.checksum.as_deref().filter(|text| text.contains("://")) else {
             let checksum = request.checksum.as_deref().map(str::parse).transpose()?;
-            return Ok(Wanted { request, checksum, source: None });
+            return Ok(ImportPlan { request, checksum, source: None });
         };
         let list = Source::parse(list)?;
         let asked = request.url.as_deref().ok_or_else(|| {
@@ -195,7 +195,7 @@ impl Worker {
         let found = asked.beside(&file)?;
         let source = (found != asked).then(|| found.to_string());
         request.url = Some(found.secret().to_owned());
-        Ok(Wanted { request, checksum: Some(checksum), source })
+        Ok(ImportPlan { request, checksum: Some(checksum), source })
     }
 
     /// Downloads a list of checksums.
@@ -225,10 +225,10 @@ impl Worker {
     /// Converts a frozen layer with its backing files to one compressed file, and measures it.
     async fn pack(
         &self,
-        layer: &Place,
-        staged: Staged,
+        layer: &PoolFile,
+        staged: StagedFile,
         retrieval: &Retrieval<'_>,
-    ) -> Result<(Staged, Retrieved), WorkerError> {
+    ) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
         let _using = self.use_files().await?;
         let inventory = self.inventory(retrieval.directory).await?;
         let chain = inventory.files.chain(layer)?;
@@ -239,7 +239,7 @@ impl Worker {
         };
         // `qemu-img` does not respect the reserve of the pool, but systems are paused when it is used up.
         tokio::select! {
-            packed = tool::convert(layers, &staged, Packing::Image, self.config.copy_limit(), say) => packed?,
+            packed = tool::convert(layers, &staged, OutputFormat::Image, self.config.copy_limit(), say) => packed?,
             error = registry::full(retrieval.directory) => return Err(error),
         }
         measure(staged, retrieval).await
@@ -249,16 +249,16 @@ impl Worker {
     /// of containers are rewritten to a uniform layout.
     async fn accept(
         &self,
-        staged: Staged,
-        retrieved: Retrieved,
+        staged: StagedFile,
+        retrieved: RetrievalSummary,
         retrieval: &Retrieval<'_>,
-    ) -> Result<(Staged, Retrieved, Found), WorkerError> {
+    ) -> Result<(StagedFile, RetrievalSummary, FileInspection), WorkerError> {
         let (staged, retrieved) = match unpacker(&self.head(&staged, HEAD_BYTES).await?) {
             Some(program) => self.unpack(program, &staged, retrieval).await?,
             None => (staged, retrieved),
         };
         let (staged, retrieved) = match self.verify(&staged, retrieved.bytes).await {
-            Ok(Found { content: Content::Container(archive, _), .. }) => {
+            Ok(FileInspection { content: Content::Container(archive, _), .. }) => {
                 let layout = Layout::unpack(&staged, archive, &self.config, retrieval.directory).await?;
                 let new = stage(retrieval.directory).await?;
                 self.pack_container(&layout, new, retrieval).await?
@@ -287,9 +287,9 @@ impl Worker {
     async fn unpack(
         &self,
         program: &'static str,
-        staged: &Staged,
+        staged: &StagedFile,
         retrieval: &Retrieval<'_>,
-    ) -> Result<(Staged, Retrieved), WorkerError> {
+    ) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
         let failed = |source| WorkerError::Tool { doing: "unpacking the image", source };
         let mut command = Command::new(program).time_limit(self.config.copy_limit());
         let source = format!("/proc/self/fd/{}", command.inherit(staged.descriptor()?));
@@ -310,13 +310,13 @@ impl Worker {
     }
 
     /// Reads the first bytes of a file.
-    async fn head(&self, staged: &Staged, bytes: usize) -> Result<Vec<u8>, WorkerError> {
+    async fn head(&self, staged: &StagedFile, bytes: usize) -> Result<Vec<u8>, WorkerError> {
         let file = staged.file().try_clone().map_err(WorkerError::io("read the image"))?;
         blocking(move || inventory::head(&file, bytes).map_err(WorkerError::io("read the image"))).await
     }
 
     /// Reads the first bytes of the disk in a file.
-    async fn beginning(&self, staged: &Staged, content: &Content, bytes: usize) -> Result<Vec<u8>, WorkerError> {
+    async fn beginning(&self, staged: &StagedFile, content: &Content, bytes: usize) -> Result<Vec<u8>, WorkerError> {
         if matches!(content, Content::Qcow2(_)) {
             return tool::beginning(staged, bytes).await;
         }
@@ -328,9 +328,9 @@ impl Worker {
         &self,
         mut url: Source,
         allow_local: bool,
-        mut staged: Staged,
+        mut staged: StagedFile,
         retrieval: &Retrieval<'_>,
-    ) -> Result<(Staged, Retrieved), WorkerError> {
+    ) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
         for _ in 0..=self.config.redirects_max {
             let (download, headers) = Download::start(&url, allow_local, &self.config).await?;
             let (source, download) = download.into_parts()?;
@@ -353,9 +353,9 @@ impl Worker {
         &self,
         source: &Source,
         allow_local: bool,
-        staged: Staged,
+        staged: StagedFile,
         retrieval: &Retrieval<'_>,
-    ) -> Result<(Staged, Retrieved), WorkerError> {
+    ) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
         let layout = Layout::fetch(source, allow_local, &self.config, retrieval.directory).await?;
         self.pack_container(&layout, staged, retrieval).await
     }
@@ -363,9 +363,9 @@ impl Worker {
     async fn pack_container(
         &self,
         layout: &Layout,
-        staged: Staged,
+        staged: StagedFile,
         retrieval: &Retrieval<'_>,
-    ) -> Result<(Staged, Retrieved), WorkerError> {
+    ) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
         let (archive, packing) = layout.pack(&self.config)?;
         let (copied, packed) =
             tokio::join!(self.copy_source(archive, false, staged, retrieval, || None), packing.finish());
@@ -378,10 +378,10 @@ impl Worker {
         &self,
         source: OwnedFd,
         is_in_pieces: bool,
-        staged: Staged,
+        staged: StagedFile,
         retrieval: &Retrieval<'_>,
         length: impl Fn() -> Option<Length> + Send + 'static,
-    ) -> Result<(Staged, Retrieved), WorkerError> {
+    ) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
         let (asked, bounds, flag) = (retrieval.asked, retrieval.bounds, retrieval.stop.flag());
         let (space, progress) = (retrieval.directory.clone(), retrieval.progress.clone());
         blocking(move || {
@@ -399,13 +399,13 @@ impl Worker {
     }
 
     /// Returns the limits of a retrieval. Volumes may be as large as disks, images have a limit in the configuration.
-    fn bounds(&self, place: &Place) -> Bounds {
-        let bytes_max = if matches!(place, Place::Image(_)) { self.config.image_bytes_max } else { DISK_BYTES_MAX };
+    fn bounds(&self, place: &PoolFile) -> Bounds {
+        let bytes_max = if matches!(place, PoolFile::Image(_)) { self.config.image_bytes_max } else { DISK_BYTES_MAX };
         Bounds { bytes_max, stall_limit: self.config.stall_limit() }
     }
 
     /// Checks that the staged file is a complete disk without a backing file, or a container image. Returns its properties.
-    async fn verify(&self, staged: &Staged, bytes: u64) -> Result<Found, WorkerError> {
+    async fn verify(&self, staged: &StagedFile, bytes: u64) -> Result<FileInspection, WorkerError> {
         let content = inspect(&self.head(staged, HEAD_BYTES).await?, bytes)?;
         match content {
             Content::Qcow2(_) => tool::check(staged, self.config.check_limit()).await?,
@@ -413,12 +413,12 @@ impl Worker {
             Content::Raw { .. } => {}
         }
         let beginning = self.beginning(staged, &content, TABLE_BYTES).await?;
-        Ok(Found { content, firmware: firmware(&beginning) })
+        Ok(FileInspection { content, firmware: firmware(&beginning) })
     }
 }
 
 /// Computes the hash and the length of a staged file again.
-async fn measure(staged: Staged, retrieval: &Retrieval<'_>) -> Result<(Staged, Retrieved), WorkerError> {
+async fn measure(staged: StagedFile, retrieval: &Retrieval<'_>) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
     let (source, flag) = (staged.descriptor()?, retrieval.stop.flag());
     let (bounds, space) = (retrieval.bounds, retrieval.directory.clone());
     blocking(move || {
@@ -440,8 +440,8 @@ fn stay_encrypted(from: &Source, to: &Source) -> Result<(), WorkerError> {
 }
 
 /// Syncs the file before the pool is locked. Images become read-only, and a volume must be a disk.
-async fn finish(staged: Staged, place: &Place, format: DiskFormat) -> Result<Staged, WorkerError> {
-    let is_image = matches!(place, Place::Image(_));
+async fn finish(staged: StagedFile, place: &PoolFile, format: DiskFormat) -> Result<StagedFile, WorkerError> {
+    let is_image = matches!(place, PoolFile::Image(_));
     if !is_image && format == DiskFormat::Oci {
         return Err(WorkerError::Invalid("the file is a container image, not a disk image".into()));
     }

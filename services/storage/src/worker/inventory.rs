@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Name, Uid};
-use acp_core_storeplan::{Facts, HEAD_BYTES, HeaderError, Place, Qcow2, SECTOR_BYTES};
+use acp_core_storeplan::{FileProperties, HEAD_BYTES, HeaderError, PoolFile, Qcow2, SECTOR_BYTES};
 use acp_wire_api::worker::{FileInfo, FileRef};
 use acp_wire_model::{
     Kind,
@@ -29,15 +29,15 @@ pub(super) const BLOCK_BYTES: u64 = 512;
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     pub(super) files: acp_core_storeplan::Inventory,
-    sizes: BTreeMap<Place, Sizes>,
+    sizes: BTreeMap<PoolFile, Sizes>,
     /// Labels of frozen layers.
-    pub(super) labels: BTreeMap<Place, Label>,
+    pub(super) labels: BTreeMap<PoolFile, Label>,
     /// Layers with unreadable labels, and the reasons. They are kept, because a newer version may understand the labels.
-    pub(super) unclear: BTreeMap<Place, Failure>,
+    pub(super) unclear: BTreeMap<PoolFile, Failure>,
     /// Volumes with another file in a different format, and the identities of those files.
-    twins: Vec<(Place, String)>,
+    twins: Vec<(PoolFile, String)>,
     /// Volumes whose raw file was frozen and still has its old name, because the worker ended at that moment.
-    pub(super) half_frozen: Vec<Place>,
+    pub(super) half_frozen: Vec<PoolFile>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,10 +51,10 @@ impl Inventory {
     /// Reads the headers and labels of all files in the pool. Blocks.
     pub(super) fn read(directory: &Directory) -> Result<Self, WorkerError> {
         let mut inventory = Self::default();
-        let images = directory.image_names()?.into_iter().filter_map(|name| Place::image(&name));
-        let volumes = directory.volume_names()?.into_iter().filter_map(|name| Place::volume(&name));
+        let images = directory.image_names()?.into_iter().filter_map(|name| PoolFile::image(&name));
+        let volumes = directory.volume_names()?.into_iter().filter_map(|name| PoolFile::volume(&name));
         for (place, format) in images.chain(volumes) {
-            let label = if matches!(place, Place::Layer(..)) { directory.label(&place) } else { Ok(None) };
+            let label = if matches!(place, PoolFile::Layer(..)) { directory.label(&place) } else { Ok(None) };
             inventory.add(directory, place.clone(), format);
             let label = label.unwrap_or_else(|error| {
                 inventory.unclear.insert(place.clone(), error.into());
@@ -68,13 +68,13 @@ impl Inventory {
             }
             inventory.labels.insert(place, label);
         }
-        inventory.judge_twins();
+        inventory.check_duplicates();
         Ok(inventory)
     }
 
     /// Returns the frozen layer of a volume that contains a restore point.
-    pub(super) fn restore_point(&self, volume: &Name, restore_point: Uid) -> Result<&Place, WorkerError> {
-        let is_it = |(place, label): &(&Place, &Label)| {
+    pub(super) fn restore_point(&self, volume: &Name, restore_point: Uid) -> Result<&PoolFile, WorkerError> {
+        let is_it = |(place, label): &(&PoolFile, &Label)| {
             place.volume_name() == Some(volume) && label.restore_point == restore_point
         };
         let missing = || WorkerError::NoRestorePoint { volume: volume.clone(), restore_point };
@@ -82,37 +82,37 @@ impl Inventory {
     }
 
     /// Returns whether a layer has a label, including unreadable ones.
-    pub(super) fn is_kept(&self, layer: &Place) -> bool {
+    pub(super) fn is_kept(&self, layer: &PoolFile) -> bool {
         self.labels.contains_key(layer) || self.unclear.contains_key(layer)
     }
 
     /// Returns whether only the next backup or replica needs a layer.
-    pub(super) fn is_only_base(&self, layer: &Place) -> bool {
+    pub(super) fn is_only_base(&self, layer: &PoolFile) -> bool {
         self.labels.get(layer).is_some_and(Label::is_only_base)
     }
 
     /// Rejects a layer whose snapshot was deleted. Some of its data may have been freed, and it may be merged at any time.
-    pub(super) fn check_kept(&self, place: &Place) -> Result<(), WorkerError> {
-        let is_nobodys = matches!(place, Place::Layer(..)) && !self.is_kept(place);
+    pub(super) fn check_kept(&self, place: &PoolFile) -> Result<(), WorkerError> {
+        let is_nobodys = matches!(place, PoolFile::Layer(..)) && !self.is_kept(place);
         if is_nobodys { Err(WorkerError::Deleted(place.clone())) } else { Ok(()) }
     }
 
     /// Counts the volumes and the images.
     pub(super) fn counts(&self) -> (u32, u32) {
-        let count = |is: fn(&Place) -> bool| {
+        let count = |is: fn(&PoolFile) -> bool| {
             u32::try_from(self.files.iter().filter(|(place, _)| is(place)).count()).unwrap_or(u32::MAX)
         };
-        (count(|place| matches!(place, Place::Volume(_))), count(|place| matches!(place, Place::Image(_))))
+        (count(|place| matches!(place, PoolFile::Volume(_))), count(|place| matches!(place, PoolFile::Image(_))))
     }
 
     /// Returns the sum of the disk sizes of all volumes, in bytes.
     pub(super) fn promised(&self) -> u64 {
-        let volumes = self.files.iter().filter(|(place, _)| matches!(place, Place::Volume(_)));
+        let volumes = self.files.iter().filter(|(place, _)| matches!(place, PoolFile::Volume(_)));
         volumes.map(|(_, facts)| facts.virtual_size.bytes()).fold(0, u64::saturating_add)
     }
 
     /// Returns the allocated space of all files that match the condition, in bytes.
-    pub(super) fn taken(&self, is: impl Fn(&Place) -> bool) -> u64 {
+    pub(super) fn taken(&self, is: impl Fn(&PoolFile) -> bool) -> u64 {
         let sizes = self.sizes.iter().filter(|(place, _)| is(place));
         sizes.map(|(_, sizes)| sizes.allocated_bytes).fold(0, u64::saturating_add)
     }
@@ -125,18 +125,18 @@ impl Inventory {
     }
 
     /// Returns a file that must exist.
-    pub(super) fn info(&self, place: &Place) -> Result<FileInfo, WorkerError> {
+    pub(super) fn info(&self, place: &PoolFile) -> Result<FileInfo, WorkerError> {
         let facts = self.files.get(place).ok_or_else(|| acp_core_storeplan::ChainError::Missing(place.clone()))?;
         Ok(self.info_of(place, facts))
     }
 
     /// Returns the allocated space of a file, in bytes.
-    pub(super) fn allocated_of(&self, place: &Place) -> u64 {
+    pub(super) fn allocated_of(&self, place: &PoolFile) -> u64 {
         self.sizes.get(place).map_or(0, |sizes| sizes.allocated_bytes)
     }
 
     /// Returns the length of a file, including holes.
-    pub(super) fn length_of(&self, place: &Place) -> ByteSize {
+    pub(super) fn length_of(&self, place: &PoolFile) -> ByteSize {
         ByteSize(self.sizes.get(place).map_or(0, |sizes| sizes.file_bytes))
     }
 
@@ -146,7 +146,7 @@ impl Inventory {
         ByteSize(sizes.map(|sizes| sizes.allocated_bytes).sum())
     }
 
-    fn info_of(&self, place: &Place, facts: &Facts) -> FileInfo {
+    fn info_of(&self, place: &PoolFile, facts: &FileProperties) -> FileInfo {
         let sizes = self.sizes.get(place).cloned().unwrap_or_default();
         let reason = match self.files.chain(place) {
             Ok(_) => String::new(),
@@ -166,7 +166,7 @@ impl Inventory {
         }
     }
 
-    fn add(&mut self, directory: &Directory, place: Place, format: DiskFormat) {
+    fn add(&mut self, directory: &Directory, place: PoolFile, format: DiskFormat) {
         let mut found = match directory.open(&place, format, OFlags::RDONLY) {
             Ok(file) => look(&file, format),
             Err(errno) => (unusable(format, cannot_open(errno)), Sizes::default()),
@@ -184,29 +184,29 @@ impl Inventory {
     }
 
     /// Finds out why volumes have two files. If one of them is also a frozen layer of the volume, it was to lose its old name.
-    fn judge_twins(&mut self) {
+    fn check_duplicates(&mut self) {
         for (place, identity) in std::mem::take(&mut self.twins) {
-            let is_its_layer = |(layer, sizes): (&Place, &Sizes)| {
-                matches!(layer, Place::Layer(volume, _) if place.volume_name() == Some(volume))
+            let is_its_layer = |(layer, sizes): (&PoolFile, &Sizes)| {
+                matches!(layer, PoolFile::Layer(volume, _) if place.volume_name() == Some(volume))
                     && sizes.identity == identity
             };
             if !identity.is_empty() && self.sizes.iter().any(is_its_layer) {
                 self.half_frozen.push(place);
             } else if let Some(facts) = self.files.get(&place).cloned() {
                 let problem = "two files have this name with different extensions: remove one of them".to_owned();
-                self.files.insert(place, Facts { problem, ..facts });
+                self.files.insert(place, FileProperties { problem, ..facts });
             }
         }
     }
 }
 
 /// Parses a reference to a file.
-pub(super) fn place(file: &FileRef) -> Result<Place, WorkerError> {
+pub(super) fn place(file: &FileRef) -> Result<PoolFile, WorkerError> {
     match file.kind {
-        Kind::Image => file.name.parse::<Uid>().map(Place::Image).map_err(|error| invalid(file, &error)),
+        Kind::Image => file.name.parse::<Uid>().map(PoolFile::Image).map_err(|error| invalid(file, &error)),
         Kind::Volume => match file.name.parse() {
-            Ok(name) => Ok(Place::Volume(name)),
-            Err(error) => Place::of_volume(&file.name).ok_or_else(|| invalid(file, &error)),
+            Ok(name) => Ok(PoolFile::Volume(name)),
+            Err(error) => PoolFile::of_volume(&file.name).ok_or_else(|| invalid(file, &error)),
         },
         other => Err(WorkerError::Invalid(format!("a pool contains files of the kinds image and volume, not {other}"))),
     }
@@ -216,16 +216,16 @@ fn invalid(file: &FileRef, error: &dyn std::error::Error) -> WorkerError {
     WorkerError::Invalid(format!("{:?} is not a valid name for {}: {error}", file.name, file.kind))
 }
 
-pub(super) fn reference(place: &Place) -> FileRef {
+pub(super) fn reference(place: &PoolFile) -> FileRef {
     match place {
-        Place::Image(uid) => FileRef { kind: Kind::Image, name: uid.to_string() },
-        Place::Volume(name) => FileRef { kind: Kind::Volume, name: name.to_string() },
-        Place::Layer(name, id) => FileRef { kind: Kind::Volume, name: format!("{name}@{id}") },
+        PoolFile::Image(uid) => FileRef { kind: Kind::Image, name: uid.to_string() },
+        PoolFile::Volume(name) => FileRef { kind: Kind::Volume, name: name.to_string() },
+        PoolFile::Layer(name, id) => FileRef { kind: Kind::Volume, name: format!("{name}@{id}") },
     }
 }
 
-fn unusable(format: DiskFormat, problem: String) -> Facts {
-    Facts { format, virtual_size: ByteSize(0), backing: None, problem }
+fn unusable(format: DiskFormat, problem: String) -> FileProperties {
+    FileProperties { format, virtual_size: ByteSize(0), backing: None, problem }
 }
 
 fn cannot_open(errno: Errno) -> String {
@@ -236,7 +236,7 @@ fn cannot_open(errno: Errno) -> String {
     }
 }
 
-fn look(file: &File, format: DiskFormat) -> (Facts, Sizes) {
+fn look(file: &File, format: DiskFormat) -> (FileProperties, Sizes) {
     let metadata = match file.metadata() {
         Ok(metadata) if metadata.is_file() => metadata,
         Ok(_) => return (unusable(format, "it is not a regular file".into()), Sizes::default()),
@@ -255,26 +255,26 @@ fn look(file: &File, format: DiskFormat) -> (Facts, Sizes) {
     (facts, sizes)
 }
 
-fn plain_facts(format: DiskFormat, length: u64) -> Facts {
+fn plain_facts(format: DiskFormat, length: u64) -> FileProperties {
     let cut_off = !length.is_multiple_of(SECTOR_BYTES);
     let problem = if cut_off {
         format!("its length is not a multiple of {SECTOR_BYTES}: it is incomplete")
     } else {
         String::new()
     };
-    Facts { format, virtual_size: ByteSize(length), backing: None, problem }
+    FileProperties { format, virtual_size: ByteSize(length), backing: None, problem }
 }
 
-fn qcow2_facts(file: &File) -> Result<Facts, String> {
+fn qcow2_facts(file: &File) -> Result<FileProperties, String> {
     let unreadable = |error| format!("it cannot be read: {error}");
     let mut header = Qcow2::parse(&head(file, FIRST_BYTES).map_err(unreadable)?);
     if header == Err(HeaderError::CutOff) {
         header = Qcow2::parse(&head(file, HEAD_BYTES).map_err(unreadable)?);
     }
     let header = header.map_err(|error| error.to_string())?;
-    let below = header.backing.as_deref().map(|name| Place::of_backing(name, header.backing_format.as_deref()));
+    let below = header.backing.as_deref().map(|name| PoolFile::of_backing(name, header.backing_format.as_deref()));
     let backing = below.transpose().map_err(|error| error.to_string())?;
-    Ok(Facts { format: DiskFormat::Qcow2, virtual_size: header.virtual_size, backing, problem: String::new() })
+    Ok(FileProperties { format: DiskFormat::Qcow2, virtual_size: header.virtual_size, backing, problem: String::new() })
 }
 
 /// Reads the first bytes of a file, or all of it if it is shorter. Blocks.

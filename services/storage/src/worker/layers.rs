@@ -10,7 +10,7 @@ use std::{
 };
 
 use acp_base::{BootInstant, ByteSize, Failure, Mutex, Name};
-use acp_core_storeplan::{Chain, Inventory, LayerId, Place, Tidy, has_room, spare_bases, tidy};
+use acp_core_storeplan::{Chain, CleanupStep, Inventory, LayerId, PoolFile, has_room, spare_bases, tidy};
 use acp_io_daemon::{boot_now, wall_settled};
 use acp_io_failpoint::point;
 use acp_wire_api::{
@@ -27,7 +27,8 @@ use tokio::sync::{Notify, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Worker, WorkerError, blocking, covered, directory::Directory, inventory, lock, shared, staged::Staged, tool, volume,
+    Worker, WorkerError, blocking, covered, directory::Directory, inventory, lock, shared, staged::StagedFile, tool,
+    volume,
 };
 
 /// Maximum time between the last check that a layer is not in use and its renaming. A server forgets the locks of a node that was silent
@@ -36,7 +37,7 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Prevents merges while files of the pool are in use.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Merging {
+pub(super) struct MergeLock {
     /// Locked for reading by all users of the pool's files, and for writing by a merge.
     files: Arc<RwLock<()>>,
     /// Cancels the current merge.
@@ -45,9 +46,9 @@ pub(super) struct Merging {
     untidy: Arc<Notify>,
 }
 
-impl Merging {
+impl MergeLock {
     /// Stops the current merge, and prevents new ones until the guard is dropped.
-    pub(super) async fn give_way(&self) -> OwnedRwLockReadGuard<()> {
+    pub(super) async fn pause_merges(&self) -> OwnedRwLockReadGuard<()> {
         self.ending.lock().cancel();
         Arc::clone(&self.files).read_owned().await
     }
@@ -70,7 +71,7 @@ impl Worker {
     /// Freezes a volume, or reverts it to a snapshot. For a running system, opens the files to which QEMU has to switch.
     pub(super) async fn freeze(self, request: FreezeRequest) -> Result<(OpenReply, Vec<OwnedFd>), WorkerError> {
         let name = volume::name(&request.volume)?;
-        let (top, frozen) = (Place::Volume(name.clone()), Place::Layer(name.clone(), LayerId(request.layer)));
+        let (top, frozen) = (PoolFile::Volume(name.clone()), PoolFile::Layer(name.clone(), LayerId(request.layer)));
         let _changing = self.change().await?;
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
@@ -86,7 +87,7 @@ impl Worker {
         let bases = chain.0.iter().filter(|(place, _)| inventory.is_only_base(place)).count();
         let is_full = !has_room(chain.0.len(), bases, usize::try_from(request.layers_free).unwrap_or(usize::MAX));
         let present = ((frozen.clone(), format), inventory.info(&top)?.virtual_size_bytes);
-        let back_to = match request.onto.map(|id| Place::Layer(name.clone(), LayerId(id))) {
+        let back_to = match request.onto.map(|id| PoolFile::Layer(name.clone(), LayerId(id))) {
             None if is_full => {
                 let (layers, free) = (chain.0.len(), request.layers_free);
                 return Err(WorkerError::Layers { volume: name, layers, free });
@@ -141,7 +142,7 @@ impl Worker {
 
     /// Sets or removes the label of a layer.
     pub(super) async fn keep(self, request: KeepRequest) -> Result<Empty, WorkerError> {
-        let layer = Place::Layer(volume::name(&request.volume)?, LayerId(request.layer));
+        let layer = PoolFile::Layer(volume::name(&request.volume)?, LayerId(request.layer));
         let _changing = self.change().await?;
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
@@ -213,7 +214,7 @@ impl Worker {
     }
 
     /// Returns whether a layer has a label, or is being read.
-    pub(super) fn needs(&self, inventory: &inventory::Inventory, layer: &Place) -> bool {
+    pub(super) fn needs(&self, inventory: &inventory::Inventory, layer: &PoolFile) -> bool {
         inventory.is_kept(layer) || self.readers.need(layer)
     }
 
@@ -225,7 +226,7 @@ impl Worker {
         let is_full = self.is_full.load(Ordering::Relaxed);
         let rest = |label: &Label| label.without_snapshot().filter(|_base| !is_full);
         let mut changes: Vec<_> = over.map(|(place, label)| (place.clone(), rest(label))).collect();
-        let is_base = |place: &Place| inventory.is_only_base(place) && !self.readers.need(place);
+        let is_base = |place: &PoolFile| inventory.is_only_base(place) && !self.readers.need(place);
         for base in spare_bases(&inventory.files, |place| self.needs(inventory, place), is_base, is_full) {
             tracing::info!(%base, is_full, "deleting the base of a backup to free a layer; the next backup reads the whole disk");
             changes.push((base, None));
@@ -258,7 +259,7 @@ impl Worker {
         let pool = directory.clone();
         let inventory = blocking(move || pool.sweep_memory(&inventory).map(|()| inventory)).await?;
         let steps = tidy(&inventory.files, |place| self.needs(&inventory, place));
-        if let Some(Tidy::Remove(place)) = steps.first() {
+        if let Some(CleanupStep::Remove(place)) = steps.first() {
             tracing::info!(%place, "removing an unused layer");
             let place = place.clone();
             return blocking(move || directory.remove(&place)).await.map(|()| true);
@@ -271,7 +272,7 @@ impl Worker {
             turns => turns?,
         };
         drop(changing);
-        if is_below_a_machine(&directory, &inventory.files, &lower, Look::Patient).await? {
+        if is_below_a_machine(&directory, &inventory.files, &lower, UseCheck::Patient).await? {
             return Ok(false);
         }
         let chain = inventory.files.chain(&upper)?;
@@ -296,13 +297,13 @@ impl Worker {
         &self,
         directory: &Directory,
         inventory: &inventory::Inventory,
-        steps: Vec<Tidy>,
-    ) -> Result<Option<(Place, Place)>, WorkerError> {
+        steps: Vec<CleanupStep>,
+    ) -> Result<Option<(PoolFile, PoolFile)>, WorkerError> {
         for step in steps {
-            let Tidy::Merge { upper, lower } = step else { continue };
+            let CleanupStep::Merge { upper, lower } = step else { continue };
             // A merge needs additional space until it is complete.
             if !self.layers().is_put_off(&lower)
-                && !is_below_a_machine(directory, &inventory.files, &lower, Look::Quick).await?
+                && !is_below_a_machine(directory, &inventory.files, &lower, UseCheck::Quick).await?
                 && self.has_room(directory, inventory.length_of(&upper)).await?
             {
                 return Ok(Some((upper, lower)));
@@ -313,7 +314,10 @@ impl Worker {
 }
 
 /// Creates an empty layer of this size above another one.
-async fn new_top(directory: &Directory, (below, size): ((Place, DiskFormat), ByteSize)) -> Result<Staged, WorkerError> {
+async fn new_top(
+    directory: &Directory,
+    (below, size): ((PoolFile, DiskFormat), ByteSize),
+) -> Result<StagedFile, WorkerError> {
     let staged = volume::stage(directory).await?;
     tool::create(&staged, size, Some(&below)).await?;
     Ok(staged)
@@ -321,9 +325,13 @@ async fn new_top(directory: &Directory, (below, size): ((Place, DiskFormat), Byt
 
 /// Undoes a freeze after which the running system did not switch to the new file. The system still writes to the frozen layer, and nobody
 /// has written to the new file. Otherwise the next freeze would make QEMU read from the empty file instead of the one that it has written.
-async fn take_back(directory: &Directory, inventory: &inventory::Inventory, top: &Place) -> Result<bool, WorkerError> {
+async fn take_back(
+    directory: &Directory,
+    inventory: &inventory::Inventory,
+    top: &PoolFile,
+) -> Result<bool, WorkerError> {
     let chain = inventory.files.check_write(top)?;
-    let Some((layer @ Place::Layer(..), format)) = chain.0.get(1) else { return Ok(false) };
+    let Some((layer @ PoolFile::Layer(..), format)) = chain.0.get(1) else { return Ok(false) };
     if inventory.is_kept(layer) || inventory.files.above(layer).len() != 1 {
         return Ok(false);
     }
@@ -342,7 +350,7 @@ async fn take_back(directory: &Directory, inventory: &inventory::Inventory, top:
 
 /// Method of checking whether a file is in use.
 #[derive(Clone, Copy, Debug)]
-enum Look {
+enum UseCheck {
     /// By the current locks.
     Quick,
     /// By locks that persist. Locks of a process that is just exiting do not count.
@@ -354,17 +362,17 @@ enum Look {
 async fn is_below_a_machine(
     directory: &Directory,
     files: &Inventory,
-    lower: &Place,
-    look: Look,
+    lower: &PoolFile,
+    look: UseCheck,
 ) -> Result<bool, WorkerError> {
     let mut above = files.above(lower);
     while let Some(place) = above.pop() {
         let Some(facts) = files.get(&place) else { continue };
-        if matches!(place, Place::Volume(_)) {
+        if matches!(place, PoolFile::Volume(_)) {
             let file = volume::open_file(directory, &place, facts.format, OFlags::RDONLY).await?;
             let is_in_use = match look {
-                Look::Quick => lock::seems_in_use(&file)?,
-                Look::Patient => lock::is_in_use(&file).await?,
+                UseCheck::Quick => lock::seems_in_use(&file)?,
+                UseCheck::Patient => lock::is_in_use(&file).await?,
             };
             if is_in_use {
                 return Ok(true);
@@ -381,7 +389,7 @@ async fn merge(
     directory: &Directory,
     files: &Inventory,
     chain: &Chain,
-    lower: &Place,
+    lower: &PoolFile,
     limit: Duration,
 ) -> Result<bool, WorkerError> {
     let (upper, format) = chain.0[0].clone();
@@ -397,7 +405,7 @@ async fn merge(
     // The following check is valid only for a limited time. If this node stands still until the server has forgotten its locks, it must not
     // rename the layer.
     let until = boot_now() + REPLACED_WITHIN;
-    if is_below_a_machine(directory, files, lower, Look::Patient).await? {
+    if is_below_a_machine(directory, files, lower, UseCheck::Patient).await? {
         // During a live migration, there is a moment when neither node has a lock, and the merge began just then. The guest reads the file
         // of the upper layer, which would disappear from the server.
         return Ok(false);

@@ -8,7 +8,7 @@ use std::{
     os::{fd::OwnedFd, unix::fs::MetadataExt as _},
 };
 
-use acp_core_storeplan::Place;
+use acp_core_storeplan::PoolFile;
 use acp_wire_api::{Empty, worker::FileRef};
 use acp_wire_model::snapshot::Consistency;
 use rustix::{
@@ -17,18 +17,17 @@ use rustix::{
 };
 
 use super::{
-    Worker, WorkerError,
-    beside::beside,
-    blocking,
+    Worker, WorkerError, blocking,
     directory::{CONFINED, Directory, names, remove_unfinished},
     inventory::{self, BLOCK_BYTES, Inventory},
+    sidecar::beside,
 };
 
 const ENDING: &str = "memory";
 
 impl Directory {
     /// Creates a file for the memory that belongs to this layer. Removes earlier incomplete ones of the same volume. Blocks.
-    pub(super) fn begin_memory(&self, layer: &Place) -> Result<File, WorkerError> {
+    pub(super) fn begin_memory(&self, layer: &PoolFile) -> Result<File, WorkerError> {
         let failed = || WorkerError::errno(format!("make a file for the memory of {layer}"));
         let volume = format!("{}@", layer.volume_name().map(ToString::to_string).unwrap_or_default());
         for name in names(self.staging()).map_err(failed())? {
@@ -43,7 +42,7 @@ impl Directory {
     }
 
     /// Syncs the file and moves it next to the layer. Blocks.
-    pub(super) fn keep_memory(&self, layer: &Place) -> Result<(), WorkerError> {
+    pub(super) fn keep_memory(&self, layer: &PoolFile) -> Result<(), WorkerError> {
         let failed = || WorkerError::errno(format!("keep the memory of {layer}"));
         let (name, target) = (beside(layer, ENDING), self.of(layer));
         let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
@@ -54,7 +53,7 @@ impl Directory {
     }
 
     /// Removes an incomplete file, if there is one. Blocks.
-    pub(super) fn drop_memory(&self, layer: &Place) {
+    pub(super) fn drop_memory(&self, layer: &PoolFile) {
         let name = beside(layer, ENDING);
         if rustix::fs::statat(self.staging(), &name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
             remove_unfinished(self.staging(), &name);
@@ -62,13 +61,13 @@ impl Directory {
     }
 
     /// Opens the memory that belongs to a layer. Blocks.
-    pub(super) fn memory(&self, layer: &Place) -> Result<File, WorkerError> {
+    pub(super) fn memory(&self, layer: &PoolFile) -> Result<File, WorkerError> {
         let opened = self.open_named(layer, &beside(layer, ENDING), OFlags::RDONLY);
         opened.map_err(WorkerError::errno(format!("open the memory of {layer}")))
     }
 
     /// Returns the allocated space of the memory that belongs to a layer, in bytes.
-    pub(super) fn memory_bytes(&self, layer: &Place) -> u64 {
+    pub(super) fn memory_bytes(&self, layer: &PoolFile) -> u64 {
         let metadata = self.memory(layer).ok().and_then(|file| file.metadata().ok());
         metadata.map_or(0, |metadata| metadata.blocks() * BLOCK_BYTES)
     }
@@ -76,8 +75,8 @@ impl Directory {
     /// Removes files that no label mentions any more. Blocks.
     pub(super) fn sweep_memory(&self, inventory: &Inventory) -> Result<(), WorkerError> {
         for name in self.volume_names()? {
-            let layer = name.strip_suffix(ENDING).and_then(|stem| Place::of_volume(stem.strip_suffix('.')?));
-            let Some(layer @ Place::Layer(..)) = layer else { continue };
+            let layer = name.strip_suffix(ENDING).and_then(|stem| PoolFile::of_volume(stem.strip_suffix('.')?));
+            let Some(layer @ PoolFile::Layer(..)) = layer else { continue };
             let label = inventory.labels.get(&layer);
             if label.is_some_and(|label| label.consistency == Consistency::Memory)
                 || inventory.unclear.contains_key(&layer)

@@ -30,10 +30,10 @@ use rustix::{
 use super::{Pool, StorageWorker, WorkerError, directory::CONFINED};
 
 /// A pool to mount, and the channel for the result.
-type Order = (Pool, SyncSender<Result<OwnedFd, WorkerError>>);
+type MountRequest = (Pool, SyncSender<Result<OwnedFd, WorkerError>>);
 
 /// Channel to the thread that can mount. It exists in workers of the template `storage-mount`.
-static MOUNTER: OnceLock<SyncSender<Order>> = OnceLock::new();
+static MOUNTER: OnceLock<SyncSender<MountRequest>> = OnceLock::new();
 
 /// Port of NFS 4.
 const NFS_PORT: u16 = 2049;
@@ -69,7 +69,7 @@ fn split() -> io::Result<()> {
 }
 
 /// Mounts on request until it has succeeded. Then the thread exits, and its capabilities are gone.
-fn mount_once(incoming: &Receiver<Order>) {
+fn mount_once(incoming: &Receiver<MountRequest>) {
     while let Ok((pool, reply)) = incoming.recv() {
         let mounted = match pool.driver {
             PoolDriver::Nfs => nfs(&pool),

@@ -76,7 +76,7 @@ const ZEROS_MAX: u64 = 1 << 30;
 
 /// Command of a request.
 #[derive(Clone, Copy, Debug)]
-enum Deed {
+enum NbdCommand {
     Write = 1,
     Disconnect = 2,
     Flush = 3,
@@ -104,13 +104,13 @@ impl Disk {
 
     pub(super) async fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         let bytes = u32::try_from(data.len()).map_err(io::Error::other)?;
-        self.ask(Deed::Write, offset, bytes, data).await
+        self.ask(NbdCommand::Write, offset, bytes, data).await
     }
 
     pub(super) async fn write_zeros(&mut self, mut offset: u64, mut bytes: u64) -> io::Result<()> {
         while bytes > 0 {
             let part = bytes.min(ZEROS_MAX);
-            self.ask(Deed::WriteZeros, offset, u32::try_from(part).map_err(io::Error::other)?, &[]).await?;
+            self.ask(NbdCommand::WriteZeros, offset, u32::try_from(part).map_err(io::Error::other)?, &[]).await?;
             (offset, bytes) = (offset + part, bytes - part);
         }
         Ok(())
@@ -118,11 +118,11 @@ impl Disk {
 
     /// Writes everything to the disk's file, and ends the server.
     pub(super) async fn close(mut self) -> io::Result<()> {
-        self.ask(Deed::Flush, 0, 0, &[]).await?;
-        self.send(Deed::Disconnect, 0, 0, &[]).await
+        self.ask(NbdCommand::Flush, 0, 0, &[]).await?;
+        self.send(NbdCommand::Disconnect, 0, 0, &[]).await
     }
 
-    async fn ask(&mut self, deed: Deed, offset: u64, bytes: u32, data: &[u8]) -> io::Result<()> {
+    async fn ask(&mut self, deed: NbdCommand, offset: u64, bytes: u32, data: &[u8]) -> io::Result<()> {
         self.send(deed, offset, bytes, data).await?;
         if self.0.read_u32().await? != REPLY {
             return Err(io::Error::other("the server does not speak NBD"));
@@ -133,7 +133,7 @@ impl Disk {
         if error == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(error)) }
     }
 
-    async fn send(&mut self, deed: Deed, offset: u64, bytes: u32, data: &[u8]) -> io::Result<()> {
+    async fn send(&mut self, deed: NbdCommand, offset: u64, bytes: u32, data: &[u8]) -> io::Result<()> {
         let mut request = Vec::with_capacity(28);
         request.extend(REQUEST.to_be_bytes());
         request.extend((deed as u32).to_be_bytes());

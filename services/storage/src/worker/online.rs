@@ -6,7 +6,7 @@
 use std::os::fd::OwnedFd;
 
 use acp_base::BootInstant;
-use acp_core_storeplan::{Place, tidy_open};
+use acp_core_storeplan::{PoolFile, tidy_open};
 use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
@@ -61,7 +61,7 @@ impl Worker {
         let _changing = self.change().await?;
         let directory = self.directory().await?;
         let inventory = self.inventory(&directory).await?;
-        let are_layers = [&upper, &lower].into_iter().all(|place| matches!(place, Place::Layer(..)));
+        let are_layers = [&upper, &lower].into_iter().all(|place| matches!(place, PoolFile::Layer(..)));
         let is_alone = inventory.files.above(&lower) == [upper.clone()] && !inventory.is_kept(&lower);
         if !are_layers || !is_alone {
             return Err(WorkerError::Invalid(format!("{upper} and {lower} are not two layers that can become one")));

@@ -12,35 +12,35 @@ use acp_base::Uid;
 
 /// State of the record. A restarted worker gets the same parameters as the first one, so the state is also stored in a file.
 #[derive(Debug, Default)]
-pub(super) struct Prepared {
-    is_so: AtomicBool,
+pub(super) struct PreparedFlag {
+    is_set: AtomicBool,
     note: Option<PathBuf>,
 }
 
-impl Prepared {
-    pub(super) fn new(is_so: bool) -> Self {
-        Self { is_so: AtomicBool::new(is_so), note: None }
+impl PreparedFlag {
+    pub(super) fn new(is_set: bool) -> Self {
+        Self { is_set: AtomicBool::new(is_set), note: None }
     }
 
     /// Stores the state in the worker's directory, and reads it from there if an earlier worker has stored it.
     pub(super) fn noted(self, directory: &Path, pool: Uid) -> Self {
         let note = directory.join(format!("prepared-{pool}"));
-        Self { is_so: AtomicBool::new(self.is_so() || note.exists()), note: Some(note) }
+        Self { is_set: AtomicBool::new(self.is_set() || note.exists()), note: Some(note) }
     }
 
-    pub(super) fn is_so(&self) -> bool {
-        self.is_so.load(Ordering::Relaxed)
+    pub(super) fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::Relaxed)
     }
 
     /// Records that the directory is prepared. Blocks.
     pub(super) fn set(&self) -> io::Result<()> {
-        if self.is_so() {
+        if self.is_set() {
             return Ok(());
         }
         if let Some(note) = &self.note {
             File::create(note)?.sync_all()?;
         }
-        self.is_so.store(true, Ordering::Relaxed);
+        self.is_set.store(true, Ordering::Relaxed);
         Ok(())
     }
 }

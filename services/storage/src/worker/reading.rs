@@ -10,7 +10,7 @@ use std::{
 };
 
 use acp_base::Mutex;
-use acp_core_storeplan::{Chain, Extents, Place, split};
+use acp_core_storeplan::{Chain, Extents, PoolFile, split};
 use acp_io_process::{Output, Process};
 use acp_wire_api::{storage::OpenLayerReply, worker::OpenLayerRequest};
 use acp_wire_model::volume::Extent;
@@ -29,16 +29,16 @@ const READ_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// Files that readers of frozen layers need.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Readers(Arc<Mutex<Vec<Weak<BTreeSet<Place>>>>>);
+pub(super) struct Readers(Arc<Mutex<Vec<Weak<BTreeSet<PoolFile>>>>>);
 
 /// Keeps files from being changed and removed until it is dropped.
-pub(super) type Reading = Arc<BTreeSet<Place>>;
+pub(super) type ReadGuard = Arc<BTreeSet<PoolFile>>;
 
 impl Readers {
     /// Begins to use the files of these chains.
-    pub(super) fn begin<'a>(&self, chains: impl Iterator<Item = &'a Chain>) -> Reading {
+    pub(super) fn begin<'a>(&self, chains: impl Iterator<Item = &'a Chain>) -> ReadGuard {
         let files = chains.flat_map(|chain| &chain.0).map(|(place, _format)| place.clone());
-        let reading = Reading::new(files.collect());
+        let reading = ReadGuard::new(files.collect());
         let mut all = self.0.lock();
         all.retain(|reading| reading.strong_count() > 0);
         all.push(Arc::downgrade(&reading));
@@ -46,7 +46,7 @@ impl Readers {
     }
 
     /// Returns whether a reader needs this file as it is.
-    pub(super) fn need(&self, file: &Place) -> bool {
+    pub(super) fn need(&self, file: &PoolFile) -> bool {
         let all = self.0.lock();
         all.iter().filter_map(Weak::upgrade).any(|files| files.contains(file))
     }
@@ -83,7 +83,7 @@ impl Worker {
     }
 
     /// Protects the files until the reader has closed its connection.
-    fn keep_until_read(self, server: Process, reading: Reading) {
+    fn keep_until_read(self, server: Process, reading: ReadGuard) {
         let merging = self.merging;
         self.context.spawn("reader of a layer", async move {
             if let Err(error) = server.finish().await.and_then(Output::success) {

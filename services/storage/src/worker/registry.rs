@@ -12,7 +12,7 @@ use acp_base::ByteSize;
 use acp_core_storeplan::{Archive, Source};
 use acp_io_process::{Command, Process, ProcessError};
 
-use super::{WorkerConfig, WorkerError, blocking, directory::Directory, download::addresses, staged::Staged};
+use super::{WorkerConfig, WorkerError, blocking, directory::Directory, download::addresses, staged::StagedFile};
 
 /// Members of the archive, in this order.
 const MEMBERS: [&str; 3] = ["oci-layout", "index.json", "blobs"];
@@ -54,7 +54,7 @@ impl Layout {
 
     /// Unpacks an image from an archive. Missing or damaged parts cause an error.
     pub(super) async fn unpack(
-        staged: &Staged,
+        staged: &StagedFile,
         archive: Archive,
         config: &WorkerConfig,
         directory: &Directory,
@@ -81,7 +81,7 @@ impl Layout {
     /// Makes `skopeo` unpack the only image in an archive, with the given kind of index.
     async fn take(
         &self,
-        staged: &Staged,
+        staged: &StagedFile,
         archive: Archive,
         config: &WorkerConfig,
     ) -> Result<Result<(), ProcessError>, WorkerError> {

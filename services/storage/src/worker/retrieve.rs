@@ -71,7 +71,7 @@ impl Progress {
 
 /// Result of reading a source to its end.
 #[derive(Clone, Debug)]
-pub(super) struct Retrieved {
+pub(super) struct RetrievalSummary {
     pub(super) bytes: u64,
     /// Hash that identifies the image.
     pub(super) sha256: String,
@@ -146,7 +146,7 @@ pub(super) fn copy(
     directory: &Directory,
     stop: &AtomicBool,
     mut on_progress: impl FnMut(u64) -> Option<Length>,
-) -> Result<Retrieved, WorkerError> {
+) -> Result<RetrievalSummary, WorkerError> {
     let mut space = SpaceCheck { next: 0, bounds, directory };
     let mut sink = Sparse { file: target, length: 0, data: 0 };
     let mut digests = Digests::new(asked);
@@ -182,7 +182,7 @@ pub(super) fn copy(
         target.set_len(sink.length).map_err(|error| space.full(error))?;
     }
     let (sha256, checksum) = digests.finish();
-    Ok(Retrieved { bytes: sink.length, sha256, checksum })
+    Ok(RetrievalSummary { bytes: sink.length, sha256, checksum })
 }
 
 /// Skips the hole at `position` of a file, and returns its length in chunks.

@@ -3,8 +3,8 @@
 use std::{fs::File, pin::Pin, sync::Arc};
 
 use acp_base::ByteSize;
-use acp_core_storeplan::Place;
-use acp_io_client::Upgraded;
+use acp_core_storeplan::PoolFile;
+use acp_io_client::UpgradedStream;
 use acp_io_failpoint::point;
 use acp_io_pieces::send;
 use acp_wire_api::worker::{ReadReply, ReadRequest};
@@ -15,13 +15,13 @@ use super::{
     Worker, WorkerError, blocking,
     directory::Directory,
     inventory,
-    staged::Staged,
-    tool::{self, Packing},
+    staged::StagedFile,
+    tool::{self, OutputFormat},
     volume::{self, open_file, open_for_writing, open_layers, stage},
 };
 
 /// Work that remains after the connection was switched to raw bytes.
-pub(super) type Sending = Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(super) type TransferFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A file that does not change while it is sent.
 struct Source {
@@ -30,7 +30,7 @@ struct Source {
     bytes: u64,
     /// Temporary packed file, which is removed when it is dropped, and the volume's own file, locked for writing so that nobody else
     /// changes it.
-    packed: Option<(Staged, File)>,
+    packed: Option<(StagedFile, File)>,
 }
 
 impl Worker {
@@ -38,12 +38,12 @@ impl Worker {
     pub(super) async fn read(
         self,
         request: ReadRequest,
-    ) -> Result<(ReadReply, impl FnOnce(Upgraded) -> Sending + Send), WorkerError> {
+    ) -> Result<(ReadReply, impl FnOnce(UpgradedStream) -> TransferFuture + Send), WorkerError> {
         let place = inventory::place(&request.file)?;
         let directory = self.directory().await?;
         let source = self.source(&directory, &place).await?;
         let reply = ReadReply { format: source.format, file_bytes: ByteSize(source.bytes) };
-        let rest = move |stream| -> Sending {
+        let rest = move |stream| -> TransferFuture {
             Box::pin(async move {
                 let Source { file, packed, .. } = source;
                 let on_sent = |_position| point("storage-worker.read.piece-sent").map_err(Into::into);
@@ -57,8 +57,8 @@ impl Worker {
     }
 
     /// Opens an image as it is. A volume with layers is converted to a single file first.
-    async fn source(&self, directory: &Directory, place: &Place) -> Result<Source, WorkerError> {
-        if matches!(place, Place::Image(_)) {
+    async fn source(&self, directory: &Directory, place: &PoolFile) -> Result<Source, WorkerError> {
+        if matches!(place, PoolFile::Image(_)) {
             let format = self.inventory(directory).await?.info(place)?.format;
             return source(open_file(directory, place, format, OFlags::RDONLY).await?, format, None).await;
         }
@@ -76,7 +76,7 @@ impl Worker {
         let (layers, staged) = (open_layers(directory, &chain).await?, stage(directory).await?);
         // The conversion may take hours. The lock on changes is not needed for it, because `qemu-img` locks the files that it reads.
         drop(changing);
-        tool::convert(layers, &staged, Packing::Disk(format), self.config.copy_limit(), |_percent| {}).await?;
+        tool::convert(layers, &staged, OutputFormat::Disk(format), self.config.copy_limit(), |_percent| {}).await?;
         let file = staged.file().try_clone().map_err(WorkerError::io("duplicate a descriptor"))?;
         // A move deletes the volume after the transfer. Until then, this lock prevents writes that would be lost.
         let kept = open_for_writing(directory, place, format).await?;
@@ -84,7 +84,7 @@ impl Worker {
     }
 }
 
-async fn source(file: File, format: DiskFormat, packed: Option<(Staged, File)>) -> Result<Source, WorkerError> {
+async fn source(file: File, format: DiskFormat, packed: Option<(StagedFile, File)>) -> Result<Source, WorkerError> {
     blocking(move || {
         let bytes = file.metadata().map_err(WorkerError::io("look at the file"))?.len();
         Ok(Source { format, file: Arc::new(file), bytes, packed })

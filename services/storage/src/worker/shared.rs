@@ -1,7 +1,7 @@
 //! Coordination between the workers of a shared pool. They lock single bytes of a file, and each worker has its own staging directory. The
 //! locks are released when their owner exits.
 //!
-//! **Invariant**: these locks do between nodes what [`super::layers::Merging`] and the lock on changes do within a process. A pool is not
+//! **Invariant**: these locks do between nodes what [`super::layers::MergeLock`] and the lock on changes do within a process. A pool is not
 //! used if its file system does not share locks between nodes, like OCFS2 with some cluster stacks.
 
 use std::{
@@ -72,7 +72,7 @@ impl Worker {
 
     /// Stops merges and prevents new ones, on all nodes.
     pub(super) async fn use_files(&self) -> Result<Use, WorkerError> {
-        let here = self.merging.give_way().await;
+        let here = self.merging.pause_merges().await;
         let among_nodes = self.among_nodes(|turns| {
             try_lock(turns, WAIT, Kind::Shared)?;
             wait(turns, USE, Kind::Shared)?;
@@ -97,7 +97,7 @@ impl Worker {
             let mut own = pool.own.lock();
             // A new staging directory is created when it is needed.
             drop(own.take_if(|own| own.is_gone()));
-            own.as_mut().map_or(Ok(()), Staging::compare)
+            own.as_mut().map_or(Ok(()), StagingArea::compare)
         })
         .await
     }
@@ -149,7 +149,7 @@ fn wait(file: &File, byte: i64, kind: Kind) -> Result<(), WorkerError> {
 
 /// Staging directory of this worker in a shared pool. Those of other workers must not be touched while they run.
 #[derive(Debug)]
-pub(super) struct Staging {
+pub(super) struct StagingArea {
     directory: OwnedFd,
     /// Parent directory with the staging directories of all workers. Next to each directory is a file that its worker keeps locked.
     area: OwnedFd,
@@ -162,7 +162,7 @@ pub(super) struct Staging {
     ended: BTreeMap<String, (u64, u32)>,
 }
 
-impl Staging {
+impl StagingArea {
     /// Creates the directory, and removes those of workers that have exited.
     pub(super) fn make(root: &OwnedFd, staging: &OwnedFd) -> Result<Self, WorkerError> {
         let turns = open(root, TURNS)?;

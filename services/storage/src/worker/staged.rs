@@ -3,7 +3,7 @@
 use std::{fs::File, io, os::fd::AsFd, os::fd::OwnedFd};
 
 use acp_base::BootInstant;
-use acp_core_storeplan::Place;
+use acp_core_storeplan::PoolFile;
 use acp_io_daemon::boot_now;
 use acp_io_failpoint::point;
 use acp_wire_model::{image::DiskFormat, system::VolumeOwner};
@@ -16,7 +16,7 @@ use super::{WorkerError, directory::Directory};
 
 /// A file in the staging directory. It is removed when this value is dropped, unless it was moved into place.
 #[derive(Debug)]
-pub(super) struct Staged {
+pub(super) struct StagedFile {
     directory: Directory,
     name: String,
     file: File,
@@ -27,7 +27,7 @@ pub(super) struct Staged {
     is_in_place: bool,
 }
 
-impl Staged {
+impl StagedFile {
     /// Creates an empty file that only its owner can access. Blocks.
     pub(super) fn new(directory: &Directory) -> Result<Self, WorkerError> {
         let name = acp_io_daemon::new_uid().simple();
@@ -64,7 +64,7 @@ impl Staged {
     }
 
     /// Syncs the file and moves it into place. The place must be free. Blocks.
-    pub(super) fn put(mut self, place: &Place, format: DiskFormat) -> Result<(), WorkerError> {
+    pub(super) fn put(mut self, place: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
         self.sync()?;
         point("storage-worker.put.synced")?;
         self.directory.prepare_owner(place, self.owner.as_ref())?;
@@ -87,7 +87,7 @@ impl Staged {
     }
 
     /// Syncs the file and gives it this name in the directory of the place. Replaces an existing file. Blocks.
-    pub(super) fn put_over(self, place: &Place, name: &str) -> Result<(), WorkerError> {
+    pub(super) fn put_over(self, place: &PoolFile, name: &str) -> Result<(), WorkerError> {
         let directory = self.directory.clone();
         if self.until.is_some() {
             // Sync before checking the time, because a slow disk may take long.
@@ -109,7 +109,7 @@ impl Staged {
     /// Gives the current file of a volume a second name, that of a frozen layer, and takes over its first name. If the process dies in
     /// between, the volume is unchanged: its name always refers to a file with the same content. A raw file loses its first name, because
     /// this file has another format. Blocks.
-    pub(super) fn put_above(self, volume: &Place, frozen: &Place, format: DiskFormat) -> Result<(), WorkerError> {
+    pub(super) fn put_above(self, volume: &PoolFile, frozen: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
         let directory = self.directory.of(volume);
         check_until(self.until, volume)?;
         let (present, kept) = (volume.file_name(format), frozen.file_name(format));
@@ -131,7 +131,7 @@ impl Staged {
 
 impl Directory {
     /// Makes the frozen layer below a volume the file of the volume again, durably. Nobody has written to the volume since.
-    pub(super) fn unfreeze(&self, layer: &Place, volume: &Place, format: DiskFormat) -> Result<(), WorkerError> {
+    pub(super) fn unfreeze(&self, layer: &PoolFile, volume: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
         if format == DiskFormat::Qcow2 {
             return self.replace(layer, volume, format);
         }
@@ -154,7 +154,7 @@ impl Directory {
     }
 
     /// Removes the raw file of a volume that is a frozen layer by now, durably.
-    pub(super) fn remove_raw(&self, volume: &Place) -> Result<(), WorkerError> {
+    pub(super) fn remove_raw(&self, volume: &PoolFile) -> Result<(), WorkerError> {
         let directory = self.of(volume);
         rustix::fs::unlinkat(directory, volume.file_name(DiskFormat::Raw), AtFlags::empty())
             .and_then(|()| rustix::fs::fsync(directory))
@@ -163,7 +163,7 @@ impl Directory {
 }
 
 /// Returns an error if this node may no longer change the file.
-pub(super) fn check_until(until: Option<BootInstant>, place: &Place) -> Result<(), WorkerError> {
+pub(super) fn check_until(until: Option<BootInstant>, place: &PoolFile) -> Result<(), WorkerError> {
     if until.is_none_or(|until| boot_now() < until) { Ok(()) } else { Err(WorkerError::Late(place.clone())) }
 }
 
@@ -178,7 +178,7 @@ pub(super) fn move_anew(from: impl AsFd, name: &str, to: impl AsFd, new: &str) -
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedFile {
     fn drop(&mut self) {
         if self.is_in_place {
             return;

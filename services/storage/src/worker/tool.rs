@@ -6,20 +6,20 @@ use std::{
 };
 
 use acp_base::ByteSize;
-use acp_core_storeplan::Place;
+use acp_core_storeplan::PoolFile;
 use acp_io_process::{Command, ProcessError};
 use acp_wire_model::{image::DiskFormat, volume::Extent};
 use serde::Deserialize;
 
-use super::{WorkerError, staged::Staged};
+use super::{WorkerError, staged::StagedFile};
 
 const PROGRAM: &str = "qemu-img";
 
 /// Creates an empty qcow2 disk of this size in the staged file, optionally with a backing file. The backing file is not opened.
 pub(super) async fn create(
-    staged: &Staged,
+    staged: &StagedFile,
     size: ByteSize,
-    backing: Option<&(Place, DiskFormat)>,
+    backing: Option<&(PoolFile, DiskFormat)>,
 ) -> Result<(), WorkerError> {
     let mut command = Command::new(PROGRAM);
     let target = path(command.inherit(staged.descriptor()?));
@@ -32,7 +32,7 @@ pub(super) async fn create(
 }
 
 /// Creates a file system for a container in the staged file, whose length is already set. Space is allocated only when data is written.
-pub(super) async fn make_files(staged: &Staged) -> Result<(), WorkerError> {
+pub(super) async fn make_files(staged: &StagedFile) -> Result<(), WorkerError> {
     let mut command = Command::new("mkfs.ext4");
     let target = path(command.inherit(staged.descriptor()?));
     let command = command.args(["-q", "-F", "-m", "0", "-E", "lazy_itable_init=1,lazy_journal_init=1"]).arg(target);
@@ -61,14 +61,14 @@ pub(super) enum ResizeError {
 
 /// Output format of a copy.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Packing {
+pub(super) enum OutputFormat {
     /// Disk of this format.
     Disk(DiskFormat),
     /// Compressed qcow2, for read-only images.
     Image,
 }
 
-impl Packing {
+impl OutputFormat {
     const fn arguments(self) -> &'static [&'static str] {
         match self {
             Self::Disk(DiskFormat::Qcow2) => &["-O", "qcow2"],
@@ -81,8 +81,8 @@ impl Packing {
 /// Copies a chain, top layer first, to the staged file. Reports the progress in percent.
 pub(super) async fn convert(
     layers: Vec<(OwnedFd, DiskFormat)>,
-    staged: &Staged,
-    packing: Packing,
+    staged: &StagedFile,
+    packing: OutputFormat,
     limit: Duration,
     mut on_percent: impl FnMut(u32) + Send,
 ) -> Result<(), WorkerError> {
@@ -119,7 +119,7 @@ pub(super) async fn map(
 
 /// Part of a disk, as `qemu-img map` describes it.
 #[derive(Debug, Deserialize)]
-struct Mapped {
+struct MapEntry {
     start: u64,
     length: u64,
     depth: usize,
@@ -127,8 +127,8 @@ struct Mapped {
 }
 
 /// Parses a line, which contains one element of a list.
-fn mapped(line: &str) -> Option<Mapped> {
-    let part: Mapped = serde_json::from_str(line.trim_matches(['[', ']', ',', ' '])).ok()?;
+fn mapped(line: &str) -> Option<MapEntry> {
+    let part: MapEntry = serde_json::from_str(line.trim_matches(['[', ']', ',', ' '])).ok()?;
     part.start.checked_add(part.length).map(|_end| part)
 }
 
@@ -141,7 +141,7 @@ pub(super) async fn commit(layers: Vec<(OwnedFd, DiskFormat)>, limit: Duration) 
 }
 
 /// Checks a qcow2 file. The error [`WorkerError::Damaged`] contains the number of problems.
-pub(super) async fn check(staged: &Staged, limit: Duration) -> Result<(), WorkerError> {
+pub(super) async fn check(staged: &StagedFile, limit: Duration) -> Result<(), WorkerError> {
     let mut command = Command::new(PROGRAM).time_limit(limit);
     let target = path(command.inherit(staged.descriptor()?));
     let run = command.args(["check", "-q", "--output=json", "-f", "qcow2"]).arg(target).run().await;
@@ -158,7 +158,7 @@ pub(super) async fn check(staged: &Staged, limit: Duration) -> Result<(), Worker
 }
 
 /// Repairs the reference counts of a qcow2 file. Returns whether it is free of errors afterwards. Missing data cannot be restored.
-pub(super) async fn repair(staged: &Staged, limit: Duration) -> Result<bool, WorkerError> {
+pub(super) async fn repair(staged: &StagedFile, limit: Duration) -> Result<bool, WorkerError> {
     let run = async |arguments: &[&str]| {
         let mut command = Command::new(PROGRAM).time_limit(limit);
         let target = path(command.inherit(staged.descriptor()?));
@@ -176,7 +176,7 @@ pub(super) async fn repair(staged: &Staged, limit: Duration) -> Result<bool, Wor
 const BEYOND_END: &str = "exceeding the end of the file";
 
 /// Reads the archive of a container image to its end.
-pub(super) async fn check_archive(staged: &Staged, limit: Duration) -> Result<(), WorkerError> {
+pub(super) async fn check_archive(staged: &StagedFile, limit: Duration) -> Result<(), WorkerError> {
     let mut command = Command::new("tar").time_limit(limit);
     let source = path(command.inherit(staged.descriptor()?));
     let run = command.arg("--list").arg(format!("--file={source}")).run_ok().await;
@@ -190,7 +190,7 @@ pub(super) async fn check_archive(staged: &Staged, limit: Duration) -> Result<()
 }
 
 /// Reads the first bytes of the disk in a qcow2 file, or all of it if it is smaller. `bytes` must be a multiple of the sector size.
-pub(super) async fn beginning(staged: &Staged, bytes: usize) -> Result<Vec<u8>, WorkerError> {
+pub(super) async fn beginning(staged: &StagedFile, bytes: usize) -> Result<Vec<u8>, WorkerError> {
     let taken = rustix::fs::memfd_create("beginning", rustix::fs::MemfdFlags::CLOEXEC);
     let taken = taken.map_err(WorkerError::errno("create a temporary file for checking the image"))?;
     let mut command = Command::new(PROGRAM);
@@ -264,7 +264,7 @@ mod tests {
         let line =
             r#"{ "start": 0, "length": 512, "depth": 1, "present": true, "zero": false, "data": true, "offset": 0}"#;
         for line in [format!("[{line},"), format!("{line},"), format!("{line}]")] {
-            assert!(matches!(mapped(&line), Some(Mapped { start: 0, length: 512, depth: 1, zero: false })), "{line}");
+            assert!(matches!(mapped(&line), Some(MapEntry { start: 0, length: 512, depth: 1, zero: false })), "{line}");
         }
         assert!(mapped("[").is_none());
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Name};
-use acp_core_storeplan::{Chain, ChainError, Place, check_expansion, check_size};
+use acp_core_storeplan::{Chain, ChainError, PoolFile, check_expansion, check_size};
 use acp_io_daemon::Sink;
 use acp_io_failpoint::point;
 use acp_wire_api::{
@@ -24,16 +24,16 @@ use super::{
     inventory::{self, Inventory},
     lock,
     shared::Change,
-    staged::Staged,
-    tool::{self, Packing, ResizeError},
+    staged::StagedFile,
+    tool::{self, OutputFormat, ResizeError},
 };
 
 /// Properties of a new volume.
-struct Wanted {
-    place: Place,
+struct NewVolume {
+    place: PoolFile,
     format: DiskFormat,
     size: ByteSize,
-    backing: Option<(Place, DiskFormat)>,
+    backing: Option<(PoolFile, DiskFormat)>,
 }
 
 impl Worker {
@@ -52,7 +52,7 @@ impl Worker {
             return found(&wanted, &inventory, is_systems);
         }
         self.check_space(&directory, None).await?;
-        if let Some((below @ Place::Volume(_), format)) = &wanted.backing {
+        if let Some((below @ PoolFile::Volume(_), format)) = &wanted.backing {
             check_free(&directory, &inventory, below, *format).await?;
         }
         let mut staged = stage(&directory).await?;
@@ -101,7 +101,7 @@ impl Worker {
 
     async fn copy_file(&self, request: &CopyRequest, percent: &AtomicU32) -> Result<FileInfo, WorkerError> {
         let source = inventory::place(&request.source)?;
-        let target = Place::Volume(name(&request.target)?);
+        let target = PoolFile::Volume(name(&request.target)?);
         let directory = self.directory().await?;
         let _using = self.use_files().await?;
         let (layers, format) = {
@@ -118,7 +118,7 @@ impl Worker {
         };
         let staged = stage(&directory).await?;
         let say = |now| percent.store(now, Ordering::Relaxed);
-        tool::convert(layers, &staged, Packing::Disk(format), self.config.copy_limit(), say).await?;
+        tool::convert(layers, &staged, OutputFormat::Disk(format), self.config.copy_limit(), say).await?;
         point("storage-worker.copy.converted")?;
         // Sync before locking the pool, so that other operations do not have to wait.
         let staged = blocking(move || staged.sync().map(|()| staged)).await?;
@@ -128,7 +128,7 @@ impl Worker {
 
     /// Enlarges a volume.
     pub(super) async fn expand(self, request: ExpandRequest) -> Result<FileInfo, WorkerError> {
-        let place = Place::Volume(name(&request.name)?);
+        let place = PoolFile::Volume(name(&request.name)?);
         let _changing = self.change().await?;
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
@@ -152,7 +152,7 @@ impl Worker {
     }
 
     /// Removes a file that is not in use and that no other file depends on. `is_check`: only checks whether it could.
-    pub(super) async fn remove_file(&self, place: &Place, is_check: bool) -> Result<(), WorkerError> {
+    pub(super) async fn remove_file(&self, place: &PoolFile, is_check: bool) -> Result<(), WorkerError> {
         let _changing = self.change().await?;
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
@@ -165,7 +165,7 @@ impl Worker {
         if is_check {
             return Ok(());
         }
-        if let Place::Volume(name) = place {
+        if let PoolFile::Volume(name) = place {
             self.forget_layers(&directory, name).await?;
             self.merging.look();
         }
@@ -176,7 +176,7 @@ impl Worker {
     /// Opens a volume for writing and its backing files for reading. Images are opened for reading.
     pub(super) async fn open(self, request: OpenRequest) -> Result<(OpenReply, Vec<OwnedFd>), WorkerError> {
         let place = inventory::place(&request.file)?;
-        if matches!(place, Place::Image(_)) {
+        if matches!(place, PoolFile::Image(_)) {
             return self.open_image(place).await;
         }
         let _changing = self.change().await?;
@@ -228,7 +228,7 @@ impl Worker {
         Ok((Empty {}, vec![variables.into()]))
     }
 
-    async fn open_image(&self, place: Place) -> Result<(OpenReply, Vec<OwnedFd>), WorkerError> {
+    async fn open_image(&self, place: PoolFile) -> Result<(OpenReply, Vec<OwnedFd>), WorkerError> {
         let directory = self.directory().await?;
         let format = self.inventory(&directory).await?.info(&place)?.format;
         let file = open_file(&directory, &place, format, OFlags::RDONLY).await?;
@@ -241,8 +241,8 @@ impl Worker {
         &self,
         changing: Change,
         directory: &Directory,
-        staged: Staged,
-        place: Place,
+        staged: StagedFile,
+        place: PoolFile,
         format: DiskFormat,
     ) -> Result<FileInfo, WorkerError> {
         let inventory = self.inventory(directory).await?;
@@ -260,7 +260,7 @@ impl Worker {
         info
     }
 
-    async fn look_at(&self, directory: &Directory, place: &Place) -> Result<FileInfo, WorkerError> {
+    async fn look_at(&self, directory: &Directory, place: &PoolFile) -> Result<FileInfo, WorkerError> {
         point("storage-worker.put.durable")?;
         self.inventory(directory).await?.info(place)
     }
@@ -289,9 +289,9 @@ impl Worker {
 /// Minimum interval between progress reports of a long operation.
 pub(super) const PROGRESS_PAUSE: std::time::Duration = std::time::Duration::from_millis(200);
 
-pub(super) async fn stage(directory: &Directory) -> Result<Staged, WorkerError> {
+pub(super) async fn stage(directory: &Directory) -> Result<StagedFile, WorkerError> {
     let directory = directory.clone();
-    let staged = blocking(move || Staged::new(&directory)).await?;
+    let staged = blocking(move || StagedFile::new(&directory)).await?;
     point("storage-worker.stage.made")?;
     Ok(staged)
 }
@@ -300,15 +300,15 @@ pub(super) fn name(text: &str) -> Result<Name, WorkerError> {
     text.parse().map_err(|error| WorkerError::Invalid(format!("{text:?} is not a valid name of a volume: {error}")))
 }
 
-fn wanted(request: &CreateRequest, inventory: &Inventory) -> Result<Wanted, WorkerError> {
+fn wanted(request: &CreateRequest, inventory: &Inventory) -> Result<NewVolume, WorkerError> {
     if request.format == DiskFormat::Oci {
         return Err(WorkerError::Invalid("a volume has the format qcow2 or raw".into()));
     }
-    let place = Place::Volume(name(&request.name)?);
+    let place = PoolFile::Volume(name(&request.name)?);
     let Some(below) = &request.backing else {
         let size = request.size_bytes.ok_or_else(|| WorkerError::Invalid("an empty volume needs a size".into()))?;
         check_size(size)?;
-        return Ok(Wanted { place, format: request.format, size, backing: None });
+        return Ok(NewVolume { place, format: request.format, size, backing: None });
     };
     if request.format != DiskFormat::Qcow2 {
         return Err(WorkerError::Invalid("a linked clone is always of the format qcow2".into()));
@@ -326,11 +326,11 @@ fn wanted(request: &CreateRequest, inventory: &Inventory) -> Result<Wanted, Work
         let text = format!("the base disk has {least}, so the clone cannot have {size}: request {least} or more");
         return Err(WorkerError::Invalid(text));
     }
-    Ok(Wanted { place, format: request.format, size, backing: Some((below, facts.format)) })
+    Ok(NewVolume { place, format: request.format, size, backing: Some((below, facts.format)) })
 }
 
 /// Returns an error if an existing volume does not belong to this disk of the system, now or last.
-async fn check_owner(directory: &Directory, place: &Place, owner: VolumeOwner) -> Result<(), WorkerError> {
+async fn check_owner(directory: &Directory, place: &PoolFile, owner: VolumeOwner) -> Result<(), WorkerError> {
     let (directory, volume) = (directory.clone(), place.clone());
     if blocking(move || directory.owner(&volume)).await? == Some(owner) {
         return Ok(());
@@ -340,7 +340,7 @@ async fn check_owner(directory: &Directory, place: &Place, owner: VolumeOwner) -
 
 /// Returns an existing volume if it has the requested properties. The volume of a system may be larger than requested, because an operator
 /// may have enlarged it, while the spec still contains the original size.
-fn found(wanted: &Wanted, inventory: &Inventory, is_systems: bool) -> Result<FileInfo, WorkerError> {
+fn found(wanted: &NewVolume, inventory: &Inventory, is_systems: bool) -> Result<FileInfo, WorkerError> {
     let info = inventory.info(&wanted.place)?;
     let backing = wanted.backing.as_ref().map(|(below, _)| below);
     let present = info.backing.as_ref().map(inventory::place).transpose()?;
@@ -358,7 +358,7 @@ fn found(wanted: &Wanted, inventory: &Inventory, is_systems: bool) -> Result<Fil
 
 pub(super) async fn open_file(
     directory: &Directory,
-    place: &Place,
+    place: &PoolFile,
     format: DiskFormat,
     access: OFlags,
 ) -> Result<File, WorkerError> {
@@ -379,14 +379,14 @@ pub(super) async fn open_layers(
 
 pub(super) async fn open_for_writing(
     directory: &Directory,
-    place: &Place,
+    place: &PoolFile,
     format: DiskFormat,
 ) -> Result<File, WorkerError> {
     let file = open_file(directory, place, format, OFlags::RDWR).await?;
     if lock::use_for_writing(&file).await? { Ok(file) } else { Err(WorkerError::InUse(place.clone())) }
 }
 
-async fn open_free(directory: &Directory, place: &Place, format: DiskFormat) -> Result<File, WorkerError> {
+async fn open_free(directory: &Directory, place: &PoolFile, format: DiskFormat) -> Result<File, WorkerError> {
     let file = open_file(directory, place, format, OFlags::RDWR).await?;
     if lock::is_in_use(&file).await? { Err(WorkerError::InUse(place.clone())) } else { Ok(file) }
 }
@@ -395,7 +395,7 @@ async fn open_free(directory: &Directory, place: &Place, format: DiskFormat) -> 
 pub(super) async fn check_free(
     directory: &Directory,
     inventory: &Inventory,
-    place: &Place,
+    place: &PoolFile,
     format: DiskFormat,
 ) -> Result<(), WorkerError> {
     let file = open_file(directory, place, format, OFlags::RDONLY).await?;
@@ -405,11 +405,11 @@ pub(super) async fn check_free(
 
 /// Returns whether a running system did not switch to the new file after the last freeze. It still writes to the frozen layer, and the
 /// volume's own file looks unused.
-async fn is_written_below(directory: &Directory, inventory: &Inventory, place: &Place) -> Result<bool, WorkerError> {
+async fn is_written_below(directory: &Directory, inventory: &Inventory, place: &PoolFile) -> Result<bool, WorkerError> {
     let below = inventory.files.get(place).and_then(|facts| facts.backing.as_ref());
-    let Some((layer @ Place::Layer(volume, _), _)) = below else { return Ok(false) };
+    let Some((layer @ PoolFile::Layer(volume, _), _)) = below else { return Ok(false) };
     let facts = inventory.files.get(layer).filter(|facts| facts.problem.is_empty());
-    let Some(facts) = facts.filter(|_| *place == Place::Volume(volume.clone())) else { return Ok(false) };
+    let Some(facts) = facts.filter(|_| *place == PoolFile::Volume(volume.clone())) else { return Ok(false) };
     let frozen = open_file(directory, layer, facts.format, OFlags::RDONLY).await?;
     lock::is_written(&frozen).await
 }
@@ -419,7 +419,7 @@ async fn enlarge(
     format: DiskFormat,
     below: Vec<(OwnedFd, DiskFormat)>,
     size: ByteSize,
-    place: &Place,
+    place: &PoolFile,
 ) -> Result<(), WorkerError> {
     if format == DiskFormat::Raw {
         let grow = move || {

@@ -5,8 +5,8 @@
 use std::{io, time::Duration};
 
 use acp_base::{ByteSize, Failure};
-use acp_core_storeplan::{LayerId, Place, check_size};
-use acp_io_client::Upgraded;
+use acp_core_storeplan::{LayerId, PoolFile, check_size};
+use acp_io_client::UpgradedStream;
 use acp_io_failpoint::point;
 use acp_io_pieces::read_change;
 use acp_io_process::{Output, Process};
@@ -17,13 +17,13 @@ use super::{
     Worker, WorkerError, blocking,
     directory::Directory,
     nbd::{self, Disk},
-    reading::Reading,
-    send::Sending,
-    staged::Staged,
+    reading::ReadGuard,
+    send::TransferFuture,
+    staged::StagedFile,
     tool,
     volume::{self, open_layers, stage},
 };
-use crate::jobs::say_end;
+use crate::jobs::send_result;
 
 /// Maximum time that the sender may send nothing, for example because its repository does not respond.
 const SILENCE_MAX: Duration = Duration::from_secs(900);
@@ -39,15 +39,15 @@ const SPACE_EVERY_BYTES: u64 = 64 << 20;
 struct NewLayer {
     worker: Worker,
     directory: Directory,
-    place: Place,
+    place: PoolFile,
     label: Label,
     size: ByteSize,
     /// Layer on which the new one is based.
-    below: Option<Place>,
-    staged: Staged,
+    below: Option<PoolFile>,
+    staged: StagedFile,
     disk: Disk,
     server: Process,
-    _below_is_kept: Reading,
+    _below_is_kept: ReadGuard,
 }
 
 impl Worker {
@@ -55,12 +55,12 @@ impl Worker {
     pub(super) async fn write_layer(
         self,
         request: WriteLayerRequest,
-    ) -> Result<(Empty, impl FnOnce(Upgraded) -> Sending + Send), WorkerError> {
+    ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> TransferFuture + Send), WorkerError> {
         let layer = self.begin_layer(request).await?;
-        let rest = move |mut stream: Upgraded| -> Sending {
+        let rest = move |mut stream: UpgradedStream| -> TransferFuture {
             Box::pin(async move {
                 let written = layer.write(&mut stream).await;
-                say_end(written.map_err(Failure::from), stream).await;
+                send_result(written.map_err(Failure::from), stream).await;
             })
         };
         Ok((Empty {}, rest))
@@ -99,7 +99,7 @@ impl Worker {
         }
         let (server, connection) = nbd::serve(layers, nbd::WRITE, &self.context.paths.state, WRITE_MAX).await?;
         let disk = Disk::open(connection).await.map_err(failed)?;
-        let place = Place::Layer(volume, LayerId(layer));
+        let place = PoolFile::Layer(volume, LayerId(layer));
         Ok(NewLayer {
             worker: self,
             directory,
@@ -117,7 +117,7 @@ impl Worker {
 
 impl NewLayer {
     /// Receives all changes, and moves the layer into place.
-    async fn write(mut self, stream: &mut Upgraded) -> Result<(), WorkerError> {
+    async fn write(mut self, stream: &mut UpgradedStream) -> Result<(), WorkerError> {
         let (mut data, mut written, mut next_check) = (Vec::new(), 0, SPACE_EVERY_BYTES);
         loop {
             let change = read_change(&mut *stream, &mut data, SILENCE_MAX).await.map_err(|error| {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure, Uid};
-use acp_io_pieces::{Broken, ChangeHeader, deliver};
+use acp_io_pieces::{ChangeHeader, TransferError, deliver};
 use acp_wire_api::{
     storage::{
         ListLayers, ListLayersRequest, NameSnapshot, NameSnapshotRequest, OpenLayerReply, SetBase, SetBaseRequest,
@@ -202,7 +202,7 @@ async fn restore(disk: &Disk, number: usize, backing: Option<usize>, lacks_end: 
             to.write_all(&ChangeHeader::END.to_bytes()).await?;
             to.flush().await
         };
-        write.await.map_err(Broken::Sender)
+        write.await.map_err(TransferError::Sender)
     });
     let said = sent.await.map_err(|error| Failure::unavailable(error.to_string()))?;
     WriteVolumeEnd::read(&said)

@@ -5,11 +5,11 @@ use std::{
     io::{self, BufRead as _, BufReader, Seek as _, SeekFrom},
 };
 
-use super::{Segment, Stored, bounds};
+use super::{Segment, StoredMessage, bounds};
 
 /// Position of a reader in the queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Cursor {
     /// Number of the next message.
     pub(crate) next: u64,
     /// First number of the file that contains the next message, and the offset in that file. If the file has changed,
@@ -18,7 +18,7 @@ pub(crate) struct Place {
     offset: u64,
 }
 
-impl Place {
+impl Cursor {
     /// Creates the position before the message with this number.
     pub(crate) const fn at(next: u64) -> Self {
         Self { next, segment: 0, offset: 0 }
@@ -29,21 +29,21 @@ impl Place {
 #[derive(Debug, Default)]
 pub(crate) struct Page {
     /// Messages with their numbers.
-    pub(crate) messages: Vec<(u64, Stored)>,
+    pub(crate) messages: Vec<(u64, StoredMessage)>,
     /// Number of messages that were deleted from the queue before they were read.
     pub(crate) missed: u64,
 }
 
 /// Reads messages from a position on and advances it. Returns at most `count` messages and about `bytes_max` bytes,
 /// from one file. Returns no messages at the end of the queue.
-pub(crate) fn read(segments: &[Segment], place: &mut Place, count: usize, bytes_max: u64) -> io::Result<Page> {
+pub(crate) fn read(segments: &[Segment], place: &mut Cursor, count: usize, bytes_max: u64) -> io::Result<Page> {
     let mut page = Page::default();
     // After the queue was deleted, the numbers start again.
     place.next = place.next.min(bounds(segments).1);
     let Some(segment) = segments.iter().find(|segment| place.next < segment.end) else { return Ok(page) };
     if place.next < segment.first {
         page.missed = segment.first - place.next;
-        *place = Place::at(segment.first);
+        *place = Cursor::at(segment.first);
     }
     let mut skipped = 0;
     if place.segment != segment.first || place.offset == 0 {
@@ -51,9 +51,9 @@ pub(crate) fn read(segments: &[Segment], place: &mut Place, count: usize, bytes_
         (place.segment, place.offset) = (segment.first, 0);
     }
     // The file has just been deleted by the writer, or an operator has deleted or emptied it.
-    let lose_rest = |mut page: Page, place: &mut Place| {
+    let lose_rest = |mut page: Page, place: &mut Cursor| {
         page.missed += segment.end - place.next;
-        *place = Place::at(segment.end);
+        *place = Cursor::at(segment.end);
         Ok(page)
     };
     let mut file = match File::open(&segment.path) {

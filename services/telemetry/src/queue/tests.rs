@@ -17,7 +17,7 @@ fn message(number: u64) -> Message {
 }
 
 /// Reads everything from a place to the end.
-fn rest(segments: &watch::Receiver<Segments>, place: &mut Place) -> Page {
+fn rest(segments: &watch::Receiver<Segments>, place: &mut Cursor) -> Page {
     let mut all = Page::default();
     loop {
         let page = read(&segments.borrow(), place, 7, u64::MAX).expect("readable");
@@ -43,7 +43,7 @@ fn what_is_appended_is_read_in_order_also_after_a_crash() {
     fs::write(&path, text).expect("room");
     let (mut again, seen_again) = Queue::open(directory.path(), Config::default(), NOW).expect("mended");
     again.append(6, NOW, &[message(3)]).expect("room");
-    let read = rest(&seen_again, &mut Place::at(1));
+    let read = rest(&seen_again, &mut Cursor::at(1));
     let numbers: Vec<_> = read.messages.iter().map(|(number, stored)| (*number, stored.message.sequence)).collect();
     assert_eq!((numbers, read.missed), (vec![(2, Some(2)), (3, Some(3))], 1));
     assert_eq!(bounds(&seen.borrow()), (1, 3));
@@ -54,7 +54,7 @@ fn the_oldest_goes_and_is_counted_for_those_who_have_not_read_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let config = Config { queue_bytes_max: 1 << 20, ..Config::default() };
     let (mut queue, seen) = Queue::open(directory.path(), config, NOW).expect("new");
-    let (mut slow, mut quick) = (Place::at(1), Place::at(1));
+    let (mut slow, mut quick) = (Cursor::at(1), Cursor::at(1));
     let (mut read, total) = (0, 2_000);
     for first in (1..=total).step_by(20) {
         queue.append(first, NOW, &(first..first + 20).map(message).collect::<Vec<_>>()).expect("room");
@@ -88,7 +88,7 @@ fn files_that_somebody_has_removed_to_make_room_hold_up_nobody() {
     let [first, _, middle, .., emptied, last] = files.as_slice() else { panic!("{files:?}") };
     [first, middle, last].into_iter().for_each(|file| fs::remove_file(file).expect("it is there"));
     fs::write(emptied, "").expect("it is there");
-    let mut place = Place::at(1);
+    let mut place = Cursor::at(1);
     let mut read_on = || {
         let (mut numbers, mut missed) = (Vec::new(), 0);
         while place.next < bounds(&seen.borrow()).1 {

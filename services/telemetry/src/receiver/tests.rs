@@ -30,7 +30,7 @@ async fn hand_over(bodies: &[Value], answer: fn(&[Message]) -> Result<(), Failur
     let (target, all) = (Target::Played(answer), progress.clone());
     let report = Report::new(Reporter::new(context.client.clone(), 1), Arc::clone(&pipeline));
     let receiver = Receiver { pipeline, target, segments, progress, report, fresh: 1, ends_idle: false };
-    let mut batch = Batch { messages: Vec::new(), ahead: Place::at(1), missed: 0 };
+    let mut batch = Batch { messages: Vec::new(), ahead: Cursor::at(1), missed: 0 };
     // Calls `fill` twice, as when more messages arrive while a batch is collected.
     receiver.fill(&mut batch).await;
     receiver.fill(&mut batch).await;

@@ -16,7 +16,7 @@ const LINES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 512 << 10;
 
 #[derive(Debug, Default)]
-struct Held {
+struct OutputState {
     lines: VecDeque<Line>,
     bytes: usize,
     last: u64,
@@ -30,7 +30,7 @@ struct Held {
 /// Output and state of a program. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Output {
-    held: Arc<Mutex<Held>>,
+    held: Arc<Mutex<OutputState>>,
     more: Arc<Notify>,
     room: Arc<Notify>,
 }
@@ -68,7 +68,7 @@ impl Output {
     }
 
     /// Sets the state of the program.
-    pub(super) fn say(&self, state: PipelineState, reason: impl Into<String>) {
+    pub(super) fn set_state(&self, state: PipelineState, reason: impl Into<String>) {
         let mut held = self.held.lock();
         (held.state, held.reason) = (state, reason.into());
         self.more.notify_one();
@@ -133,7 +133,7 @@ mod tests {
         assert!(timeout(Duration::from_millis(20), output.kept()).await.is_err(), "one is only here");
         assert_eq!(output.fetch(2, Duration::ZERO).await.lines, []);
         output.kept().await;
-        output.say(PipelineState::Failed, "why");
+        output.set_state(PipelineState::Failed, "why");
         assert_eq!(output.fetch(2, WAIT).await.reason, "why");
         for _ in 0..LINES_MAX {
             output.push(String::new()).await;

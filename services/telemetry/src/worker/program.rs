@@ -42,7 +42,7 @@ const PROOF: Duration = Duration::from_secs(5);
 
 /// Result of a run.
 #[derive(Debug, PartialEq, Eq)]
-enum Ended {
+enum RunOutcome {
     Well,
     /// The program does not support the version of the format.
     Stranger,
@@ -58,7 +58,7 @@ pub(super) async fn keep(mut seen: watch::Receiver<Option<Work>>, output: Output
         let running = async {
             match &work {
                 Some(work) if work.asked.spec.run.is_some() && is_kept(work) => run_on(work, &output).await,
-                Some(_) => output.say(PipelineState::Idle, ""),
+                Some(_) => output.set_state(PipelineState::Idle, ""),
                 None => {}
             }
             std::future::pending::<()>().await;
@@ -83,14 +83,14 @@ async fn run_on(work: &Work, output: &Output) {
     loop {
         let begun = Instant::now();
         let ended = watch_run(work, output, every.is_some(), failures > 0).await;
-        let is_bad = ended != Ended::Well;
+        let is_bad = ended != RunOutcome::Well;
         failures = if is_bad { failures + 1 } else { 0 };
         let reason = match ended {
-            Ended::Well => String::new(),
-            Ended::Stranger => {
-                return output.say(PipelineState::Failed, format!("its program ended with {UNKNOWN_CONTRACT}: it does not know messages of version {CONTRACT}; it is not run again"));
+            RunOutcome::Well => String::new(),
+            RunOutcome::Stranger => {
+                return output.set_state(PipelineState::Failed, format!("its program ended with {UNKNOWN_CONTRACT}: it does not know messages of version {CONTRACT}; it is not run again"));
             }
-            Ended::Badly(reason) => reason,
+            RunOutcome::Badly(reason) => reason,
         };
         let is_over = match spec.restart {
             Restart::Always => false,
@@ -101,9 +101,9 @@ async fn run_on(work: &Work, output: &Output) {
         if is_over || is_given_up {
             let left =
                 if is_given_up { format!("{reason}; after {failures} failures it is not run again") } else { reason };
-            return output.say(if is_bad { PipelineState::Failed } else { PipelineState::Done }, left);
+            return output.set_state(if is_bad { PipelineState::Failed } else { PipelineState::Done }, left);
         }
-        output.say(if is_bad { PipelineState::Failed } else { PipelineState::Idle }, reason);
+        output.set_state(if is_bad { PipelineState::Failed } else { PipelineState::Idle }, reason);
         match every {
             // If a run takes longer than the period, the next one starts immediately. Missed runs are not repeated.
             Some(every) => tokio::time::sleep_until(begun + every).await,
@@ -118,26 +118,26 @@ async fn run_on(work: &Work, output: &Output) {
 
 /// Runs the program once. After a failure, it is reported as running only after [`PROOF`]. Otherwise the reason of the
 /// failure would appear and disappear repeatedly.
-async fn watch_run(work: &Work, output: &Output, is_timed: bool, has_failed: bool) -> Ended {
+async fn watch_run(work: &Work, output: &Output, is_timed: bool, has_failed: bool) -> RunOutcome {
     let mut running = std::pin::pin!(run(work, output));
     if has_failed && let Ok(ended) = timeout(PROOF, running.as_mut()).await {
         return ended;
     }
-    output.say(if is_timed { PipelineState::Idle } else { PipelineState::Running }, "");
+    output.set_state(if is_timed { PipelineState::Idle } else { PipelineState::Running }, "");
     running.await
 }
 
-async fn run(work: &Work, output: &Output) -> Ended {
+async fn run(work: &Work, output: &Output) -> RunOutcome {
     output.count_run();
     let run = async {
         let process = command(work).log_errors().time_limit(limit(&work.asked.spec)).start()?;
         lines(process, work, output).await
     };
     match run.await {
-        Ok(finished) if finished.status.success() => Ended::Well,
-        Ok(finished) if finished.status.code() == Some(UNKNOWN_CONTRACT) => Ended::Stranger,
-        Ok(finished) => Ended::Badly(format!("its program ended with {}; its log says more", finished.status)),
-        Err(error) => Ended::Badly(in_words(&error)),
+        Ok(finished) if finished.status.success() => RunOutcome::Well,
+        Ok(finished) if finished.status.code() == Some(UNKNOWN_CONTRACT) => RunOutcome::Stranger,
+        Ok(finished) => RunOutcome::Badly(format!("its program ended with {}; its log says more", finished.status)),
+        Err(error) => RunOutcome::Badly(in_words(&error)),
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) struct Log {
 
 /// Result of [`Log::trim`].
 #[derive(Debug)]
-pub(super) struct Trimmed {
+pub(super) struct TrimResult {
     /// Number of bytes that the log contained.
     pub bytes: u64,
     /// Bytes that had not been read yet.
@@ -75,7 +75,7 @@ impl Log {
 
     /// Moves the content of the log to `console.log.1`, replacing that file, and stores the new base. Blocks the
     /// thread.
-    pub(super) fn trim(&self, base: u64, read_up_to: u64) -> io::Result<Trimmed> {
+    pub(super) fn trim(&self, base: u64, read_up_to: u64) -> io::Result<TrimResult> {
         let mut log = OpenOptions::new().read(true).write(true).open(&self.path)?;
         let mut copy =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(self.beside("1.new"))?;
@@ -92,7 +92,7 @@ impl Log {
         copy.seek(SeekFrom::Start(read_up_to))?;
         copy.read_to_end(&mut unread)?;
         copy.flush()?;
-        Ok(Trimmed { bytes, unread })
+        Ok(TrimResult { bytes, unread })
     }
 
     fn beside(&self, extension: &str) -> PathBuf {

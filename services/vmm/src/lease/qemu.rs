@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use acp_io_unit::{Process, record::Started};
+use acp_io_unit::{Process, record::StartRecord};
 use rustix::process::Signal;
 
 /// The unit of QEMU.
@@ -21,8 +21,8 @@ impl Qemu {
     }
 
     /// Returns the process that runs or ran last; `None` if none was recorded.
-    pub(crate) fn started(&self) -> Option<Started> {
-        Started::read(&self.unit)
+    pub(crate) fn started(&self) -> Option<StartRecord> {
+        StartRecord::read(&self.unit)
     }
 
     /// Kills QEMU. Returns `false` if its process is unknown. The vmm runs as QEMU's user, so it needs no privilege.

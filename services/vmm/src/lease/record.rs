@@ -30,11 +30,11 @@ struct Record {
 
 /// File that stores the lease deadlines.
 #[derive(Debug)]
-pub(crate) struct Keep {
+pub(crate) struct DeadlineFile {
     path: PathBuf,
 }
 
-impl Keep {
+impl DeadlineFile {
     pub(crate) fn new(state: &Path) -> Self {
         Self { path: state.join("lease.json") }
     }

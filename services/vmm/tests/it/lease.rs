@@ -5,7 +5,7 @@ use std::{os::unix::process::ExitStatusExt, path::Path};
 use acp_base::{Code, Failure};
 use acp_core_lease::Timing;
 use acp_io_daemon::boot_now;
-use acp_io_unit::{procfs, record::Started};
+use acp_io_unit::{procfs, record::StartRecord};
 use acp_wire_api::{
     Empty,
     vmm::{ExtendLease, ExtendLeaseRequest, MachineState, MachineStatus, Resume},
@@ -198,7 +198,7 @@ fn record(folder: &Path, pid: u32) {
     std::fs::create_dir_all(&unit).expect("a folder");
     let start = procfs::start_time(pid).expect("it runs");
     let boot = procfs::boot_id().expect("a boot");
-    Started { pid, start, shim_pid: pid, shim_start: start, boot }.write(&unit).expect("written");
+    StartRecord { pid, start, shim_pid: pid, shim_start: start, boot }.write(&unit).expect("written");
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use acp_io_client::{Client, Replies, ServiceClient, Upgraded};
+use acp_io_client::{Client, Replies, ServiceClient, UpgradedStream};
 use acp_io_daemon::{Context, Daemon};
 use acp_vmm::{Vmm, config::Config};
 use acp_wire_api::vmm::{AttachConsole, AttachConsoleReply, AttachConsoleRequest, MachineState, MachineStatus, Watch};
@@ -89,7 +89,7 @@ impl Machine {
 
 /// Client of the console.
 pub(crate) struct Screen {
-    io: Upgraded,
+    io: UpgradedStream,
     pub(crate) seen: String,
 }
 

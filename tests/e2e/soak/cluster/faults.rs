@@ -87,14 +87,14 @@ impl Fault {
 }
 
 /// Failure with the affected component; `None` if there was nothing to affect.
-pub(super) struct Strike {
+pub(super) struct InjectedFault {
     pub(super) kind: &'static str,
     pub(super) hit: Option<String>,
 }
 
 /// Current failures, with the time of their end.
 #[derive(Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct ActiveFaults {
     units: Vec<(Instant, Identity)>,
     frozen: Vec<(Instant, usize)>,
     off: Vec<(Instant, usize)>,
@@ -110,13 +110,13 @@ fn time(random: &mut Random, bounds: [u64; 2]) -> Duration {
     Duration::from_millis(between(random, bounds))
 }
 
-impl Standing {
+impl ActiveFaults {
     /// Selects the next failure and causes it.
-    pub(super) fn strike(&mut self, soak: &Soak<'_>, random: &mut Random) -> Result<Strike> {
+    pub(super) fn strike(&mut self, soak: &Soak<'_>, random: &mut Random) -> Result<InjectedFault> {
         let fault = random.weighed(&WEIGHTS).context("there are faults")?;
         let at = *random.pick(&NODES).context("there are nodes")?;
         let hit = self.hit(fault, at, soak, random).with_context(|| format!("{fault:?} of n{at}"))?;
-        Ok(Strike { kind: fault.called(), hit })
+        Ok(InjectedFault { kind: fault.called(), hit })
     }
 
     fn hit(&mut self, fault: Fault, at: usize, soak: &Soak<'_>, random: &mut Random) -> Result<Option<String>> {

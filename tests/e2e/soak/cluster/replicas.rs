@@ -27,7 +27,7 @@ const TOLD_MAX: usize = 12;
 
 /// Slot of an object according to a node.
 #[derive(Clone, Debug, PartialEq)]
-struct Said {
+struct ObservedSlot {
     /// Content of the slot. Measurements change all the time, so only their existence is compared.
     what: Value,
     age: Duration,
@@ -38,22 +38,23 @@ type Key = [String; 4];
 
 /// State of a node with the time of the query.
 #[derive(Debug)]
-struct Shown {
+struct ReplicaView {
     at: Instant,
     /// Declared and reported objects without their slots.
     objects: BTreeMap<[String; 2], Value>,
-    said: BTreeMap<Key, Said>,
+    said: BTreeMap<Key, ObservedSlot>,
 }
 
 /// Returns the differences between the nodes, each as a sentence.
 pub(super) fn differences(five: &Five) -> Result<Vec<String>> {
     let layout = |number: usize| &five.member(number).layout;
-    let before: Vec<Shown> = NODES.iter().map(|number| shown(layout(*number))).collect::<Result<_>>()?;
-    let after: Vec<Shown> = NODES.iter().map(|number| shown(layout(*number))).collect::<Result<_>>()?;
+    let before: Vec<ReplicaView> = NODES.iter().map(|number| shown(layout(*number))).collect::<Result<_>>()?;
+    let after: Vec<ReplicaView> = NODES.iter().map(|number| shown(layout(*number))).collect::<Result<_>>()?;
     let mut wrong = Vec::new();
     for (place, number) in NODES.iter().enumerate().skip(1) {
         wrong.extend(compare(&format!("n{number}"), &before[0].objects, &before[place].objects));
-        let what = |shown: &Shown| shown.said.iter().map(|(key, said)| (key.clone(), said.what.clone())).collect();
+        let what =
+            |shown: &ReplicaView| shown.said.iter().map(|(key, said)| (key.clone(), said.what.clone())).collect();
         let (first, other): (BTreeMap<Key, Value>, BTreeMap<Key, Value>) = (what(&before[0]), what(&before[place]));
         wrong.extend(compare(&format!("n{number}"), &first, &other));
     }
@@ -77,10 +78,15 @@ pub(super) fn differences(five: &Five) -> Result<Vec<String>> {
 
 /// Checks the age of a slot on another node. It is compared with the age on the reporter's node before and after that
 /// query.
-fn lie(at: Instant, said: &Said, younger: Duration, [first, last]: [(&Shown, Option<&Said>); 2]) -> Option<String> {
+fn lie(
+    at: Instant,
+    said: &ObservedSlot,
+    younger: Duration,
+    [first, last]: [(&ReplicaView, Option<&ObservedSlot>); 2],
+) -> Option<String> {
     let (before, after) = (first.1?, last.1?);
     // Time of the report, computed from both queries. There may have been a new report in between.
-    let since = |shown: &Shown, said: &Said| shown.at.checked_sub(said.age);
+    let since = |shown: &ReplicaView, said: &ObservedSlot| shown.at.checked_sub(said.age);
     let (earliest, latest) = (since(first.0, before)?, since(last.0, after)?);
     let heard = at.checked_sub(said.age)?;
     if heard > latest + younger {
@@ -107,11 +113,11 @@ fn compare<K: Ord + std::fmt::Debug>(
         .collect()
 }
 
-fn shown(layout: &Layout) -> Result<Shown> {
+fn shown(layout: &Layout) -> Result<ReplicaView> {
     let mut conversation = Conversation::open(&layout.socket("cluster"))?;
     let asked = json!({ "here": false });
     conversation.send(&json!({ "method": "acp.cluster.List", "parameters": asked, "more": true }))?;
-    let mut shown = Shown { at: Instant::now(), objects: BTreeMap::new(), said: BTreeMap::new() };
+    let mut shown = ReplicaView { at: Instant::now(), objects: BTreeMap::new(), said: BTreeMap::new() };
     for _batch in 0..BATCHES_MAX {
         let mut reply = conversation.receive()?.context("the list ended early")?;
         let objects = reply["parameters"]["objects"].as_array_mut().context("a list without objects")?;
@@ -126,7 +132,7 @@ fn shown(layout: &Layout) -> Result<Shown> {
     bail!("more than {BATCHES_MAX} batches of objects")
 }
 
-impl Shown {
+impl ReplicaView {
     fn take(&mut self, mut object: Value) -> Result<()> {
         let slots = object["slots"].take();
         let text = |key: &str| object[key].as_str().unwrap_or_default().to_owned();
@@ -136,7 +142,7 @@ impl Shown {
             let facet = said("facet");
             let what = if facet == "stats" { json!(true) } else { json!([slot["incarnation"], slot["data"]]) };
             let age = Duration::from_millis(slot["age_ms"].as_u64().context("an age")?);
-            self.said.insert([kind.clone(), uid.clone(), said("reporter"), facet], Said { what, age });
+            self.said.insert([kind.clone(), uid.clone(), said("reporter"), facet], ObservedSlot { what, age });
         }
         self.objects.insert([kind, uid], object);
         Ok(())

@@ -6,7 +6,7 @@ use acp_dev_testkit::objects;
 use anyhow::{Context as _, Result};
 use serde_json::json;
 
-use super::{super::look::Seen, specs};
+use super::{super::look::ObservedObject, specs};
 use crate::{
     quorum::{Five, five::HOST},
     world::World,
@@ -68,13 +68,13 @@ pub(super) fn delete_pool(five: &Five, number: usize, name: &str) -> Result<()> 
 }
 
 /// Returns the objects that are on a node, without the specs of this soak test, which have no effect on a host.
-pub(super) fn at_home(objects: Vec<Seen>, number: usize) -> Vec<Seen> {
+pub(super) fn at_home(objects: Vec<ObservedObject>, number: usize) -> Vec<ObservedObject> {
     let own = format!("n{number}");
-    let is_here = |seen: &Seen| {
+    let is_here = |seen: &ObservedObject| {
         let nodes = seen.spec["nodes"].as_array();
         seen.spec["node"].as_str().is_none_or(|node| node == own)
             && nodes.is_none_or(|nodes| nodes.iter().any(|node| *node == own))
     };
-    let is_ours = |seen: &Seen| is_here(seen) && !specs::is_one(&seen.name);
+    let is_ours = |seen: &ObservedObject| is_here(seen) && !specs::is_one(&seen.name);
     objects.into_iter().filter(is_ours).collect()
 }

@@ -49,7 +49,7 @@ pub(super) fn is_one(name: &str) -> bool {
 
 /// Known state of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Known {
+enum ExpectedState {
     Absent,
     Present {
         uid: String,
@@ -67,7 +67,7 @@ enum Known {
 #[derive(Debug)]
 struct Spec {
     name: String,
-    known: Known,
+    known: ExpectedState,
 }
 
 /// Specs of all clients.
@@ -78,9 +78,9 @@ pub(super) struct Specs {
 }
 
 /// Answer with its data, or an error.
-type Ended = Result<Value, Answer>;
+type CallResult = Result<Value, Answer>;
 
-fn call(five: &Five, node: usize, method: &str, parameters: &Value) -> Ended {
+fn call(five: &Five, node: usize, method: &str, parameters: &Value) -> CallResult {
     let lost = |error: anyhow::Error| Answer::Failed {
         code: "Unavailable".to_owned(),
         message: format!("{error:#}"),
@@ -113,19 +113,19 @@ impl Spec {
     /// Returns the contradiction if this was found while no operation was active.
     fn contradiction(&self, seen: Option<&(String, u64)>) -> Option<String> {
         let fits = match (&self.known, seen) {
-            (Known::Absent, seen) => seen.is_none(),
-            (Known::Present { uid, value }, Some(seen)) => (uid, value) == (&seen.0, &seen.1),
-            (Known::Present { .. }, None) => false,
-            (Known::Unclear { may_be_away, .. }, None) => *may_be_away,
-            (Known::Unclear { values, .. }, Some((_, value))) => values.contains(value),
+            (ExpectedState::Absent, seen) => seen.is_none(),
+            (ExpectedState::Present { uid, value }, Some(seen)) => (uid, value) == (&seen.0, &seen.1),
+            (ExpectedState::Present { .. }, None) => false,
+            (ExpectedState::Unclear { may_be_away, .. }, None) => *may_be_away,
+            (ExpectedState::Unclear { values, .. }, Some((_, value))) => values.contains(value),
         };
         (!fits).then(|| format!("{} is known as {:?} and found as {seen:?}", self.name, self.known))
     }
 
     fn learn(&mut self, seen: Option<(String, u64)>) {
         self.known = match seen {
-            None => Known::Absent,
-            Some((uid, value)) => Known::Present { uid, value },
+            None => ExpectedState::Absent,
+            Some((uid, value)) => ExpectedState::Present { uid, value },
         };
     }
 
@@ -133,13 +133,13 @@ impl Spec {
     fn doubt(&mut self, value: Option<u64>) {
         let mut values: BTreeSet<u64> = value.into_iter().collect();
         let may_be_away = match &self.known {
-            Known::Present { value: before, .. } => {
+            ExpectedState::Present { value: before, .. } => {
                 values.insert(*before);
                 value.is_none()
             }
-            Known::Absent | Known::Unclear { .. } => true,
+            ExpectedState::Absent | ExpectedState::Unclear { .. } => true,
         };
-        self.known = Known::Unclear { since: Instant::now(), values, may_be_away };
+        self.known = ExpectedState::Unclear { since: Instant::now(), values, may_be_away };
     }
 }
 
@@ -147,8 +147,10 @@ impl Specs {
     /// Creates the pool. There are no objects yet.
     pub(super) fn declare(five: &Five) -> Result<Self> {
         objects::ensure(&five.member(1).layout, "pool", POOL, &["pool", "create", POOL])?;
-        let spec =
-            |client: usize, number: usize| Spec { name: format!("{PREFIX}{client}-{number}"), known: Known::Absent };
+        let spec = |client: usize, number: usize| Spec {
+            name: format!("{PREFIX}{client}-{number}"),
+            known: ExpectedState::Absent,
+        };
         let client = |client: usize| Mutex::new((0..OBJECTS).map(|number| spec(client, number)).collect());
         Ok(Self { clients: (0..CLIENTS).map(client).collect(), values: AtomicU64::new(0) })
     }
@@ -174,12 +176,12 @@ impl Specs {
         let began = Instant::now();
         let before = spec.known.clone();
         let (called, answer) = match &before {
-            Known::Unclear { since, .. } if since.elapsed() < REST => return Ok(()),
-            Known::Unclear { .. } => ("spec look", self.read(five, node, spec)?),
-            Known::Absent => ("spec create", self.create(five, node, spec)?),
-            Known::Present { .. } if choice < 3 => ("spec read", self.read(five, node, spec)?),
-            Known::Present { uid, .. } if choice < 8 => ("spec update", self.update(five, node, spec, uid)?),
-            Known::Present { uid, .. } => ("spec delete", delete(five, node, spec, uid)?),
+            ExpectedState::Unclear { since, .. } if since.elapsed() < REST => return Ok(()),
+            ExpectedState::Unclear { .. } => ("spec look", self.read(five, node, spec)?),
+            ExpectedState::Absent => ("spec create", self.create(five, node, spec)?),
+            ExpectedState::Present { .. } if choice < 3 => ("spec read", self.read(five, node, spec)?),
+            ExpectedState::Present { uid, .. } if choice < 8 => ("spec update", self.update(five, node, spec, uid)?),
+            ExpectedState::Present { uid, .. } => ("spec delete", delete(five, node, spec, uid)?),
         };
         let end = match &answer {
             Answer::Done => "ok",
@@ -259,7 +261,7 @@ impl Specs {
         for client in &self.clients {
             for spec in client.lock().iter_mut() {
                 // A recent request may still be executed.
-                if matches!(&spec.known, Known::Unclear { since, .. } if since.elapsed() >= REST) {
+                if matches!(&spec.known, ExpectedState::Unclear { since, .. } if since.elapsed() >= REST) {
                     spec.learn(seen.iter().find(|(name, _)| *name == spec.name).map(|(_, found)| found.clone()));
                 }
             }

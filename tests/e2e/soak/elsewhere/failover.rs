@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::{COUNT_LIMIT, bystander, counts_beyond, program};
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     nodes::last_tick,
     soak::{random::Random, records},
     world::{LIMIT, World},
@@ -45,7 +45,7 @@ enum Victim {
 /// Current guest.
 struct Guest {
     name: String,
-    home: At,
+    home: NodeId,
     /// Number of failovers.
     starts: usize,
 }
@@ -63,7 +63,7 @@ pub(super) fn run(cluster: &Cluster, rounds: u64, random: &mut Random) -> Result
         let victim = match random.weighed(&VICTIMS).unwrap_or(Victim::Home) {
             Victim::Home => guest.home,
             Victim::Leader => cluster.leader()?,
-            Victim::Any => *random.pick(&At::ALL).context("there are nodes")?,
+            Victim::Any => *random.pick(&NodeId::ALL).context("there are nodes")?,
         };
         let is_silent = random.below(2) == 0;
         let what = format!("{} {}", victim.name(), if is_silent { "falls silent" } else { "loses its power" });
@@ -89,10 +89,10 @@ fn share(cluster: &Cluster) -> Result<PathBuf> {
     let directory = cluster.scratch(POOL)?;
     fs::set_permissions(&directory, fs::Permissions::from_mode(0o777))?;
     let path = directory.to_str().context("a path of this test is UTF-8")?;
-    cluster.run(At::N1, &["pool", "create", POOL, "--source", path, "--shared"])?;
+    cluster.run(NodeId::N1, &["pool", "create", POOL, "--source", path, "--shared"])?;
     let image = fs::canonicalize(World::image_path())?;
     let image = image.to_str().context("the image's path is no UTF-8")?;
-    cluster.run(At::N1, &["image", "import", "demo-nas", image, "--pool", POOL])?;
+    cluster.run(NodeId::N1, &["image", "import", "demo-nas", image, "--pool", POOL])?;
     Ok(directory)
 }
 
@@ -100,19 +100,19 @@ fn begin(cluster: &Cluster, number: u64) -> Result<Guest> {
     let (name, program) = (format!("phoenix-{number}"), program(cluster)?);
     let disks = ["--disk", "root,image=demo-nas,pool=nas", "--disk", "data,size=8MiB,pool=nas"];
     let create = ["system", "create", &name, "--on", "n2", "--floating", "--user-data", &program];
-    cluster.run(At::N1, &[&create[..], &disks].concat())?;
-    cluster.run(At::N1, &["system", "start", &name])?;
-    counts_beyond(cluster, At::N2, &name, 5)?;
-    Ok(Guest { name, home: At::N2, starts: 0 })
+    cluster.run(NodeId::N1, &[&create[..], &disks].concat())?;
+    cluster.run(NodeId::N1, &["system", "start", &name])?;
+    counts_beyond(cluster, NodeId::N2, &name, 5)?;
+    Ok(Guest { name, home: NodeId::N2, starts: 0 })
 }
 
 /// Makes a node fail. If it was the guest's node, returns the time until the guest ran elsewhere.
-fn strike(cluster: &Cluster, guest: &mut Guest, victim: At, is_silent: bool) -> Result<Option<Duration>> {
+fn strike(cluster: &Cluster, guest: &mut Guest, victim: NodeId, is_silent: bool) -> Result<Option<Duration>> {
     let (name, old) = (guest.name.clone(), guest.home);
     let before = last_tick(cluster, old, &name)?;
     let since = Instant::now();
     if is_silent {
-        let others: Vec<_> = At::ALL.into_iter().filter(|at| *at != victim).map(At::name).collect();
+        let others: Vec<_> = NodeId::ALL.into_iter().filter(|at| *at != victim).map(NodeId::name).collect();
         cluster.cut(&format!("{}|{}", victim.name(), others.join(",")))?;
     } else {
         cluster.kill(victim)?;
@@ -126,7 +126,7 @@ fn strike(cluster: &Cluster, guest: &mut Guest, victim: At, is_silent: bool) -> 
         let shown = objects::find(cluster.layout(witness), "system", &name).map_err(|error| format!("{error:#}"))?;
         let shown = shown.unwrap_or_default();
         let node = shown["status"]["node"].as_str().unwrap_or_default();
-        let home = At::ALL.into_iter().find(|at| *at != old && at.name() == node && shown["spec"]["node"] == node);
+        let home = NodeId::ALL.into_iter().find(|at| *at != old && at.name() == node && shown["spec"]["node"] == node);
         home.filter(|_home| shown["status"]["state"] == "running").ok_or_else(|| shown.to_string())
     })?;
     let took = since.elapsed();
@@ -149,7 +149,7 @@ fn strike(cluster: &Cluster, guest: &mut Guest, victim: At, is_silent: bool) -> 
 }
 
 /// Restores the node. If the guest is elsewhere, the node must have no data of it.
-fn mend(cluster: &Cluster, guest: &Guest, victim: At, is_silent: bool, old: At) -> Result<()> {
+fn mend(cluster: &Cluster, guest: &Guest, victim: NodeId, is_silent: bool, old: NodeId) -> Result<()> {
     if is_silent {
         cluster.heal()?
     } else {

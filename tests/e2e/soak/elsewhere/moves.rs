@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use super::{COUNT_LIMIT, bystander, counts_beyond, program};
 use crate::{
-    cluster::{At, Cluster},
+    cluster::{Cluster, NodeId},
     failpoints::{Failpoints, Mode},
     nodes::{last_tick, settled, volume},
     soak::{random::Random, records},
@@ -40,21 +40,21 @@ const COMING: [&str; 4] = [
 ];
 
 /// Failures during a migration, with their weights.
-const FATES: [(u64, Fate); 10] = [
-    (1, Fate::None),
-    (5, Fate::Names),
-    (5, Fate::LeavingDaemon),
-    (4, Fate::ComingDaemon),
-    (2, Fate::Leader),
-    (2, Fate::Cut),
-    (1, Fate::Monitor),
-    (1, Fate::ComingMonitor),
-    (1, Fate::LeavingNode),
-    (1, Fate::ComingNode),
+const FATES: [(u64, MoveFault); 10] = [
+    (1, MoveFault::None),
+    (5, MoveFault::Names),
+    (5, MoveFault::LeavingDaemon),
+    (4, MoveFault::ComingDaemon),
+    (2, MoveFault::Leader),
+    (2, MoveFault::Cut),
+    (1, MoveFault::Monitor),
+    (1, MoveFault::ComingMonitor),
+    (1, MoveFault::LeavingNode),
+    (1, MoveFault::ComingNode),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum MoveFault {
     None,
     /// Objects and nodes get other names, and their previous names again.
     Names,
@@ -110,25 +110,25 @@ pub(super) fn run(cluster: &Cluster, rounds: u64, random: &mut Random) -> Result
     let disks = ["--image", "demo", "--network", "default", "--disk", "data,size=64MiB"];
     let program = program(cluster)?;
     let create = ["system", "create", NAME, "--on", "n1", "--user-data", &program];
-    cluster.run(At::N1, &[&create[..], &disks].concat())?;
-    cluster.run(At::N1, &["system", "start", NAME])?;
-    cluster.run(At::N1, &["schedule", "create", SCHEDULE, "--systems", NAME, "--every", "1m", "--keep", "2"])?;
-    let (mut home, mut deaths, mut moved, mut boots) = (At::N1, Vec::new(), 0, 1);
+    cluster.run(NodeId::N1, &[&create[..], &disks].concat())?;
+    cluster.run(NodeId::N1, &["system", "start", NAME])?;
+    cluster.run(NodeId::N1, &["schedule", "create", SCHEDULE, "--systems", NAME, "--every", "1m", "--keep", "2"])?;
+    let (mut home, mut deaths, mut moved, mut boots) = (NodeId::N1, Vec::new(), 0, 1);
     counts_beyond(cluster, home, NAME, 5)?;
     for round in 1..=rounds {
-        let others: Vec<At> = At::ALL.into_iter().filter(|at| *at != home).collect();
+        let others: Vec<NodeId> = NodeId::ALL.into_iter().filter(|at| *at != home).collect();
         let to = *random.pick(&others).context("there are other nodes")?;
-        deaths.retain(|(_at, since): &(At, Instant)| since.elapsed() < Duration::from_secs(60));
-        let drawn = random.weighed(&FATES).unwrap_or(Fate::None);
+        deaths.retain(|(_at, since): &(NodeId, Instant)| since.elapsed() < Duration::from_secs(60));
+        let drawn = random.weighed(&FATES).unwrap_or(MoveFault::None);
         let dying = match drawn {
-            Fate::LeavingDaemon => Some(home),
-            Fate::ComingDaemon => Some(to),
+            MoveFault::LeavingDaemon => Some(home),
+            MoveFault::ComingDaemon => Some(to),
             _ => None,
         };
         let has_died = deaths.iter().filter(|(at, _since)| Some(*at) == dying).count();
-        let fate = if has_died >= DEATHS_A_MINUTE_MAX { Fate::None } else { drawn };
+        let fate = if has_died >= DEATHS_A_MINUTE_MAX { MoveFault::None } else { drawn };
         deaths.extend(dying.map(|at| (at, Instant::now())));
-        boots += u64::from(fate == Fate::LeavingNode);
+        boots += u64::from(fate == MoveFault::LeavingNode);
         let begun = Instant::now();
         let before = last_tick(cluster, home, NAME)?;
         let what = strike(cluster, fate, (home, to), random).with_context(|| format!("round {round}: {fate:?}"))?;
@@ -155,7 +155,7 @@ pub(super) fn run(cluster: &Cluster, rounds: u64, random: &mut Random) -> Result
 }
 
 /// Migrates the guest and causes a failure meanwhile. Returns its description. Afterwards, everything is repaired.
-fn strike(cluster: &Cluster, fate: Fate, (home, to): (At, At), random: &mut Random) -> Result<String> {
+fn strike(cluster: &Cluster, fate: MoveFault, (home, to): (NodeId, NodeId), random: &mut Random) -> Result<String> {
     let third = bystander(&[home, to]);
     let go = || cluster.acpctl(third, &["--timeout", "30s", "system", "move", NAME, to.name()]).map(drop);
     let delay = Duration::from_millis(random.below(BEFORE_DEATH_MS_MAX));
@@ -169,21 +169,21 @@ fn strike(cluster: &Cluster, fate: Fate, (home, to): (At, At), random: &mut Rand
     };
     let kill = |at, unit: &str| cluster.unit(at, unit).and_then(|process| process.signal(Signal::KILL));
     match fate {
-        Fate::None => go().map(|()| "nothing dies".to_owned()),
-        Fate::Names => {
+        MoveFault::None => go().map(|()| "nothing dies".to_owned()),
+        MoveFault::Names => {
             let names: Vec<_> = (0..RENAMES).filter_map(|_| random.pick(&RENAMED).copied()).collect();
             late(&|| names.iter().try_for_each(|(noun, name)| rename(cluster, third, noun, name)))?;
             let names: Vec<String> = names.iter().map(|(noun, name)| format!("{noun} {name}")).collect();
             Ok(format!("other names after {delay:?} for {}", names.join(", ")))
         }
-        Fate::LeavingDaemon => at_step(cluster, home, random.pick(&LEAVING), random, go),
-        Fate::ComingDaemon => at_step(cluster, to, random.pick(&COMING), random, go),
-        Fate::Leader => {
+        MoveFault::LeavingDaemon => at_step(cluster, home, random.pick(&LEAVING), random, go),
+        MoveFault::ComingDaemon => at_step(cluster, to, random.pick(&COMING), random, go),
+        MoveFault::Leader => {
             let leader = cluster.leader()?;
             late(&|| kill(leader, "hub"))?;
             Ok(format!("the leader's hub on {} dies after {delay:?}", leader.name()))
         }
-        Fate::Cut => {
+        MoveFault::Cut => {
             late(&|| {
                 cluster.cut(&format!("{}|{}", home.name(), to.name()))?;
                 thread::park_timeout(CUT);
@@ -191,18 +191,18 @@ fn strike(cluster: &Cluster, fate: Fate, (home, to): (At, At), random: &mut Rand
             })?;
             Ok(format!("a cut after {delay:?}"))
         }
-        Fate::Monitor | Fate::ComingMonitor => {
+        MoveFault::Monitor | MoveFault::ComingMonitor => {
             let shown = cluster.json(home, &["system", "show", NAME])?;
             let unit = format!("vmm@{}", shown["uid"].as_str().context("a system has a uid")?.replace('-', ""));
-            if fate == Fate::Monitor {
+            if fate == MoveFault::Monitor {
                 late(&|| kill(home, &unit))?;
                 return Ok(format!("its monitor dies after {delay:?}"));
             }
             late(&|| kill(to, &unit).or(Ok(())))?;
             Ok(format!("its monitor on {} dies after {delay:?}", to.name()))
         }
-        Fate::LeavingNode | Fate::ComingNode => {
-            let dying = if fate == Fate::LeavingNode { home } else { to };
+        MoveFault::LeavingNode | MoveFault::ComingNode => {
+            let dying = if fate == MoveFault::LeavingNode { home } else { to };
             late(&|| cluster.kill(dying))?;
             cluster.start_again(dying)?;
             cluster.wait_united()?;
@@ -212,7 +212,7 @@ fn strike(cluster: &Cluster, fate: Fate, (home, to): (At, At), random: &mut Rand
 }
 
 /// Gives an object another name and then its previous one.
-fn rename(cluster: &Cluster, at: At, noun: &str, name: &str) -> Result<()> {
+fn rename(cluster: &Cluster, at: NodeId, noun: &str, name: &str) -> Result<()> {
     let other = format!("{name}-renamed");
     cluster.run(at, &[noun, "rename", name, &other])?;
     thread::park_timeout(RENAMED_FOR);
@@ -222,7 +222,7 @@ fn rename(cluster: &Cluster, at: At, noun: &str, name: &str) -> Result<()> {
 /// Makes a hypervisor fail or die at this step.
 fn at_step(
     cluster: &Cluster,
-    at: At,
+    at: NodeId,
     point: Option<&&str>,
     random: &mut Random,
     go: impl FnOnce() -> Result<()>,

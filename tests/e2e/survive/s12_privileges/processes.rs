@@ -30,16 +30,16 @@ const DEVICE_BYTES: u64 = 256 << 20;
 
 /// User of a unit's processes.
 #[derive(Clone, Copy)]
-enum Who {
+enum UnitUser {
     User(u32),
     /// User of the unit's system.
     System,
 }
 
 /// Expected permissions of each process of a unit. Its child processes, like `nft` or `qemu-img`, must not have more.
-struct Expected {
+struct ExpectedPrivileges {
     template: &'static str,
-    who: Who,
+    who: UnitUser,
     in_group: bool,
     /// Device that it may open. The process then has the device's group.
     device: Option<&'static str>,
@@ -50,36 +50,59 @@ struct Expected {
     is_sandboxed: bool,
 }
 
-const fn daemon(template: &'static str, user: u32) -> Expected {
-    let who = Who::User(user);
-    Expected { template, who, in_group: true, device: None, capabilities: 0, has_given_up: false, is_sandboxed: false }
+const fn daemon(template: &'static str, user: u32) -> ExpectedPrivileges {
+    let who = UnitUser::User(user);
+    ExpectedPrivileges {
+        template,
+        who,
+        in_group: true,
+        device: None,
+        capabilities: 0,
+        has_given_up: false,
+        is_sandboxed: false,
+    }
 }
 
-const EXPECTED: [Expected; 20] = [
+const EXPECTED: [ExpectedPrivileges; 20] = [
     daemon("cluster", CLUSTER),
     daemon("storage", STORAGE),
     daemon("storage-worker", STORAGE),
-    Expected { capabilities: SYS_ADMIN | DAC_OVERRIDE, has_given_up: true, ..daemon("storage-mount", STORAGE) },
-    Expected { device: Some(TUN), capabilities: NET_ADMIN, ..daemon("network", NETWORK) },
-    Expected { device: Some(KVM), ..daemon("hypervisor", HYPERVISOR) },
+    ExpectedPrivileges {
+        capabilities: SYS_ADMIN | DAC_OVERRIDE,
+        has_given_up: true,
+        ..daemon("storage-mount", STORAGE)
+    },
+    ExpectedPrivileges { device: Some(TUN), capabilities: NET_ADMIN, ..daemon("network", NETWORK) },
+    ExpectedPrivileges { device: Some(KVM), ..daemon("hypervisor", HYPERVISOR) },
     daemon("hub", HUB),
     daemon("agent", AGENT),
     daemon("api", API),
     daemon("webapi", WEBAPI),
     daemon("telemetry", TELEMETRY),
     daemon("backup", BACKUP),
-    Expected { who: Who::System, ..daemon("pipeline", 0) },
+    ExpectedPrivileges { who: UnitUser::System, ..daemon("pipeline", 0) },
     daemon("monitor", MONITOR),
     daemon("dns", DNS),
-    Expected { in_group: false, capabilities: NET_BIND_SERVICE, ..daemon("resolver", DNSMASQ) },
+    ExpectedPrivileges { in_group: false, capabilities: NET_BIND_SERVICE, ..daemon("resolver", DNSMASQ) },
     daemon("ingress", INGRESS),
-    Expected { in_group: false, capabilities: NET_ADMIN | NET_RAW | NET_BIND_SERVICE, ..daemon("dnsmasq", DNSMASQ) },
-    Expected { who: Who::System, in_group: false, ..daemon("vmm", 0) },
-    Expected { who: Who::System, in_group: false, device: Some(KVM), is_sandboxed: true, ..daemon("qemu", 0) },
+    ExpectedPrivileges {
+        in_group: false,
+        capabilities: NET_ADMIN | NET_RAW | NET_BIND_SERVICE,
+        ..daemon("dnsmasq", DNSMASQ)
+    },
+    ExpectedPrivileges { who: UnitUser::System, in_group: false, ..daemon("vmm", 0) },
+    ExpectedPrivileges {
+        who: UnitUser::System,
+        in_group: false,
+        device: Some(KVM),
+        is_sandboxed: true,
+        ..daemon("qemu", 0)
+    },
 ];
 
 /// Processes that run occasionally for a short time.
-const PASSING: Expected = Expected { in_group: false, capabilities: SYS_RAWIO | SYS_ADMIN, ..daemon("device-scan", 0) };
+const PASSING: ExpectedPrivileges =
+    ExpectedPrivileges { in_group: false, capabilities: SYS_RAWIO | SYS_ADMIN, ..daemon("device-scan", 0) };
 
 /// Permitted environment variables of a unit: those in the framework's README, and those that the storage service sets
 /// for its workers.
@@ -112,7 +135,7 @@ const VARIABLES: [&str; 23] = [
 
 /// Process with its attributes from the kernel.
 #[derive(Debug)]
-struct Seen {
+struct ProcessInfo {
     uids: Vec<u32>,
     gids: Vec<u32>,
     groups: Vec<u32>,
@@ -123,7 +146,7 @@ struct Seen {
     environment: Vec<String>,
 }
 
-impl Seen {
+impl ProcessInfo {
     fn of(pid: i32) -> Result<Self> {
         let numbers = |field: &str| -> Result<Vec<u32>> {
             process::status(pid, field)?.split_whitespace().map(|number| number.parse().context("a number")).collect()
@@ -190,7 +213,7 @@ pub(super) fn every_process(world: &World) -> Result<()> {
 }
 
 fn process_is_right(units: &BTreeMap<String, Value>, pid: i32, seen_templates: &mut Vec<String>) -> Result<()> {
-    let seen = Seen::of(pid)?;
+    let seen = ProcessInfo::of(pid)?;
     for variable in &seen.environment {
         ensure!(VARIABLES.contains(&variable.as_str()), "the environment has {variable}");
     }
@@ -206,10 +229,10 @@ fn process_is_right(units: &BTreeMap<String, Value>, pid: i32, seen_templates: &
     let expected = expected.with_context(|| format!("template {template} is not in the table"))?;
     seen_templates.push(template.to_owned());
     let uid = match expected.who {
-        Who::User(uid) => uid,
-        Who::System => u32::try_from(entry["status"]["uid"].as_u64().context("a unit without a user")?)?,
+        UnitUser::User(uid) => uid,
+        UnitUser::System => u32::try_from(entry["status"]["uid"].as_u64().context("a unit without a user")?)?,
     };
-    ensure!(matches!(expected.who, Who::User(_)) || uid >= SYSTEMS, "{uid} is no user of a system");
+    ensure!(matches!(expected.who, UnitUser::User(_)) || uid >= SYSTEMS, "{uid} is no user of a system");
     // QEMU uses TCG if KVM does not work.
     let device = expected.device.filter(|_| template != "qemu" || process::command_line(pid).contains("-accel kvm"));
     let groups = expected.in_group.then_some(BASE).into_iter().chain(device_group(device));
@@ -234,13 +257,13 @@ fn unit_of(pid: i32) -> Result<String> {
     Ok(folder.file_name().context("a group has a name")?.to_string_lossy().into_owned())
 }
 
-fn framework_is_root(seen: &Seen) -> Result<()> {
+fn framework_is_root(seen: &ProcessInfo) -> Result<()> {
     ensure!(seen.uids == [0; 4] && seen.gids == [0; 4], "the framework is not root: {seen:?}");
     Ok(())
 }
 
 /// Checks that a shim has dropped its permissions permanently.
-fn shim_is_harmless(seen: &Seen) -> Result<()> {
+fn shim_is_harmless(seen: &ProcessInfo) -> Result<()> {
     ensure!(seen.is(SHIM, BASE, &[]), "a shim is {seen:?}");
     ensure!(seen.capabilities[..4] == [0; 4] && seen.no_new_privileges, "a shim may do something: {seen:x?}");
     Ok(())
@@ -249,7 +272,7 @@ fn shim_is_harmless(seen: &Seen) -> Result<()> {
 /// The guard is outside the node's cgroups, like the host's init process.
 fn guard_is_root(world: &World) -> Result<()> {
     let guard = Record::load(world.node.layout())?.context("the node was started")?.guard;
-    framework_is_root(&Seen::of(guard.pid)?)
+    framework_is_root(&ProcessInfo::of(guard.pid)?)
 }
 
 /// Checks the open files of QEMU: its disk, the image below it (read-only), its tap, its log, and anonymous files.

@@ -19,13 +19,13 @@ const WORD: (&str, &str) = ("\r[acp: ", "]\n");
 /// Key that leaves a console: Ctrl-].
 const LEAVE: &[u8] = b"\x1d";
 
-pub(super) struct Counting {
+pub(super) struct CountingGuest {
     terminal: Terminal,
     name: &'static str,
     seen: usize,
 }
 
-impl Counting {
+impl CountingGuest {
     pub(super) fn open(world: &World, subject: &Subject<'_>) -> Result<Self> {
         let mut terminal = world.terminal(subject.name)?;
         terminal.wait_for_text("Welcome to ACP", LIMIT)?;

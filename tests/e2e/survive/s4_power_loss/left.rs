@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::world::{LIMIT, World};
 
 /// Network interfaces, tables, cgroups, sockets and files, each with a short description.
-type Things = BTreeSet<String>;
+type Resources = BTreeSet<String>;
 
 /// Waits until the node has exactly the resources of its declared objects and its units.
 pub(super) fn nothing_but_what_runs(world: &World) -> Result<()> {
@@ -32,8 +32,8 @@ pub(super) fn nothing_but_what_runs(world: &World) -> Result<()> {
     })
 }
 
-fn wanted(world: &World) -> Result<Things> {
-    let mut wanted = Things::new();
+fn wanted(world: &World) -> Result<Resources> {
+    let mut wanted = Resources::new();
     for network in list(world, "network")? {
         let status = &network["status"];
         let bridge = text(&status["link"])?;
@@ -57,9 +57,9 @@ fn wanted(world: &World) -> Result<Things> {
     Ok(wanted)
 }
 
-fn found(world: &World) -> Result<Things> {
+fn found(world: &World) -> Result<Resources> {
     let layout = world.node.layout();
-    let mut found = Things::new();
+    let mut found = Resources::new();
     found.extend(layout.namespace().links()?.into_iter().map(|link| format!("link {link}")));
     found.extend(filtered(world)?);
     let root = layout.name();
@@ -103,9 +103,9 @@ fn sockets_of(template: &str) -> Option<&'static str> {
 
 /// Returns the files that the DHCP servers need: one for each network interface of a system, named after its MAC
 /// address.
-fn leases(world: &World) -> Result<Things> {
+fn leases(world: &World) -> Result<Resources> {
     let networks = list(world, "network")?;
-    let mut leases = Things::new();
+    let mut leases = Resources::new();
     for system in list(world, "system")? {
         for nic in system["spec"]["nics"].as_object().context("a system without interfaces")?.values() {
             let network =
@@ -118,7 +118,7 @@ fn leases(world: &World) -> Result<Things> {
 }
 
 /// Returns the bridges in the packet filter.
-fn filtered(world: &World) -> Result<Things> {
+fn filtered(world: &World) -> Result<Resources> {
     let text = world.node.layout().namespace().run(|| {
         let out = Command::new("nft").args(["list", "table", "inet", "acp"]).output().context("cannot run nft")?;
         if out.status.success() {

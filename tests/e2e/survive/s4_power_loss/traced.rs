@@ -46,7 +46,7 @@ const INTENT: &[Step] =
     &[Synced("/hypervisor/systems/"), Renamed("/hypervisor/systems/"), Synced("/hypervisor/systems")];
 
 /// Executed call with its promise.
-struct Made {
+struct TracedCall {
     daemon: &'static str,
     method: &'static str,
     /// Text that only its request contains.
@@ -60,7 +60,7 @@ pub(super) fn everything_is_synchronised(world: &World) -> Result<()> {
     let tracer = Tracer::attach(&world.scratch("trace")?, &pids)?;
     let made = write(world);
     let events = tracer.detach()?;
-    for Made { daemon, method, marker, promises } in made? {
+    for TracedCall { daemon, method, marker, promises } in made? {
         let between = between(&events, method, &marker).with_context(|| format!("{method} of {daemon}"))?;
         for steps in promises {
             follows(&between, steps).with_context(|| format!("{method} {marker} was acknowledged too early"))?;
@@ -70,7 +70,7 @@ pub(super) fn everything_is_synchronised(world: &World) -> Result<()> {
 }
 
 /// Makes the calls one after the other.
-fn write(world: &World) -> Result<Vec<Made>> {
+fn write(world: &World) -> Result<Vec<TracedCall>> {
     let mut client = Client { world, made: Vec::new() };
     let mut cluster = Conversation::open(&world.node.socket("cluster"))?;
     for number in 0..WRITES {
@@ -119,7 +119,7 @@ fn write(world: &World) -> Result<Vec<Made>> {
 
 struct Client<'a> {
     world: &'a World,
-    made: Vec<Made>,
+    made: Vec<TracedCall>,
 }
 
 impl Client<'_> {
@@ -134,7 +134,7 @@ impl Client<'_> {
     ) -> Result<Value> {
         let mut reply = daemon.call(method, request)?;
         ensure!(reply.get("error").is_none(), "{method} answered {reply}");
-        self.made.push(Made { daemon: noun, method, marker: marker.to_owned(), promises });
+        self.made.push(TracedCall { daemon: noun, method, marker: marker.to_owned(), promises });
         Ok(reply["parameters"].take())
     }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_dev_testkit::{
-    node::{self, Said},
+    node::{self, CommandOutput},
     varlink, wait_for,
 };
 use anyhow::{Context as _, Result, ensure};
@@ -148,7 +148,7 @@ impl<'a> Bench<'a> {
 
     /// Runs the operation. Daemons that wait for their restart are started immediately, because the pauses grow for a
     /// daemon that is killed every other second.
-    fn run_broken(&self) -> Result<Said> {
+    fn run_broken(&self) -> Result<CommandOutput> {
         let words = operations::words(self.operation.run, &self.file);
         thread::scope(|scope| {
             let running = scope.spawn(|| self.world.node.acpctl(&words));
@@ -169,7 +169,7 @@ impl<'a> Bench<'a> {
 
     /// Waits until the node has the state before or after the operation, and returns which one. A confirmed operation
     /// must be complete.
-    fn outcome(&self, said: &Said) -> Result<bool> {
+    fn outcome(&self, said: &CommandOutput) -> Result<bool> {
         let mut since: Option<(bool, Instant)> = None;
         let what = format!("everything or nothing after {:?}", said.stderr);
         wait_for(&what, SETTLE_LIMIT, || {
@@ -224,8 +224,8 @@ impl<'a> Bench<'a> {
 }
 
 /// Checks that a failed command reports the reason in one sentence, with a meaningful exit status.
-fn check_sentence(said: &Said) -> Result<()> {
-    let Said { status, stdout: _, stderr } = said;
+fn check_sentence(said: &CommandOutput) -> Result<()> {
+    let CommandOutput { status, stdout: _, stderr } = said;
     if *status == 0 {
         return Ok(());
     }

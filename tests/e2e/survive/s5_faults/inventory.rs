@@ -1,8 +1,8 @@
 //! Inventory of a node as lines of text. If two inventories are equal, nothing was left over and nothing was lost.
 //!
-//! It is deliberately general: files in the state and run directories, the kernel's network interfaces, tables and
-//! cgroups, processes, units and objects. The exceptions are listed below with their reasons. UIDs, MAC addresses and
-//! process IDs are replaced by `#`, because they change when something is created again.
+//! The inventory is deliberately general: files in the state and run directories, the kernel's network interfaces,
+//! tables and cgroups, processes, units and objects. The exceptions are listed below with their reasons. UIDs, MAC
+//! addresses and process IDs are replaced by `#`, because they change when something is created again.
 
 use std::{fs, path::Path, process::Command};
 

@@ -7,7 +7,7 @@
 use acp_base::{Code, Uid, WallTime};
 use acp_wire_model::entry::{ArmingAct, NodeStanding};
 
-use super::{Done, State};
+use super::{EntryEffects, State};
 use crate::refusal::Refusal;
 
 /// Maximum time without failover, in milliseconds: 7 days, far less than guests run on unreachable nodes.
@@ -15,7 +15,7 @@ const DISARMED_MAX_MS: u64 = 7 * 24 * 3_600_000;
 
 /// State of automatic failover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Arming {
+pub struct FailoverState {
     /// Time until which failover is off. `None` if it is on.
     pub disarmed_until: Option<WallTime>,
     /// Leases with this term or a lower one are never revoked because their node is unreachable: the holder may not
@@ -23,7 +23,7 @@ pub struct Arming {
     pub floor: u64,
 }
 
-impl Arming {
+impl FailoverState {
     /// Whether failover has never been switched off.
     pub(crate) fn is_initial(&self) -> bool {
         *self == Self::default()
@@ -32,11 +32,11 @@ impl Arming {
 
 impl State {
     /// Returns the state of automatic failover.
-    pub const fn arming(&self) -> Arming {
+    pub const fn arming(&self) -> FailoverState {
         self.standing.arming
     }
 
-    pub(super) fn arm(&mut self, act: &ArmingAct) -> Result<Done, Refusal> {
+    pub(super) fn arm(&mut self, act: &ArmingAct) -> Result<EntryEffects, Refusal> {
         match *act {
             ArmingAct::Disarm { for_ms } if (1..=DISARMED_MAX_MS).contains(&for_ms) => {
                 self.standing.arming.disarmed_until = Some(WallTime(self.standing.time.0.saturating_add(for_ms)));
@@ -50,14 +50,16 @@ impl State {
                     "failover is already enabled: systems start on other nodes when their node fails",
                 ));
             }
-            ArmingAct::Arm => self.standing.arming = Arming { disarmed_until: None, floor: self.standing.last_term },
-            ArmingAct::Vouch { node } => return self.vouch(node),
+            ArmingAct::Arm => {
+                self.standing.arming = FailoverState { disarmed_until: None, floor: self.standing.last_term }
+            }
+            ArmingAct::Vouch { node } => return self.confirm_node_off(node),
         }
-        Ok(Done::none())
+        Ok(EntryEffects::none())
     }
 
     /// Ends all leases of a node, because an operator has confirmed that it is switched off.
-    fn vouch(&mut self, node: Uid) -> Result<Done, Refusal> {
+    fn confirm_node_off(&mut self, node: Uid) -> Result<EntryEffects, Refusal> {
         let name = self.node_of(node)?.name.clone();
         if matches!(self.verdict(node), NodeStanding::Online | NodeStanding::Isolated) {
             return Err(Refusal::precondition(format!(
@@ -68,6 +70,6 @@ impl State {
         for lease in self.standing.leases.values_mut().filter(|lease| lease.holder == Some(node)) {
             (lease.holder, lease.index) = (None, index);
         }
-        Ok(Done::none())
+        Ok(EntryEffects::none())
     }
 }

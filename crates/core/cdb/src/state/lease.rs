@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use acp_base::{Code, Uid, WallTime};
 use acp_wire_model::{Kind, entry::LeaseAct};
 
-use super::{Done, Record, State};
+use super::{EntryEffects, Record, State};
 use crate::{refusal::Refusal, spec::Spec};
 
 /// Number of failovers remembered for each system: the maximum within some minutes.
@@ -44,14 +44,14 @@ impl State {
         &self.standing.leases
     }
 
-    pub(super) fn lease_act(&mut self, system: Uid, act: &LeaseAct) -> Result<Done, Refusal> {
+    pub(super) fn lease_act(&mut self, system: Uid, act: &LeaseAct) -> Result<EntryEffects, Refusal> {
         match *act {
             LeaseAct::Grant { node } => self.grant(system, node),
             LeaseAct::Release { node, term } | LeaseAct::Revoke { node, term } => self.end_lease(system, node, term),
         }
     }
 
-    fn grant(&mut self, system: Uid, node: Uid) -> Result<Done, Refusal> {
+    fn grant(&mut self, system: Uid, node: Uid) -> Result<EntryEffects, Refusal> {
         let record = self.get(system).filter(|record| record.kind == Kind::System);
         let record = record.ok_or_else(|| Refusal::new(Code::NotFound, format!("no system with the uid {system}")))?;
         let Spec::System(spec) = &record.spec else {
@@ -74,7 +74,7 @@ impl State {
             return Err(Refusal::new(Code::Conflict, format!("{holder} has the lease of system {name:?}")));
         }
         self.give_lease(system, node);
-        Ok(Done::none())
+        Ok(EntryEffects::none())
     }
 
     /// Grants the lease to a node with a new term.
@@ -92,7 +92,7 @@ impl State {
         }
     }
 
-    fn end_lease(&mut self, system: Uid, node: Uid, term: u64) -> Result<Done, Refusal> {
+    fn end_lease(&mut self, system: Uid, node: Uid, term: u64) -> Result<EntryEffects, Refusal> {
         let index = self.standing.index;
         let held =
             self.standing.leases.get_mut(&system).filter(|lease| (lease.holder, lease.term) == (Some(node), term));
@@ -104,7 +104,7 @@ impl State {
             ));
         };
         (lease.holder, lease.index) = (None, index);
-        Ok(Done::none())
+        Ok(EntryEffects::none())
     }
 
     /// Returns the object of a node in this cluster.

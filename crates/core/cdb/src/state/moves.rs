@@ -9,7 +9,7 @@ use acp_base::{Code, Name, Uid};
 use acp_wire_model::Kind;
 use serde_json::{Value, json};
 
-use super::{Done, Record, State};
+use super::{EntryEffects, Record, State};
 use crate::{
     admit::{self, Subject},
     patch::keep_unknown,
@@ -24,7 +24,7 @@ impl State {
         (from, to): (Uid, Uid),
         version: u64,
         term: Option<u64>,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<EntryEffects, Refusal> {
         let old = Arc::clone(self.living(Kind::System, system)?);
         let (source, target) = (self.node_of(from)?.name.clone(), self.node_of(to)?.name.clone());
         if old.version != version {

@@ -9,7 +9,7 @@
 use acp_base::{Code, Uid};
 use acp_wire_model::entry::NodeStanding;
 
-use super::{Done, State};
+use super::{EntryEffects, State};
 use crate::{admit, refusal::Refusal};
 
 impl State {
@@ -18,7 +18,7 @@ impl State {
         self.standing.verdicts.get(&node).copied().unwrap_or(NodeStanding::Online)
     }
 
-    pub(super) fn judge(&mut self, node: Uid, standing: NodeStanding, evidence: &str) -> Result<Done, Refusal> {
+    pub(super) fn judge(&mut self, node: Uid, standing: NodeStanding, evidence: &str) -> Result<EntryEffects, Refusal> {
         admit::text("evidence", evidence)?;
         if !self.standing.members.members().contains_key(&node) {
             return Err(Refusal::new(Code::NotFound, format!("there is no member with the uid {node}")));
@@ -31,7 +31,7 @@ impl State {
             NodeStanding::Online => self.standing.verdicts.remove(&node),
             other => self.standing.verdicts.insert(node, other),
         };
-        Ok(Done::none())
+        Ok(EntryEffects::none())
     }
 
     /// Checks that all verdicts concern members, and that `online` is not stored explicitly.

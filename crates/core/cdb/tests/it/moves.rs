@@ -1,7 +1,7 @@
 //! Moving systems to other nodes.
 
 use acp_base::{Code, Uid};
-use acp_core_cdb::{Done, Refusal, State};
+use acp_core_cdb::{EntryEffects, Refusal, State};
 use acp_core_membership::Command;
 use acp_wire_model::{
     Kind,
@@ -28,7 +28,7 @@ fn order(
     to: u128,
     version: u64,
     term: Option<u64>,
-) -> Result<Done, Refusal> {
+) -> Result<EntryEffects, Refusal> {
     let (from, to, why) = (uid(from), uid(to), "asked".to_owned());
     decided(world.order(Action::Move { system, from, to, version, term, why }))
 }

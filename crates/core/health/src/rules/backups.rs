@@ -7,7 +7,7 @@
 use acp_base::{Uid, WallTime};
 use acp_wire_model::Kind;
 
-use super::{DAMAGED, Finding, KEY, Known, LATE, Rule, Strength, UNPROTECTED};
+use super::{DAMAGED, Finding, KEY, LATE, Rule, RuleInput, Strength, UNPROTECTED};
 use crate::{
     Subject,
     backups::{Newest, Schedule},
@@ -18,7 +18,7 @@ use crate::{
 const NAMED_MAX: usize = 5;
 
 /// Returns the findings about backups.
-pub(super) fn backups(now: WallTime, known: &Known<'_>) -> Vec<Finding> {
+pub(super) fn backups(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     let mut found = late(now, known);
     found.extend(unprotected(known));
     found.extend(damaged(known));
@@ -44,7 +44,7 @@ fn finding(rule: Rule, subject: &Subject, text: String) -> Finding {
 
 /// Finds systems without a backup of the last two intervals. If several repositories lack one, the one that has waited
 /// longest counts.
-fn late(now: WallTime, known: &Known<'_>) -> Vec<Finding> {
+fn late(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     let backups = &known.measured.backups;
     let is_due = |(system, system_uid, schedule, schedule_uid): &(&Subject, Uid, &Schedule, Uid)| {
         let newest = backups.newest.get(&(schedule.repository.clone(), *system_uid));
@@ -96,7 +96,7 @@ fn age(ms: u64) -> String {
 }
 
 /// Finds systems that no schedule backs up. Without any schedule for backups, nobody expects them.
-fn unprotected(known: &Known<'_>) -> Vec<Finding> {
+fn unprotected(known: &RuleInput<'_>) -> Vec<Finding> {
     let backups = &known.measured.backups;
     let Some(first) = backups.schedules.values().min_by_key(|schedule| &schedule.name) else { return Vec::new() };
     let is_covered = |uid: &Uid| backups.schedules.values().any(|schedule| schedule.systems.contains(uid));
@@ -125,7 +125,7 @@ fn unprotected(known: &Known<'_>) -> Vec<Finding> {
     others.chain(containers).collect()
 }
 
-fn damaged(known: &Known<'_>) -> impl Iterator<Item = Finding> {
+fn damaged(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
     let damaged = known.measured.backups.newest.iter().filter(|(_, newest)| newest.damaged > 0);
     damaged.filter_map(|((repository, system), newest)| {
         let found = finding(
@@ -143,7 +143,7 @@ fn damaged(known: &Known<'_>) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn keys(known: &Known<'_>) -> impl Iterator<Item = Finding> {
+fn keys(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
     let repositories = known.measured.backups.unexported.iter().filter_map(|uid| known.subjects.get(uid));
     repositories.map(|repository| {
         let text = "nobody has exported its key: if the cluster is lost, its backups cannot be read".to_owned();

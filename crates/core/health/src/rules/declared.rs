@@ -8,11 +8,11 @@ use acp_wire_model::{
     alarm::{RuleSpec, Severity},
 };
 
-use super::{Finding, Known, Rule, Strength};
+use super::{Finding, Rule, RuleInput, Strength};
 use crate::remedy;
 
 /// Returns a finding for each object that matches a custom rule.
-pub(super) fn declared(known: &Known<'_>) -> impl Iterator<Item = Finding> {
+pub(super) fn declared(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
     known.measured.declared.iter().filter_map(|(name, spec, uid)| {
         let subject = known.subjects.get(uid)?;
         let itself = (subject.kind == Kind::Node).then(|| subject.name.parse().ok()).flatten();

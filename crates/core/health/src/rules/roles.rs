@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use acp_base::Name;
 use acp_wire_model::Kind;
 
-use super::{Finding, Known, ROLE, Strength, is_online, of_node};
+use super::{Finding, ROLE, RuleInput, Strength, is_online, of_node};
 use crate::remedy;
 
 /// Finds required roles without an online node. The finding is attached to the first online node that needs the role.
-pub(super) fn roles(known: &Known<'_>) -> impl Iterator<Item = Finding> {
+pub(super) fn roles(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
     let is_there = move |name: &Name| known.nodes.iter().any(|node| node.node.name == *name && is_online(node));
     let roles = &known.measured.roles;
     let pairs = roles.iter().flat_map(|role| role.requires.iter().map(move |needed| (role, needed)));
@@ -28,7 +28,7 @@ pub(super) fn roles(known: &Known<'_>) -> impl Iterator<Item = Finding> {
 }
 
 /// Finds units that no node has, for example because of a typing error in the role.
-pub(super) fn unknown_units(known: &Known<'_>) -> impl Iterator<Item = Finding> {
+pub(super) fn unknown_units(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
     let units: BTreeSet<&str> =
         known.subjects.values().filter(|one| one.kind == Kind::Service).map(|one| one.name.as_str()).collect();
     known.measured.roles.iter().filter_map(move |role| {

@@ -6,7 +6,7 @@ use acp_base::{BootInstant, Name, Uid};
 use acp_wire_api::hub::NodePresence;
 use acp_wire_model::Kind;
 
-use super::{Finding, Known, SILENT, Strength, UNANSWERED, is_online};
+use super::{Finding, RuleInput, SILENT, Strength, UNANSWERED, is_online};
 use crate::{Subject, remedy};
 
 /// Service that restarts all others.
@@ -19,7 +19,7 @@ const SILENT_MS: u64 = 30_000;
 const UNANSWERED_MAX: Duration = Duration::from_secs(60);
 
 /// Reports that the database of the monitor's own node does not answer, so that the measurements are outdated.
-pub(super) fn unanswered(now: BootInstant, known: &Known<'_>) -> Option<Finding> {
+pub(super) fn unanswered(now: BootInstant, known: &RuleInput<'_>) -> Option<Finding> {
     let (here, at) = known.measured.taken.as_ref()?;
     let age = now.since(*at);
     let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
@@ -28,7 +28,7 @@ pub(super) fn unanswered(now: BootInstant, known: &Known<'_>) -> Option<Finding>
 
 /// Finds services that do not report. If all services of a node are silent, the node's database is the cause and the
 /// only finding.
-pub(super) fn silent(known: &Known<'_>) -> Vec<Finding> {
+pub(super) fn silent(known: &RuleInput<'_>) -> Vec<Finding> {
     let online = known.nodes.iter().filter(|node| !node.node.parked && is_online(node));
     let of_node = |node: &NodePresence| {
         let services: Vec<(&String, u64)> = known
@@ -53,12 +53,12 @@ pub(super) fn silent(known: &Known<'_>) -> Vec<Finding> {
     online.flat_map(of_node).collect()
 }
 
-fn unit<'a>(known: &Known<'a>, node: &Name, noun: &str) -> Option<&'a Subject> {
+fn unit<'a>(known: &RuleInput<'a>, node: &Name, noun: &str) -> Option<&'a Subject> {
     let mut units = known.subjects.values().filter(|subject| subject.kind == Kind::Service && subject.name == noun);
     units.find(|subject| subject.home.as_ref() == Some(node))
 }
 
-fn silence(known: &Known<'_>, node: &Name, noun: &str, age_ms: u64) -> Finding {
+fn silence(known: &RuleInput<'_>, node: &Name, noun: &str, age_ms: u64) -> Finding {
     Finding {
         rule: SILENT,
         strength: Strength::Raises,

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use acp_base::Name;
 use acp_wire_model::Kind;
 
-use super::{Finding, Known, MINOR_UNAPPLIED, Strength, UNAPPLIED, is_depended_on, is_online, named};
+use super::{Finding, MINOR_UNAPPLIED, RuleInput, Strength, UNAPPLIED, is_depended_on, is_online, named};
 use crate::{Subject, remedy};
 
 /// Whether the roles of a node allow it to run a service, by service and node.
 type Units<'a> = BTreeMap<(&'a str, &'a Name), bool>;
 
-pub(super) fn unapplied(known: &Known<'_>) -> Vec<Finding> {
+pub(super) fn unapplied(known: &RuleInput<'_>) -> Vec<Finding> {
     let units = known.subjects.values().filter(|subject| subject.kind == Kind::Service);
     let units: Units<'_> =
         units.filter_map(|unit| Some(((unit.name.as_str(), unit.home.as_ref()?), unit.is_on))).collect();
@@ -30,7 +30,7 @@ fn is_followed(subject: &Subject) -> bool {
     subject.kind.is_declared() && !matches!(subject.kind, Kind::Node | Kind::Rule)
 }
 
-fn of_object(known: &Known<'_>, subject: &Subject, units: &Units<'_>, online: &[&Name]) -> Vec<Finding> {
+fn of_object(known: &RuleInput<'_>, subject: &Subject, units: &Units<'_>, online: &[&Name]) -> Vec<Finding> {
     let Some(owner) = subject.kind.owner() else { return Vec::new() };
     let is_its = |node: &Name| subject.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
     let nodes: Vec<&Name> = online.iter().copied().filter(|node| is_its(node)).collect();
@@ -68,12 +68,12 @@ fn of_object(known: &Known<'_>, subject: &Subject, units: &Units<'_>, online: &[
 }
 
 /// Returns the node of an object if it is not a member any more.
-fn gone<'a>(known: &Known<'_>, subject: &'a Subject) -> Option<&'a Name> {
+fn gone<'a>(known: &RuleInput<'_>, subject: &'a Subject) -> Option<&'a Name> {
     let home = subject.home.as_ref().filter(|_| !known.nodes.is_empty())?;
     (!known.nodes.iter().any(|node| node.node.name == *home)).then_some(home)
 }
 
-fn finding(known: &Known<'_>, subject: &Subject, node: Option<&Name>, owner: &str, text: String) -> Finding {
+fn finding(known: &RuleInput<'_>, subject: &Subject, node: Option<&Name>, owner: &str, text: String) -> Finding {
     let on_node = node.into_iter().flat_map(|node| [(Kind::Node, node.to_string()), (Kind::Service, owner.to_owned())]);
     Finding {
         rule: if is_depended_on(subject.kind) { UNAPPLIED } else { MINOR_UNAPPLIED },

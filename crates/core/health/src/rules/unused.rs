@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use acp_wire_model::Kind;
 
-use super::{Finding, Known, Strength, UNUSED};
+use super::{Finding, RuleInput, Strength, UNUSED};
 use crate::remedy;
 
-pub(super) fn unused(known: &Known<'_>) -> Vec<Finding> {
+pub(super) fn unused(known: &RuleInput<'_>) -> Vec<Finding> {
     let used: BTreeSet<&str> =
         known.subjects.values().flat_map(|subject| &subject.volumes).map(String::as_str).collect();
     // While a system moves to another pool, its disks exist in both pools with the same name.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
 use acp_core_health::{Alarm, Alarms, Order, is_muted, is_outdated, message};
-use acp_wire_api::monitor::{Affected, Line, Score, Severity, Step, Trouble};
+use acp_wire_api::monitor::{AffectedObjects, Line, Score, Severity, Step, Trouble};
 use acp_wire_model::{Kind, alarm::MuteSpec, merge};
 
 /// A cluster log that executes all orders of the primary.
@@ -198,7 +198,7 @@ fn a_chat_message_names_the_problem_its_place_and_its_start() {
     let trouble = &mut score.lines[0].troubles[0];
     (trouble.node, trouble.since_ms) = ("n4".parse().ok(), 1_795_269_720_000);
     "QEMU was killed because its memory limit was reached".clone_into(&mut trouble.text);
-    trouble.with = vec![Affected { kind: Kind::Ingress, count: 2 }];
+    trouble.with = vec![AffectedObjects { kind: Kind::Ingress, count: 2 }];
     let orders = Alarms::new(1).step(BootInstant::default(), WallTime(1), 7, &score, &BTreeMap::new());
     let [Order::Create(name, spec)] = orders.as_slice() else { panic!("{orders:?}") };
     let mut alarm = Alarm { uid: Uid::from_u128(1), version: 1, spec: spec.clone() };

@@ -42,12 +42,12 @@ fn backup(world: &mut World, hour: u64, reason: &str) {
 }
 
 /// Changes the world at an hour.
-type Story = fn(&mut World, hour: u64);
+type Scenario = fn(&mut World, hour: u64);
 
 /// Hour in which an alarm starts, and its text.
 type Alarm = Option<(u64, &'static str)>;
 
-const STORIES: &[(&str, Story, Alarm)] = &[
+const STORIES: &[(&str, Scenario, Alarm)] = &[
     (
         "there is a backup each night",
         |world, hour| {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use acp_base::{BootInstant, WallTime};
 use acp_core_health::{Alarms, Health, Order};
-use acp_wire_api::hub::{Role, Standing};
+use acp_wire_api::hub::{MemberLiveness, Role};
 use acp_wire_model::Kind;
 use serde_json::json;
 
@@ -14,7 +14,7 @@ use crate::world::{START, World, name};
 fn a_new_problem_is_mentioned_immediately() {
     let mut world = World::new(3);
     assert_eq!(world.after(1).summary, "All is well.");
-    world.judged(3, Standing::Down);
+    world.judged(3, MemberLiveness::Down);
     assert_eq!(
         world.after(1).summary,
         "New problem: node n3: it is down: no session for 2 s; start it, or park it if it should stay off."
@@ -51,7 +51,7 @@ fn a_dead_node_and_its_objects_are_one_line() {
     // A system had failed before its node went offline. Its present state is unknown.
     world.system(1_000, "s0", "n3", "failed", "QEMU crashed");
     assert!(world.says(30).contains("reason system | s0"));
-    world.judged(3, Standing::Down);
+    world.judged(3, MemberLiveness::Down);
     assert_eq!(
         world.says(6),
         "90\n-10 away node | n3; it is down: no session for 2 s; start it, or park it if it should stay off; +41 system; acpctl node park n3"
@@ -59,7 +59,7 @@ fn a_dead_node_and_its_objects_are_one_line() {
     world.nodes[2].node.parked = true;
     assert_eq!(world.says(1).lines().next(), Some("95"), "it is meant to be away; what was wrong there still is");
     world.nodes[2].node.parked = false;
-    world.judged(3, Standing::Online);
+    world.judged(3, MemberLiveness::Online);
     world.system(1_000, "s0", "n3", "running", "");
     assert_eq!(world.says(1), "100");
 }
@@ -72,9 +72,9 @@ fn problems_of_a_node_do_not_end_when_it_is_away() {
     let orders = Alarms::new(1).step(BootInstant::default(), WallTime(START), 1, &score, &BTreeMap::new());
     let [Order::Create(alarm, _)] = orders.as_slice() else { panic!("{orders:?}") };
     assert!(!world.health.beneath().contains(alarm));
-    world.judged(3, Standing::Down);
+    world.judged(3, MemberLiveness::Down);
     assert!(!world.says(400).contains("web") && world.health.beneath().contains(alarm));
-    world.judged(3, Standing::Online);
+    world.judged(3, MemberLiveness::Online);
     world.system(10, "web", "n3", "running", "");
     assert!(world.says(1) == "100" && !world.health.beneath().contains(alarm));
 }
@@ -95,7 +95,7 @@ fn a_problem_known_to_another_monitor_keeps_its_start() {
 fn a_rejected_node_reports_the_reason() {
     let mut world = World::new(3);
     world.unit(20, "agent", "n3", "ready", "its certificate has expired");
-    world.judged(3, Standing::Unmanaged);
+    world.judged(3, MemberLiveness::Unmanaged);
     let said = world.says(20);
     assert!(said.contains("no session for 2 s; its agent is degraded: its certificate has expired; "), "{said}");
 }
@@ -105,7 +105,7 @@ fn a_node_whose_certificate_has_expired_gets_another_one() {
     let mut world = World::new(3);
     world.nodes[0].node.address = "10.0.0.1:9932".to_owned();
     world.unit(20, "agent", "n3", "ready", "its certificate has expired");
-    world.judged(3, Standing::Unmanaged);
+    world.judged(3, MemberLiveness::Unmanaged);
     let said = world.says(20);
     assert!(said.contains("; acpctl node rejoin 10.0.0.1:9932 --token-file - "), "{said}");
     world.clocks = vec![(name("n2"), 0), (name("n3"), 3 * 86_400_000)];
@@ -117,7 +117,7 @@ fn a_node_whose_certificate_has_expired_gets_another_one() {
 fn a_running_node_without_a_session_is_repaired_not_parked() {
     let mut world = World::new(3);
     world.clocks = vec![(name("n2"), 0), (name("n3"), -3 * 86_400_000)];
-    world.judged(3, Standing::Unmanaged);
+    world.judged(3, MemberLiveness::Unmanaged);
     let said = world.says(20);
     assert!(said.contains("; its clock is 3 days behind; ; chronyc makestep") && !said.contains("park"), "{said}");
     world.clocks.clear();
@@ -125,7 +125,7 @@ fn a_running_node_without_a_session_is_repaired_not_parked() {
     let said = world.says(1);
     assert!(said.ends_with("; its agent was stopped; ; acpctl service start agent"), "{said}");
     world.unit(20, "agent", "n3", "ready", "");
-    world.judged(3, Standing::Isolated);
+    world.judged(3, MemberLiveness::Isolated);
     assert!(world.says(1).ends_with("; ; acpctl network doctor"));
 }
 
@@ -136,7 +136,7 @@ fn times_follow_the_clock_of_the_majority() {
     world.after(1);
     // This node's clock is a day behind, and the clock of n2 is a day ahead.
     world.clocks = vec![(name("n2"), 2 * day), (name("n3"), day)];
-    world.judged(3, Standing::Down);
+    world.judged(3, MemberLiveness::Down);
     let failed = json!({"state": "failed", "intent": "on", "reason": "QEMU crashed", "node": "n2", "since_ms": START + 2 * day.unsigned_abs()});
     world.put(Kind::System, 10, "web", json!({"node": "n2"}), "hypervisor@n2", failed);
     let score = world.after(20);
@@ -184,7 +184,7 @@ fn a_node_whose_systems_have_no_failover_target_is_reported() {
     world.homeless = BTreeMap::from([(name("n2"), "if it is lost, system db has no place: n1 is drained".to_owned())]);
     assert_eq!(world.says(90), "100", "it may pass");
     assert_eq!(world.says(1), "98\n-2 spare node | n2; if it is lost, system db has no place: n1 is drained; ; ");
-    world.judged(3, Standing::Down);
+    world.judged(3, MemberLiveness::Down);
     assert!(!world.says(10).contains("spare"), "one is lost already, which is trouble enough");
 }
 
@@ -204,7 +204,7 @@ fn missing_objects_of_a_dead_node_are_grouped_under_it() {
         json!({"observed": 7}),
     );
     assert_eq!(world.says(400), "100");
-    world.judged(2, Standing::Down);
+    world.judged(2, MemberLiveness::Down);
     world.after(5);
     world.put(Kind::Ingress, 11, "shop", json!({"host": "shop.test", "systems": ["web"]}), "ingress@n1", said);
     let said = world.says(11);
@@ -215,9 +215,9 @@ fn missing_objects_of_a_dead_node_are_grouped_under_it() {
 fn guests_on_a_failed_node_are_not_separate_failures() {
     let mut world = World::new(3);
     for _ in 0..4 {
-        world.judged(2, Standing::Down);
+        world.judged(2, MemberLiveness::Down);
         world.after(20);
-        world.judged(2, Standing::Online);
+        world.judged(2, MemberLiveness::Online);
         world.system(10, "web", "n2", "starting", "QEMU was killed: it ended for an unknown reason");
         world.after(5);
         world.system(10, "web", "n2", "running", "");
@@ -248,7 +248,7 @@ fn a_role_that_another_one_requires_needs_a_node() {
     };
     world.roles = vec![role("dns", &["n1"], &[]), role("ingress", &["n2", "n3"], &["dns", "unknown"])];
     assert_eq!(world.says(20), "100");
-    world.judged(1, Standing::Down);
+    world.judged(1, MemberLiveness::Down);
     let said = "-5 role node | n2; its role ingress requires the role dns, but no online node has that; ; acpctl role set dns --nodes n1,n2";
     assert_eq!(world.says(11).lines().nth(2), Some(said));
 }
@@ -257,7 +257,7 @@ fn a_role_that_another_one_requires_needs_a_node() {
 fn a_missing_quorum_is_listed_first() {
     let mut world = World::new(3);
     world.degraded = "2 of 3 voters are not heard".to_owned();
-    world.judged(2, Standing::Unmanaged);
+    world.judged(2, MemberLiveness::Unmanaged);
     let said = world.says(11);
     let first = "-40 majority node | n1; nothing can be changed: 2 of 3 voters are not heard; ; acpctl hub status";
     assert_eq!(said.lines().nth(1), Some(first), "{said}");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acp_base::Uid;
-use acp_wire_api::{hub::Standing, monitor::Cause};
+use acp_wire_api::{hub::MemberLiveness, monitor::Cause};
 use acp_wire_model::{Kind, alarm::RuleSpec};
 use serde_json::json;
 
@@ -30,11 +30,11 @@ fn a_recurring_problem_shows_its_first_and_latest_start() {
         let trouble = &world.after(seconds).lines[0].troubles[0];
         (trouble.since_ms, trouble.first_ms)
     };
-    world.judged(3, Standing::Down);
+    world.judged(3, MemberLiveness::Down);
     assert_eq!(times(&mut world, 10), (START + 1_000, None));
-    world.judged(3, Standing::Online);
+    world.judged(3, MemberLiveness::Online);
     assert_eq!(world.says(100), "100");
-    world.judged(3, Standing::Down);
+    world.judged(3, MemberLiveness::Down);
     assert_eq!(times(&mut world, 10), (START + 111_000, Some(START + 1_000)));
 }
 
@@ -214,7 +214,7 @@ fn each_kind_has_its_own_score_and_states() {
     world.system(10, "web", "n1", "running", "");
     world.system(11, "mail", "n1", "failed", "QEMU crashed");
     world.system(12, "far", "n2", "running", "");
-    world.judged(2, Standing::Down);
+    world.judged(2, MemberLiveness::Down);
     let score = world.after(20);
     assert_eq!(score.score, 85);
     let systems = score.of_kind(Kind::System);

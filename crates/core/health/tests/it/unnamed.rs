@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::world::{START, World};
 
 /// Events during a test: lets some seconds pass and changes the objects.
-type Story = fn(&mut World);
+type Scenario = fn(&mut World);
 
 fn status(world: &mut World, kind: Kind, name: &str, spec: Value, reporter: &str, status: Value) {
     let uid = name.bytes().fold(1_000, |sum, byte| sum * 31 + u128::from(byte));
@@ -26,7 +26,7 @@ fn running(exit: &str, pid: u32, reason: &str) -> Value {
     json!({"state": "running", "intent": "on", "reason": reason, "exit": exit, "pid": pid, "node": "n2", "since_ms": START})
 }
 
-const STORIES: &[(&str, Story, &str)] = &[
+const STORIES: &[(&str, Scenario, &str)] = &[
     (
         "a service ignores a change",
         |world| {

@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
-use acp_core_health::{Health, Known, Measurements, Subject};
+use acp_core_health::{Health, Measurements, RuleInput, Subject};
 use acp_wire_api::{
-    hub::{Judgement, Member, NodePresence, Role, Standing, Verdict},
+    hub::{Judgement, Member, MemberLiveness, NodePresence, Role, Verdict},
     monitor::Score,
 };
 use acp_wire_model::{Kind, Object, alarm::RuleSpec};
@@ -104,7 +104,7 @@ impl World {
         self.put(Kind::Service, uid, noun, Value::Null, &format!("framework@{node}"), status);
     }
 
-    pub(crate) fn judged(&mut self, node: usize, standing: Standing) {
+    pub(crate) fn judged(&mut self, node: usize, standing: MemberLiveness) {
         let evidence = "no session for 2 s".to_owned();
         self.nodes[node - 1].judged = Some(Judgement { standing, for_ms: 0, evidence });
     }
@@ -133,7 +133,7 @@ impl World {
             let subjects =
                 self.objects.values().filter_map(|object| Some((object.uid, Subject::of(object)?))).collect();
             let known =
-                Known { subjects: &subjects, nodes: &self.nodes, degraded: &self.degraded, measured: &measured };
+                RuleInput { subjects: &subjects, nodes: &self.nodes, degraded: &self.degraded, measured: &measured };
             score = Some(self.health.judge(now, WallTime(START + self.second * 1_000), &known));
         }
         score.expect("at least one second")

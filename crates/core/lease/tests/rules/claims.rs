@@ -1,6 +1,6 @@
 //! Leases from the node's point of view.
 
-use acp_core_lease::{Claims, Deadlines, News, TimingError};
+use acp_core_lease::{Claims, Deadlines, LeaseEvent, TimingError};
 use acp_wire_api::hub::{LeaseAnswer, RenewSessionReply};
 
 use crate::{DB, at};
@@ -31,7 +31,7 @@ fn a_lease_counts_from_when_its_request_was_sent() {
     let request = claims.request(1, at(2_000));
     assert_eq!((request.held.len(), request.held[0].term, request.wanted.len()), (1, 3, 0));
     let news = claims.answered(&reply(Some(3)), at(2_500)).expect("in order");
-    assert_eq!(news, [News::Extended { system: DB, deadlines: deadlines(3, 2_000) }]);
+    assert_eq!(news, [LeaseEvent::Extended { system: DB, deadlines: deadlines(3, 2_000) }]);
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_refusal_pauses_at_once_and_leaves_the_kill_where_it_was() {
     claims.request(1, at(1_000));
     let news = claims.answered(&reply(None), at(1_100)).expect("in order");
     let left = Deadlines { pause_at: at(1_100), ..deadlines(3, 0) };
-    assert_eq!(news, [News::Refused { system: DB, reason: "it may not".to_owned(), deadlines: Some(left) }]);
+    assert_eq!(news, [LeaseEvent::Refused { system: DB, reason: "it may not".to_owned(), deadlines: Some(left) }]);
     assert_eq!(claims.deadlines(DB, at(1_100)), None);
     // The node continues to request the lease, and can get it again.
     assert_eq!(claims.request(1, at(2_000)).held.len(), 1);
@@ -63,7 +63,7 @@ fn what_nobody_extends_is_lost_at_the_kill_and_wanted_again() {
     let mut claims = holding(3);
     assert_eq!(claims.due(at(4_499)), []);
     assert_eq!(claims.next_deadline(at(4_499)), Some(std::time::Duration::from_millis(1)));
-    assert_eq!(claims.due(at(4_500)), [News::Lost { system: DB, term: 3 }]);
+    assert_eq!(claims.due(at(4_500)), [LeaseEvent::Lost { system: DB, term: 3 }]);
     assert_eq!((claims.due(at(4_500)), claims.next_deadline(at(4_500))), (Vec::new(), None));
     assert_eq!(claims.request(1, at(6_000)).wanted, [DB]);
     assert_eq!(claims.answered(&reply(Some(3)), at(6_100)), Ok(Vec::new()), "the term is over");

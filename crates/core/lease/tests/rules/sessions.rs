@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{BootInstant, Code, Failure, Uid};
-use acp_core_lease::{Fact, LEASES_MAX, RenewError, Renewal, Rest, Sessions, Timing};
+use acp_core_lease::{Fact, FailoverPause, LEASES_MAX, RenewError, Renewal, Sessions, Timing};
 use acp_wire_api::hub::{HeldLease, LeaseAnswer, RenewSessionRequest};
 use acp_wire_model::entry::LeaseAct;
 
@@ -195,13 +195,13 @@ fn a_request_that_names_too_much_is_refused() {
 fn what_was_had_while_timers_rested_is_taken_back_only_once_its_holder_counts_again() {
     let (mut table, later) = (table(), BEGAN + Duration::from_secs(60));
     let fact = |term| Fact { holder: Some(N1), term };
-    table.heed(Rest { is_on: true, floor: 0 });
+    table.set_failover_pause(FailoverPause { is_on: true, floor: 0 });
     assert_eq!(table.expired(later, [(DB, fact(3))]), [], "nothing is taken back meanwhile");
     let reply =
         renew(&mut table, &held(3), later, of(N1, 3)).resting().reply(|_system| of(N1, 3), |_node| String::new());
     assert_eq!(Timing::of_reply(&reply), Ok(Timing::RESTING));
 
-    table.heed(Rest { is_on: false, floor: 3 });
+    table.set_failover_pause(FailoverPause { is_on: false, floor: 3 });
     let much_later = later + Duration::from_secs(86_400);
     assert_eq!(table.expired(much_later, [(DB, fact(3))]), [], "its guest may run on");
     let resting = RenewSessionRequest { resting: vec![DB], ..held(3) };
@@ -215,7 +215,7 @@ fn what_was_had_while_timers_rested_is_taken_back_only_once_its_holder_counts_ag
 fn what_a_later_life_asks_for_is_not_taken_back_before_it_has_heard_that_it_has_it() {
     let (mut table, later) = (table(), BEGAN + Duration::from_secs(60));
     let fact = |term| Fact { holder: Some(N1), term };
-    table.heed(Rest { is_on: false, floor: 3 });
+    table.set_failover_pause(FailoverPause { is_on: false, floor: 3 });
     assert_eq!(renew(&mut table, &wanted(), later, of(N1, 3)).acts(), [(DB, LeaseAct::Grant { node: N1 })]);
     let much_later = later + Duration::from_secs(86_400);
     assert_eq!(table.expired(much_later, [(DB, fact(4))]), [], "the answer was lost, and its guest may run on");

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{BootInstant, Uid};
-use acp_core_lease::{Claims, DeadMan, Deadlines, Due, News};
+use acp_core_lease::{Claims, DeadMan, DeadManAction, Deadlines, LeaseEvent};
 use acp_wire_api::hub::{RenewSessionReply, RenewSessionRequest};
 
 use crate::clock::Clock;
@@ -54,7 +54,7 @@ impl Node {
     /// Returns the systems whose processors are running.
     pub(crate) fn running(&self, time_ms: u64) -> impl Iterator<Item = Uid> {
         let (now, is_up) = (self.clock.at(time_ms), time_ms >= self.suspended_until_ms);
-        let runs = move |timer: &DeadMan| is_up && { *timer }.due(now) == Due::Run;
+        let runs = move |timer: &DeadMan| is_up && { *timer }.due(now) == DeadManAction::Run;
         self.guests.iter().filter(move |(_system, timer)| runs(timer)).map(|(system, _timer)| *system)
     }
 
@@ -63,7 +63,7 @@ impl Node {
         let now = self.clock.at(time_ms);
         if time_ms >= self.suspended_until_ms {
             let before = self.guests.len();
-            self.guests.retain(|_system, timer| timer.due(now) != Due::Kill);
+            self.guests.retain(|_system, timer| timer.due(now) != DeadManAction::Kill);
             self.kills += (before - self.guests.len()) as u64;
         }
     }
@@ -92,7 +92,7 @@ impl Node {
     pub(crate) fn renew(&mut self, time_ms: u64) -> (u64, RenewSessionRequest) {
         let now = self.clock.at(time_ms);
         for news in self.claims.due(now) {
-            if let News::Lost { system, .. } = news {
+            if let LeaseEvent::Lost { system, .. } = news {
                 self.guests.remove(&system);
             }
         }
@@ -111,10 +111,9 @@ impl Node {
         }
         for news in self.claims.answered(reply, now).expect("the numbers of the design") {
             match news {
-                News::Extended { system, deadlines } | News::Refused { system, deadlines: Some(deadlines), .. } => {
-                    self.extend(system, deadlines)
-                }
-                News::Refused { .. } | News::Lost { .. } => {}
+                LeaseEvent::Extended { system, deadlines }
+                | LeaseEvent::Refused { system, deadlines: Some(deadlines), .. } => self.extend(system, deadlines),
+                LeaseEvent::Refused { .. } | LeaseEvent::Lost { .. } => {}
             }
         }
         self.begin_guests(now);

@@ -12,10 +12,10 @@ use acp_wire_model::{
     system::{NicSpec, SystemSpec},
 };
 
-use super::{Desired, DesiredForward, DesiredTap, NetworkInput, SystemInput};
+use super::{DesiredForward, DesiredState, DesiredTap, NetworkInput, SystemInput};
 use crate::{Mac, dhcp::Host, firewall::Members, guard::Sender, link::tap_link};
 
-impl Desired {
+impl DesiredState {
     pub(super) fn add_system(&mut self, system: &SystemInput, networks: &BTreeMap<Name, &NetworkInput>) {
         let default = default_nic(&system.spec, |name| networks.get(name).map(|network| &network.spec));
         for (nic_name, nic) in &system.spec.nics.0 {

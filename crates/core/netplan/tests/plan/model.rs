@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use acp_base::{Name, Uid};
 use acp_core_netplan::{
-    Alias, Cidr, Desired, LinkKind, NetworkInput, Observed, ObservedLink, ObservedOverlay, Plan, Step, SystemInput,
-    advertisements_sysctl, no_ipv6_sysctl, plan,
+    Alias, Cidr, DesiredState, LinkKind, NetworkInput, ObservedLink, ObservedOverlay, ObservedState, Plan, Step,
+    SystemInput, advertisements_sysctl, no_ipv6_sysctl, plan,
 };
 use acp_wire_model::{
     network::NetworkSpec,
@@ -31,15 +31,20 @@ pub(crate) fn system(uid: u128, networks: &[u128]) -> SystemInput {
     SystemInput { uid: Uid::from_u128(uid), name: name(&format!("sys{uid}")), version: 1, spec }
 }
 
-pub(crate) fn desired(networks: &[NetworkInput], systems: &[SystemInput]) -> Desired {
-    Desired::from_specs(&[], networks, systems)
+pub(crate) fn desired(networks: &[NetworkInput], systems: &[SystemInput]) -> DesiredState {
+    DesiredState::from_specs(&[], networks, systems)
 }
 
 /// A new network namespace with a loopback link, forwarding off, and a name server that guests can reach.
-pub(crate) fn fresh() -> Observed {
+pub(crate) fn fresh() -> ObservedState {
     let lo = ObservedLink { name: "lo".to_owned(), kind: LinkKind::Other("physical".to_owned()), ..link(1, "lo") };
     let sysctls = [(acp_core_netplan::FORWARDING_SYSCTL.to_owned(), "0".to_owned())].into();
-    Observed { links: vec![lo], sysctls, name_servers: Some(vec![[9, 9, 9, 9].into()]), ..Observed::default() }
+    ObservedState {
+        links: vec![lo],
+        sysctls,
+        name_servers: Some(vec![[9, 9, 9, 9].into()]),
+        ..ObservedState::default()
+    }
 }
 
 pub(crate) fn link(index: u32, name: &str) -> ObservedLink {
@@ -62,7 +67,7 @@ pub(crate) fn tap(index: u32, name: &str, system: u128) -> ObservedLink {
     ObservedLink { kind: LinkKind::Tap, alias: Some(Alias(Uid::from_u128(system)).to_string()), ..link(index, name) }
 }
 
-fn find<'a>(observed: &'a mut Observed, name: &str) -> &'a mut ObservedLink {
+fn find<'a>(observed: &'a mut ObservedState, name: &str) -> &'a mut ObservedLink {
     observed
         .links
         .iter_mut()
@@ -70,7 +75,7 @@ fn find<'a>(observed: &'a mut Observed, name: &str) -> &'a mut ObservedLink {
         .unwrap_or_else(|| panic!("a step names {name}, which is not there"))
 }
 
-pub(crate) fn perform(observed: &mut Observed, step: &Step) {
+pub(crate) fn perform(observed: &mut ObservedState, step: &Step) {
     match step {
         Step::CreateBridge { link: name, mac, .. } => {
             assert!(observed.link(name).is_none(), "{name} exists");
@@ -124,7 +129,7 @@ pub(crate) fn perform(observed: &mut Observed, step: &Step) {
 }
 
 /// Deletes a link like the kernel does: its ports are released.
-pub(crate) fn delete(observed: &mut Observed, name: &str) {
+pub(crate) fn delete(observed: &mut ObservedState, name: &str) {
     let index = find(observed, name).index;
     observed.links.retain(|link| link.index != index);
     observed.sysctls.remove(&no_ipv6_sysctl(name));
@@ -135,7 +140,7 @@ pub(crate) fn delete(observed: &mut Observed, name: &str) {
 }
 
 /// Creates a plan, executes it and returns it.
-pub(crate) fn reconcile(desired: &Desired, observed: &mut Observed) -> Plan {
+pub(crate) fn reconcile(desired: &DesiredState, observed: &mut ObservedState) -> Plan {
     let plan = plan(desired, observed);
     for step in &plan.steps {
         perform(observed, step);

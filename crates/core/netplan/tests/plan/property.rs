@@ -2,7 +2,8 @@
 
 use acp_base::Uid;
 use acp_core_netplan::{
-    Alias, Cidr, LinkKind, NetworkInput, Observed, ObservedLink, SystemInput, bridge_link, bridge_mac, plan, tap_link,
+    Alias, Cidr, LinkKind, NetworkInput, ObservedLink, ObservedState, SystemInput, bridge_link, bridge_mac, plan,
+    tap_link,
 };
 use proptest::prelude::*;
 
@@ -52,7 +53,7 @@ fn any_link() -> impl Strategy<Value = ObservedLink> {
     )
 }
 
-fn observed() -> impl Strategy<Value = Observed> {
+fn observed() -> impl Strategy<Value = ObservedState> {
     let link = (any_link(), prop::option::of(2u32..8));
     prop::collection::vec(link, 0..8).prop_map(|links| {
         let mut observed = fresh();

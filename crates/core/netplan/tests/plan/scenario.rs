@@ -7,10 +7,10 @@ use std::{
 
 use acp_base::Uid;
 use acp_core_netplan::{
-    Alias, Cidr, Desired, FORWARDING6_SYSCTL, LinkKind, Mac, Observed, ObservedLink, ObservedRoute, Plan, Problem,
-    Ways, advertisements_sysctl, bridge_link, bridge_mac, nft_document, plan,
+    Alias, Cidr, DesiredState, FORWARDING6_SYSCTL, LinkKind, Mac, ObservedLink, ObservedRoute, ObservedState,
+    PeerAddresses, Plan, Problem, advertisements_sysctl, bridge_link, bridge_mac, nft_document, plan,
 };
-use acp_wire_model::{network::NetworkSpec, resource::Within};
+use acp_wire_model::{network::NetworkSpec, resource::BoundedU32};
 
 use crate::model::{delete, desired, fresh, link, name, network, reconcile, system, tap};
 
@@ -21,17 +21,17 @@ fn steps(plan: &Plan) -> Vec<String> {
     plan.steps.iter().map(ToString::to_string).collect()
 }
 
-fn one_network() -> Desired {
+fn one_network() -> DesiredState {
     desired(&[network(1, "10.77.0.1/24")], &[system(7, &[1])])
 }
 
-fn built() -> Observed {
+fn built() -> ObservedState {
     let mut observed = fresh();
     reconcile(&one_network(), &mut observed);
     observed
 }
 
-fn change(observed: &mut Observed, name: &str, change: impl FnOnce(&mut ObservedLink)) {
+fn change(observed: &mut ObservedState, name: &str, change: impl FnOnce(&mut ObservedLink)) {
     change(observed.links.iter_mut().find(|link| link.name == name).expect("the link is there"));
 }
 
@@ -245,20 +245,20 @@ fn what_spoils_a_network_is_told_and_it_stands_all_the_same() {
 const NODES: [Uid; 2] = [Uid::from_u128(101), Uid::from_u128(102)];
 
 /// Returns the nodes' own addresses, and optionally their addresses in the tunnel.
-fn ways(tunnel: Option<BTreeMap<Uid, IpAddr>>) -> Ways {
+fn ways(tunnel: Option<BTreeMap<Uid, IpAddr>>) -> PeerAddresses {
     let plain = [(NODES[0], [192, 0, 2, 1].into()), (NODES[1], [192, 0, 2, 2].into())];
-    Ways { plain: Some(plain.into()), tunnel }
+    PeerAddresses { plain: Some(plain.into()), tunnel }
 }
 
 /// Sets the addresses of all overlays on the first node. The two nodes have these names.
-fn lead(wanted: &mut Desired, names: [&str; 2], ways: &Ways, observed: &Observed) {
+fn lead(wanted: &mut DesiredState, names: [&str; 2], ways: &PeerAddresses, observed: &ObservedState) {
     wanted.lead_overlays(Some(NODES[0]), &names.map(name).into_iter().zip(NODES).collect(), ways, observed);
 }
 
 #[test]
 fn an_overlay_leads_to_the_other_nodes_and_is_then_left_alone() {
     let mut span = network(1, "10.64.0.1/18");
-    (span.spec.vni, span.spec.encrypt) = (Within::new(7), false);
+    (span.spec.vni, span.spec.encrypt) = (BoundedU32::new(7), false);
     span.spec.nodes = Some(vec![name("n1"), name("n2")]);
     let (mut wanted, mut observed) = (desired(std::slice::from_ref(&span), &[]), fresh());
     lead(&mut wanted, ["n1", "n2"], &ways(None), &observed);
@@ -291,22 +291,22 @@ fn an_overlay_leads_to_the_other_nodes_and_is_then_left_alone() {
 #[test]
 fn an_overlay_stands_while_nobody_says_where_nodes_are_but_not_in_the_clear() {
     let mut span = network(1, "10.64.0.1/18");
-    (span.spec.vni, span.spec.encrypt) = (Within::new(7), false);
+    (span.spec.vni, span.spec.encrypt) = (BoundedU32::new(7), false);
     let (mut wanted, mut observed) = (desired(&[span], &[]), fresh());
     lead(&mut wanted, ["n1", "n2"], &ways(None), &observed);
     reconcile(&wanted, &mut observed);
-    lead(&mut wanted, ["n1", "n2"], &Ways::default(), &observed);
+    lead(&mut wanted, ["n1", "n2"], &PeerAddresses::default(), &observed);
     assert_eq!(plan(&wanted, &observed), Plan::default());
     let overlays = wanted.bridges.values_mut().filter_map(|bridge| bridge.overlay.as_mut());
     overlays.for_each(|overlay| overlay.encrypt = true);
-    lead(&mut wanted, ["n1", "n2"], &Ways::default(), &observed);
+    lead(&mut wanted, ["n1", "n2"], &PeerAddresses::default(), &observed);
     assert_eq!(steps(&plan(&wanted, &observed)), ["delete acpx0000000001"]);
 }
 
 #[test]
 fn what_is_to_be_encrypted_leaves_by_a_tunnel_or_not_at_all() {
     let mut span = network(1, "10.64.0.1/18");
-    span.spec.vni = Within::new(7);
+    span.spec.vni = BoundedU32::new(7);
     let mut wanted = desired(&[span], &[]);
     for known in [None, Some(BTreeMap::new())] {
         let is_known = known.is_some();
@@ -326,7 +326,7 @@ fn a_vlan_is_a_port_on_the_bridge_of_its_trunk() {
         network
     };
     let trunk = wire(1, |spec| spec.uplink = Some("eth1".to_owned()));
-    let dmz = wire(2, |spec| (spec.trunk, spec.vlan) = (Some(name("net1")), Within::new(40)));
+    let dmz = wire(2, |spec| (spec.trunk, spec.vlan) = (Some(name("net1")), BoundedU32::new(40)));
     let (wanted, mut observed) = (desired(&[trunk, dmz], &[]), fresh());
     let built = steps(&reconcile(&wanted, &mut observed));
     assert!(built.contains(&"create VLAN 40 of acpb0000000001 as acpv0000000002".to_owned()), "{built:?}");
@@ -350,7 +350,7 @@ fn the_nodes_addresses_outlive_the_link_that_they_came_from() {
 #[test]
 fn packets_are_as_large_as_asked_for_or_it_is_said_what_is_narrower() {
     let mut wire = network(1, "10.77.0.1/24");
-    (wire.spec.address, wire.spec.uplink, wire.spec.mtu) = (None, Some("eth1".to_owned()), Within::new(9000));
+    (wire.spec.address, wire.spec.uplink, wire.spec.mtu) = (None, Some("eth1".to_owned()), BoundedU32::new(9000));
     let (wanted, mut observed) = (desired(&[wire], &[system(7, &[1])]), fresh());
     observed.links.push(tap(9, TAP, 7));
     reconcile(&wanted, &mut observed);

@@ -13,7 +13,7 @@ use crate::{Identity, codec::Codec};
 
 /// A datagram that may be passed to foca.
 #[derive(Debug)]
-pub(crate) struct Passed {
+pub(crate) struct AcceptedDatagram {
     pub(crate) sender: Identity,
     pub(crate) bytes: Vec<u8>,
     /// A later identity of this node that others know, from a life with a higher incarnation.
@@ -32,7 +32,7 @@ pub(crate) fn filter(
     from: Uid,
     (mine, refutations): (&Identity, u16),
     is_peer: impl Fn(Uid) -> bool,
-) -> Result<Passed, RefusedError> {
+) -> Result<AcceptedDatagram, RefusedError> {
     let mut rest = bytes;
     let header = Codec.decode_header(&mut rest).map_err(|_error| RefusedError::Malformed)?;
     if header.src.node != from {
@@ -59,7 +59,7 @@ pub(crate) fn filter(
         let passes = |news: &&Member<Identity>| (news.id().node != mine.node || news.id() == mine) && !refuted(news);
         write_news(kept.iter().filter(passes), &mut passed)?;
     }
-    Ok(Passed { sender: header.src, bytes: passed, later, outdated, strangers })
+    Ok(AcceptedDatagram { sender: header.src, bytes: passed, later, outdated, strangers })
 }
 
 /// Returns the third node that a message refers to, if any.
@@ -119,7 +119,7 @@ mod tests {
         bytes
     }
 
-    fn read(bytes: &[u8]) -> Result<Passed, RefusedError> {
+    fn read(bytes: &[u8]) -> Result<AcceptedDatagram, RefusedError> {
         filter(bytes, Uid::from_u128(2), (&id(1), 2), is_peer)
     }
 

@@ -16,13 +16,13 @@ use crate::{
 
 /// Requests of foca during one call.
 #[derive(Default)]
-pub(super) struct Asked {
+pub(super) struct FocaRequests {
     pub(super) sends: Vec<(Uid, Vec<u8>)>,
     pub(super) timers: Vec<(Timer<Identity>, Duration)>,
     pub(super) rejoined: bool,
 }
 
-impl foca::Runtime<Identity> for Asked {
+impl foca::Runtime<Identity> for FocaRequests {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         self.rejoined |= matches!(notification, Notification::Rejoin(_));
     }

@@ -58,7 +58,7 @@ impl Timers {
     }
 
     /// Postpones all timers by the time for which this node was frozen.
-    pub(crate) fn put_off(&mut self, by: Duration) {
+    pub(crate) fn postpone(&mut self, by: Duration) {
         let late = std::mem::take(&mut self.due);
         let later = |set: Set| Set { since: set.since + by, ..set };
         self.due = late.into_iter().map(|((at, number), set)| ((at + by, number), later(set))).collect();
@@ -101,7 +101,7 @@ mod tests {
         let mut timers = Timers::default();
         timers.set(at(10), suspicion());
         timers.set(at(50), suspicion());
-        timers.put_off(Duration::from_millis(100));
+        timers.postpone(Duration::from_millis(100));
         assert!(timers.take(at(109)).is_empty());
         assert_eq!(timers.take(at(110)).first().map(|set| set.since), Some(at(100)));
         assert_eq!(timers.first(), None);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use acp_base::Uid;
 use acp_core_swim::{
     Facts, Verdict, judge,
-    verdict::{Confirmation, Session, Standing, Swim},
+    verdict::{Confirmation, DefiniteVerdict, Session, Swim},
 };
 
 fn facts() -> Vec<Facts> {
@@ -24,7 +24,7 @@ fn facts() -> Vec<Facts> {
                 [Confirmation::None, Confirmation::Pending, Confirmation::Answered, Confirmation::Failed]
             {
                 for quorum in [true, false] {
-                    for last in [None, Some(Standing::Online), Some(Standing::Down)] {
+                    for last in [None, Some(DefiniteVerdict::Online), Some(DefiniteVerdict::Down)] {
                         let (session_for, swim_for) = (Duration::from_millis(1_700), Duration::from_millis(300));
                         let age = Duration::from_secs(9);
                         let swim = swim.clone();
@@ -83,7 +83,7 @@ fn the_evidence_is_a_sentence() {
         swim_for: Duration::from_millis(510),
         confirmation: Confirmation::Failed,
         quorum: true,
-        last: Some(Standing::Online),
+        last: Some(DefiniteVerdict::Online),
         age: Duration::ZERO,
     };
     let [a, b, c, ..] = &accusers[..] else { panic!("five accusers") };
@@ -93,7 +93,7 @@ fn the_evidence_is_a_sentence() {
             "session up but silent for 2 s; reported down by {a}, {b}, {c} and 2 more for 510 ms; it does not answer"
         )
     );
-    let old = Verdict::Unknown { last: Some(Standing::Online), age: Duration::from_secs(12) };
+    let old = Verdict::Unknown { last: Some(DefiniteVerdict::Online), age: Duration::from_secs(12) };
     assert_eq!(old.to_string(), "unknown, online 12 s ago");
     assert_eq!(Verdict::Unknown { last: None, age: Duration::ZERO }.to_string(), "unknown");
 }

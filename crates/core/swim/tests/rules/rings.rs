@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
 use acp_core_swim::{
-    rings::{Assigned, RingId, assign},
+    rings::{RingAssignment, RingId, assign},
     timing::RING_MEMBERS_MAX,
 };
 use proptest::prelude::*;
 
-fn ring_of(rings: &[Assigned]) -> BTreeMap<Uid, RingId> {
+fn ring_of(rings: &[RingAssignment]) -> BTreeMap<Uid, RingId> {
     rings.iter().flat_map(|ring| ring.members.iter().map(|node| (*node, ring.id))).collect()
 }
 
@@ -20,7 +20,7 @@ fn nodes() -> impl Strategy<Value = BTreeSet<Uid>> {
     prop_oneof![proptest::collection::btree_set(random, 0..300), proptest::collection::btree_set(close, 0..300),]
 }
 
-fn rings(nodes: &BTreeSet<Uid>) -> Vec<Assigned> {
+fn rings(nodes: &BTreeSet<Uid>) -> Vec<RingAssignment> {
     assign("berlin", &nodes.iter().copied().collect::<Vec<_>>())
 }
 
@@ -80,5 +80,5 @@ fn another_domain_cuts_otherwise() {
     let nodes: Vec<Uid> = (0..200).map(Uid::from_u128).collect();
     assert_ne!(assign("berlin", &nodes), assign("prague", &nodes));
     assert_eq!(assign("berlin", &[]), []);
-    assert_eq!(assign("berlin", &nodes[..64]), [Assigned { id: RingId(1), members: nodes[..64].to_vec() }]);
+    assert_eq!(assign("berlin", &nodes[..64]), [RingAssignment { id: RingId(1), members: nodes[..64].to_vec() }]);
 }

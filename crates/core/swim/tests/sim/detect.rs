@@ -3,11 +3,11 @@
 use crate::{
     network::Network,
     seeds::seeds,
-    world::{SECOND_US, Us, World, uid},
+    world::{Micros, SECOND_US, World, uid},
 };
 
 /// Returns the time from the crash to the verdict.
-fn detect(seed: u64, count: usize, loss_percent: u64) -> Us {
+fn detect(seed: u64, count: usize, loss_percent: u64) -> Micros {
     let mut world = World::new(seed, count, Network { loss_percent, ..Network::default() });
     world.run_for(10 * SECOND_US + seed * 137_911 % SECOND_US);
     world.crash(0);
@@ -17,7 +17,7 @@ fn detect(seed: u64, count: usize, loss_percent: u64) -> Us {
 }
 
 fn median_of(count: usize, loss_percent: u64, runs: u64) {
-    let mut times: Vec<Us> = seeds(runs).map(|seed| detect(seed, count, loss_percent)).collect();
+    let mut times: Vec<Micros> = seeds(runs).map(|seed| detect(seed, count, loss_percent)).collect();
     times.sort_unstable();
     let (median, worst) = (times[times.len() / 2] / 1_000, times[times.len() - 1] / 1_000);
     eprintln!("{count} nodes, {loss_percent} % loss, {} runs: median {median} ms, worst {worst} ms", times.len());

@@ -3,10 +3,10 @@
 use crate::{
     network::Network,
     seeds::seeds,
-    world::{SECOND_US, Us, World},
+    world::{Micros, SECOND_US, World},
 };
 
-fn heal(seed: u64, count: usize, loss_percent: u64, apart_s: u64) -> Us {
+fn heal(seed: u64, count: usize, loss_percent: u64, apart_s: u64) -> Micros {
     let mut world = World::new(seed, count, Network { loss_percent, ..Network::default() });
     assert!(world.run_until(5 * SECOND_US, World::is_whole).is_some(), "seed {seed}: they never met");
     world.network.cut_at = Some(count / 2);

@@ -1,14 +1,14 @@
 //! The simulated network: packet loss and delays.
 
-use crate::world::{SECOND_US, Us};
+use crate::world::{Micros, SECOND_US};
 use acp_dev_dice::Random;
 
 /// A node that is cut off regularly: duration and interval.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bursts {
     pub(crate) node: usize,
-    pub(crate) length_us: Us,
-    pub(crate) period_us: Us,
+    pub(crate) length_us: Micros,
+    pub(crate) period_us: Micros,
 }
 
 /// The network between the nodes, and between nodes and hub.
@@ -24,13 +24,13 @@ pub(crate) struct Network {
 
 impl Network {
     /// Returns the delay of a datagram, or `None` if it is lost.
-    pub(crate) fn carry_datagram(&self, now: Us, from: usize, to: usize, random: &mut Random) -> Option<Us> {
+    pub(crate) fn carry_datagram(&self, now: Micros, from: usize, to: usize, random: &mut Random) -> Option<Micros> {
         let dropped = [from, to].map(Some).contains(&self.without_datagrams);
         self.carry(now, from, to, random).filter(|_| !dropped)
     }
 
     /// Returns the delay of a packet, or `None` if it is lost.
-    fn carry(&self, now: Us, from: usize, to: usize, random: &mut Random) -> Option<Us> {
+    fn carry(&self, now: Micros, from: usize, to: usize, random: &mut Random) -> Option<Micros> {
         let lost = random.below(100) < self.loss_percent;
         let cut = self.cut_at.is_some_and(|cut| (from < cut) != (to < cut));
         let silent = self.is_silent(now, from) || self.is_silent(now, to);
@@ -39,11 +39,11 @@ impl Network {
 
     /// Returns the delay of a packet between a node and the hub, which is on the same side as the nodes from `cut_at`
     /// on.
-    pub(crate) fn carry_hub(&self, now: Us, node: usize, random: &mut Random) -> Option<Us> {
+    pub(crate) fn carry_hub(&self, now: Micros, node: usize, random: &mut Random) -> Option<Micros> {
         self.carry(now, node, usize::MAX, random)
     }
 
-    fn is_silent(&self, now: Us, node: usize) -> bool {
+    fn is_silent(&self, now: Micros, node: usize) -> bool {
         self.bursts.is_some_and(|bursts| {
             bursts.node == node && now > 10 * SECOND_US && now % bursts.period_us < bursts.length_us
         })

@@ -9,22 +9,22 @@ use acp_dev_dice::Random;
 use crate::{
     hub::Hub,
     network::Network,
-    node::{Node, Word, instant},
+    node::{HubMessage, Node, instant},
 };
 
 /// Time in microseconds since the start of the simulation.
-pub(crate) type Us = u64;
+pub(crate) type Micros = u64;
 
-pub(crate) const SECOND_US: Us = 1_000_000;
+pub(crate) const SECOND_US: Micros = 1_000_000;
 
 /// Interval of keep-alives from a node to the hub.
-const KEEP_ALIVE_US: Us = SECOND_US / 2;
+const KEEP_ALIVE_US: Micros = SECOND_US / 2;
 
 /// Maximum number of datagrams of a node in one second, including copies. Normally there are about ten.
 const RATE_MAX: u64 = 2_000;
 
 /// Time until the first retransmission by TCP. It doubles each time.
-const REPEAT_US: Us = SECOND_US / 5;
+const REPEAT_US: Micros = SECOND_US / 5;
 
 #[derive(Debug)]
 enum Event {
@@ -40,7 +40,7 @@ enum Event {
     Link(usize),
     AtHub {
         node: usize,
-        words: Vec<Word>,
+        words: Vec<HubMessage>,
     },
     /// The hub tries to send a confirmation request to a node.
     Ask {
@@ -52,21 +52,21 @@ enum Event {
 }
 
 pub(crate) struct World {
-    pub(crate) now: Us,
+    pub(crate) now: Micros,
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
     pub(crate) hub: Hub,
     /// Deliberate error: each datagram is sent once, whatever number of copies the ring requests.
     pub(crate) sends_once: bool,
     /// Rings in which a running node was declared dead: time, reporting node and reported node.
-    pub(crate) false_downs: Vec<(Us, Uid, Uid)>,
+    pub(crate) false_downs: Vec<(Micros, Uid, Uid)>,
     /// Suspicions: time, reporting node and reported node.
-    pub(crate) suspicions: Vec<(Us, Uid, Uid)>,
+    pub(crate) suspicions: Vec<(Micros, Uid, Uid)>,
     pub(crate) datagrams: u64,
     random: Random,
-    events: BTreeMap<(Us, u64), Event>,
+    events: BTreeMap<(Micros, u64), Event>,
     number: u64,
-    hub_wake_at: Us,
+    hub_wake_at: Micros,
 }
 
 pub(crate) fn uid(index: usize) -> Uid {
@@ -96,7 +96,7 @@ impl World {
             random,
             events: BTreeMap::new(),
             number: 0,
-            hub_wake_at: Us::MAX,
+            hub_wake_at: Micros::MAX,
         };
         (0..count + strangers).for_each(|index| world.begin(index));
         (0..count).for_each(|index| world.at(KEEP_ALIVE_US * index as u64 / count as u64, Event::KeepAlive(index)));
@@ -108,12 +108,12 @@ impl World {
         Self::with_strangers(seed, count, 0, network)
     }
 
-    fn at(&mut self, time: Us, event: Event) {
+    fn at(&mut self, time: Micros, event: Event) {
         self.number += 1;
         self.events.insert((time, self.number), event);
     }
 
-    pub(crate) fn run_for(&mut self, length: Us) {
+    pub(crate) fn run_for(&mut self, length: Micros) {
         let end = self.now + length;
         while let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= end) {
             let ((at, _number), event) = entry.remove_entry();
@@ -124,7 +124,7 @@ impl World {
     }
 
     /// Runs until the condition is met, for at most `limit`. Returns the elapsed time.
-    pub(crate) fn run_until(&mut self, limit: Us, mut is_so: impl FnMut(&Self) -> bool) -> Option<Us> {
+    pub(crate) fn run_until(&mut self, limit: Micros, mut is_so: impl FnMut(&Self) -> bool) -> Option<Micros> {
         let begin = self.now;
         while self.now - begin < limit {
             if is_so(self) {
@@ -170,7 +170,7 @@ impl World {
     }
 
     /// Freezes a process or a whole host for this time. Messages to it are buffered.
-    pub(crate) fn freeze(&mut self, index: usize, length: Us) {
+    pub(crate) fn freeze(&mut self, index: usize, length: Micros) {
         self.nodes[index].frozen_until = self.now + length;
         self.at(self.now + length, Event::Thaw(index));
     }
@@ -180,7 +180,7 @@ impl World {
         match event {
             Event::Datagram { from, to, bytes } => self.step(to, |node, out| node.receive(now, uid(from), bytes, out)),
             Event::Wake(index) if self.nodes[index].wake_at == now => {
-                self.nodes[index].wake_at = Us::MAX;
+                self.nodes[index].wake_at = Micros::MAX;
                 if self.nodes[index].runs(now) {
                     self.step(index, |node, out| node.ring.wake(instant(now), out));
                 }
@@ -196,7 +196,7 @@ impl World {
                 hub.verdicts.confirmed(instant(now), uid(index), true, effects);
             }),
             Event::HubWake => {
-                self.hub_wake_at = Us::MAX;
+                self.hub_wake_at = Micros::MAX;
                 self.with_hub(|hub, effects| hub.verdicts.wake(instant(now), effects));
                 let deadline = self.hub.verdicts.next_deadline();
                 assert!(deadline.is_none_or(|at| at > instant(now)), "the hub would wake for ever");
@@ -266,7 +266,7 @@ impl World {
     fn tell(&mut self, index: usize, node: Uid, state: State) {
         // Strangers have no session with the hub.
         if index < self.hub.count() {
-            self.nodes[index].outbox.push(Word::Holds { node, state });
+            self.nodes[index].outbox.push(HubMessage::Holds { node, state });
             self.begin_link(index);
         }
     }
@@ -274,7 +274,7 @@ impl World {
     fn keep_alive(&mut self, index: usize) {
         self.at(self.now + KEEP_ALIVE_US, Event::KeepAlive(index));
         if self.nodes[index].runs(self.now) {
-            self.nodes[index].outbox.push(Word::KeepAlive);
+            self.nodes[index].outbox.push(HubMessage::KeepAlive);
             self.begin_link(index);
         }
         let now = self.now;
@@ -303,7 +303,7 @@ impl World {
         }
     }
 
-    fn at_hub(&mut self, index: usize, words: &[Word]) {
+    fn at_hub(&mut self, index: usize, words: &[HubMessage]) {
         let now = self.now;
         self.with_hub(|hub, effects| {
             words.iter().for_each(|word| hub.hear(now, index, uid(index), word, effects));
@@ -340,7 +340,7 @@ impl World {
             }
         }
         let deadline =
-            self.hub.verdicts.next_deadline().map_or(Us::MAX, |at| at.as_nanos().div_ceil(1_000).max(self.now));
+            self.hub.verdicts.next_deadline().map_or(Micros::MAX, |at| at.as_nanos().div_ceil(1_000).max(self.now));
         if deadline < self.hub_wake_at {
             self.hub_wake_at = deadline;
             self.at(deadline, Event::HubWake);

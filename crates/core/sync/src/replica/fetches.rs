@@ -20,7 +20,7 @@ use crate::{
 
 /// A running transfer.
 #[derive(Debug)]
-struct Running {
+struct Transfer {
     origin: Origin,
     key: SlotKey,
     buffer: Vec<u8>,
@@ -34,14 +34,14 @@ struct Running {
 
 /// A request for parts. `tries` is the number of previous requests.
 #[derive(Debug)]
-pub(crate) struct Ask {
+pub(crate) struct PartRequest {
     pub(crate) fetch: Fetch,
     pub(crate) tries: u32,
 }
 
 /// Result of receiving a part.
 #[derive(Debug)]
-pub(crate) enum Taken {
+pub(crate) enum PartOutcome {
     /// The value is not complete yet.
     Nothing,
     /// The part does not belong to the announced value.
@@ -53,7 +53,7 @@ pub(crate) enum Taken {
 /// All running and waiting transfers.
 #[derive(Debug)]
 pub(crate) struct Fetches {
-    running: BTreeMap<Hash, Running>,
+    running: BTreeMap<Hash, Transfer>,
     waiting: BTreeSet<(Uid, SlotKey)>,
     /// The slot whose transfer was started last.
     turn: Option<(Uid, SlotKey)>,
@@ -86,13 +86,13 @@ impl Fetches {
         now: BootInstant,
         random: &mut Random,
         lookup: impl Fn(Uid, &SlotKey) -> Option<(Origin, Hash, u32)>,
-    ) -> Vec<Ask> {
+    ) -> Vec<PartRequest> {
         self.wake_at = None;
         self.running.retain(|hash, running| {
             lookup(running.origin.node, &running.key)
                 .is_some_and(|(origin, wanted, _)| origin == running.origin && wanted == *hash)
         });
-        self.give_way();
+        self.requeue_stalled();
         while self.running.len() < FETCHES_MAX
             && let Some((node, key)) = self.next()
         {
@@ -103,7 +103,7 @@ impl Fetches {
                 break;
             }
             let buffer = vec![0; length as usize];
-            self.running.insert(hash, Running { origin, key, buffer, have: 0, asked: 0, tries: 0, at: now });
+            self.running.insert(hash, Transfer { origin, key, buffer, have: 0, asked: 0, tries: 0, at: now });
         }
         self.due(now, random)
     }
@@ -118,7 +118,7 @@ impl Fetches {
     }
 
     /// Puts transfers without progress back in the queue, so that they do not block others.
-    fn give_way(&mut self) {
+    fn requeue_stalled(&mut self) {
         if self.waiting.is_empty() {
             return;
         }
@@ -129,7 +129,7 @@ impl Fetches {
         self.waiting.extend(stuck.into_values().map(|running| (running.origin.node, running.key)));
     }
 
-    fn due(&mut self, now: BootInstant, random: &mut Random) -> Vec<Ask> {
+    fn due(&mut self, now: BootInstant, random: &mut Random) -> Vec<PartRequest> {
         let mut asks = Vec::new();
         for (hash, running) in self.running.iter_mut().filter(|(_, running)| running.at <= now) {
             let wait = FETCH_RETRY.saturating_mul(1 << running.tries.min(10)).min(NACK_RETRY_MAX);
@@ -137,19 +137,19 @@ impl Fetches {
             let parts = lowest(all_parts(running.buffer.len()) & !running.have);
             running.asked = parts;
             let (origin, key) = (running.origin, running.key.clone());
-            asks.push(Ask { fetch: Fetch { origin, key, hash: *hash, parts }, tries: running.tries });
+            asks.push(PartRequest { fetch: Fetch { origin, key, hash: *hash, parts }, tries: running.tries });
             running.tries += 1;
         }
         asks
     }
 
     /// Processes a part.
-    pub(crate) fn take(&mut self, now: BootInstant, part: &Part) -> Taken {
-        let Some(running) = self.running.get_mut(&part.hash) else { return Taken::Nothing };
+    pub(crate) fn take(&mut self, now: BootInstant, part: &Part) -> PartOutcome {
+        let Some(running) = self.running.get_mut(&part.hash) else { return PartOutcome::Nothing };
         let start = usize::from(part.index) * PART_BYTES;
         let end = (start + PART_BYTES).min(running.buffer.len());
         if start >= end || end - start != part.bytes.0.len() {
-            return Taken::Bad;
+            return PartOutcome::Bad;
         }
         running.buffer[start..end].copy_from_slice(&part.bytes.0);
         running.have |= 1 << part.index;
@@ -157,17 +157,17 @@ impl Fetches {
             if running.asked & !running.have == 0 {
                 (running.tries, running.at) = (0, now);
             }
-            return Taken::Nothing;
+            return PartOutcome::Nothing;
         }
         if Hash::of(&running.buffer) != part.hash {
             running.have = 0;
-            return Taken::Bad;
+            return PartOutcome::Bad;
         }
-        let Some(running) = self.running.remove(&part.hash) else { return Taken::Nothing };
+        let Some(running) = self.running.remove(&part.hash) else { return PartOutcome::Nothing };
         if !self.waiting.is_empty() {
             self.wake_at.get_or_insert(now);
         }
-        Taken::Whole { node: running.origin.node, key: running.key, bytes: running.buffer.into() }
+        PartOutcome::Whole { node: running.origin.node, key: running.key, bytes: running.buffer.into() }
     }
 }
 

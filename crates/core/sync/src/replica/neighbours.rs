@@ -2,12 +2,12 @@
 
 use acp_base::{BootInstant, Uid};
 
-use super::{Change, Replica, followed::Followed};
+use super::{Change, Replica, origin_replica::OriginReplica};
 use crate::{
     limits::SUMMARY_ORIGINS_MAX,
     pack::Frame,
     ranges::{Range, Ranges},
-    wire::{Header, Item, Known, Origin, Summary},
+    wire::{Header, Item, Origin, OriginPosition, Summary},
 };
 
 impl Replica {
@@ -15,7 +15,8 @@ impl Replica {
     pub(crate) fn summary(&self, now: BootInstant, after: Option<Uid>, joining: bool) -> Summary {
         let first = after.map_or(0, |uid| uid.as_u128().saturating_add(1));
         let page = || self.origins.range(Uid::from_u128(first)..);
-        let known: Vec<Known> = page().take(SUMMARY_ORIGINS_MAX).map(|(_, followed)| followed.known(now)).collect();
+        let known: Vec<OriginPosition> =
+            page().take(SUMMARY_ORIGINS_MAX).map(|(_, followed)| followed.known(now)).collect();
         let is_last = page().nth(SUMMARY_ORIGINS_MAX).is_none();
         let last = known.last().filter(|_| !is_last).map_or(Uid::from_u128(u128::MAX), |known| known.origin.node);
         Summary { joining, first: Uid::from_u128(first), last, known }
@@ -25,7 +26,7 @@ impl Replica {
     /// deleted here, even if nothing else is known of the higher one.
     pub(crate) fn learn(&mut self, summary: &Summary) -> Vec<Change> {
         let mut changes = Vec::new();
-        for Known { origin, .. } in &summary.known {
+        for OriginPosition { origin, .. } in &summary.known {
             changes.extend(self.learn_of(*origin));
         }
         changes
@@ -38,7 +39,7 @@ impl Replica {
             return Vec::new();
         }
         let changes = self.drop_origin(origin.node);
-        self.origins.insert(origin.node, Followed::new(origin));
+        self.origins.insert(origin.node, OriginReplica::new(origin));
         changes
     }
 

@@ -5,30 +5,30 @@ use std::{sync::Arc, time::Duration};
 use acp_base::{BootInstant, Uid};
 use acp_wire_model::object::Facet;
 
-use super::{Effect, Refused, Sync, abroad::asked as asked_ranges};
+use super::{Effect, ReceiveError, Sync, inter_domain::asked as asked_ranges};
 use crate::{
     limits::{BEGUN_AGAIN_SPREAD, GROUP_REPEAT_MAX, NUMBER_MAX, PART_BYTES},
     pack::within,
     ranges::Range,
-    repeats::To,
-    replica::{Taken, lowest},
+    repeats::Recipient,
+    replica::{PartOutcome, lowest},
     slot::Value,
     wire::{Blob, Body, Delta, Digest, Fetch, Message, Nack, Part, Summary, decode},
 };
 
 impl Sync {
-    pub(super) fn decode(&self, bytes: &[u8]) -> Result<Body, Refused> {
+    pub(super) fn decode(&self, bytes: &[u8]) -> Result<Body, ReceiveError> {
         let Message { header, body } = decode(bytes)?;
         if header.epoch != self.epoch {
-            return Err(Refused::Epoch { theirs: header.epoch, ours: self.epoch });
+            return Err(ReceiveError::Epoch { theirs: header.epoch, ours: self.epoch });
         }
         Ok(body)
     }
 
-    pub(super) fn read(&self, from: Uid, bytes: &[u8]) -> Result<Body, Refused> {
+    pub(super) fn read(&self, from: Uid, bytes: &[u8]) -> Result<Body, ReceiveError> {
         let body = self.decode(bytes)?;
         if self.replica.domain(from).is_some() {
-            return Err(Refused::Astray(from));
+            return Err(ReceiveError::Astray(from));
         }
         let (origin, speaks_for_itself) = match &body {
             Body::Delta(delta) => (delta.origin.node, !delta.relayed),
@@ -43,10 +43,10 @@ impl Sync {
             Body::Summary(_) | Body::Part(_) => (from, false),
         };
         if let Some(node) = [from, origin].into_iter().find(|node| self.replica.is_forgotten(*node)) {
-            return Err(Refused::Forgotten(node));
+            return Err(ReceiveError::Forgotten(node));
         }
         if speaks_for_itself && origin != from {
-            return Err(Refused::NotItsOwn { from, origin });
+            return Err(ReceiveError::NotItsOwn { from, origin });
         }
         Ok(body)
     }
@@ -63,7 +63,7 @@ impl Sync {
             Body::Summary(summary) => self.take_summary(now, from, &summary),
             Body::Fetch(fetch) => {
                 for part in self.parts(&fetch) {
-                    self.send(To::Node(from), Body::Part(part));
+                    self.send(Recipient::Node(from), Body::Part(part));
                 }
             }
             Body::Part(part) => self.take_part(now, &part),
@@ -114,7 +114,7 @@ impl Sync {
         if nack.origin == self.origin() {
             let asked: u64 = nack.ranges.iter().map(|range| range.count()).sum();
             let alone = asked > GROUP_REPEAT_MAX || self.unicast.contains(&from);
-            let to = if alone { To::Node(from) } else { To::Group };
+            let to = if alone { Recipient::Node(from) } else { Recipient::Group };
             let ranges = within(&asked_ranges(nack), self.publisher.newest());
             self.repeats.ask(now, to, own.node, ranges.iter());
         }
@@ -146,7 +146,7 @@ impl Sync {
         let changes = self.replica.learn(summary);
         self.say_all(now, changes);
         for (node, ranges) in self.replica.lacking(now, from, summary) {
-            self.repeats.ask(now, To::Node(from), node, ranges.iter());
+            self.repeats.ask(now, Recipient::Node(from), node, ranges.iter());
         }
     }
 
@@ -167,9 +167,9 @@ impl Sync {
 
     pub(super) fn take_part(&mut self, now: BootInstant, part: &Part) {
         match self.replica.fetches.take(now, part) {
-            Taken::Nothing => {}
-            Taken::Bad => self.counters.bad_parts += 1,
-            Taken::Whole { node, key, bytes } => {
+            PartOutcome::Nothing => {}
+            PartOutcome::Bad => self.counters.bad_parts += 1,
+            PartOutcome::Whole { node, key, bytes } => {
                 let change = self.replica.fetched(node, &key, part.hash, bytes);
                 self.say_all(now, change);
             }

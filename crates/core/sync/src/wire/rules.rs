@@ -1,6 +1,6 @@
 //! Validation of decoded messages.
 
-use super::{Body, Delta, Digest, Item, Origin, Said};
+use super::{Body, Delta, Digest, Item, ItemContent, Origin};
 use crate::limits::{
     DIGESTS_MAX, NACK_RANGES_MAX, NUMBER_MAX, PART_BYTES, REPORTERS_MAX, SUMMARY_ORIGINS_MAX, VALUE_BYTES_MAX,
 };
@@ -42,9 +42,9 @@ fn check_digest(digest: &Digest) -> Option<&'static str> {
 fn check_delta(delta: &Delta) -> Option<&'static str> {
     let within = |item: &Item| (delta.first..=delta.last).contains(&item.sequence);
     let fits = |item: &Item| match &item.said {
-        Said::Value(value) => value.0.len() <= VALUE_BYTES_MAX,
-        Said::Large(_, length) => (1..=VALUE_BYTES_MAX).contains(&(*length as usize)),
-        Said::Gone => true,
+        ItemContent::Value(value) => value.0.len() <= VALUE_BYTES_MAX,
+        ItemContent::Large(_, length) => (1..=VALUE_BYTES_MAX).contains(&(*length as usize)),
+        ItemContent::Gone => true,
     };
     check_all(&[
         (check_origin(delta.origin), "its origin is out of bounds"),

@@ -2,8 +2,8 @@
 
 use acp_base::Uid;
 use acp_core_sync::{
-    LinkId, Origin, Refused, SlotKey, Sync, To,
-    wire::{Body, Digest, Nack, Range, Rolling, decode},
+    LinkId, Origin, ReceiveError, Recipient, SlotKey, Sync,
+    wire::{Body, Digest, Nack, Range, RollingHash, decode},
 };
 
 use crate::harness::{HERE, OTHER, THERE, at, delta, item, key, message, run, sent, stats, sync};
@@ -18,7 +18,7 @@ fn here() -> Sync {
 
 fn digest(newest: u64) -> Digest {
     let origin = Origin { node: THERE, incarnation: 5 };
-    Digest { origin, newest, horizon: 0, slots: Rolling::default(), reporters: Vec::new(), status: None }
+    Digest { origin, newest, horizon: 0, slots: RollingHash::default(), reporters: Vec::new(), status: None }
 }
 
 #[test]
@@ -28,16 +28,16 @@ fn each_way_carries_what_is_its_own() {
     let mut relayed = delta(5, 1, 1, vec![item(1, 1, "a")]);
     relayed.relayed = true;
     let relayed = message(Body::Delta(relayed));
-    assert_eq!(here.receive(at(1), THERE, &own), Err(Refused::Astray(THERE)), "its datagrams are not heard");
-    assert_eq!(here.receive_from(at(1), "west", &own), Err(Refused::Astray(HERE)), "a relay says that it relays");
-    assert_eq!(here.receive_from(at(1), "east", &relayed), Err(Refused::Astray(THERE)), "not of that domain");
+    assert_eq!(here.receive(at(1), THERE, &own), Err(ReceiveError::Astray(THERE)), "its datagrams are not heard");
+    assert_eq!(here.receive_from(at(1), "west", &own), Err(ReceiveError::Astray(HERE)), "a relay says that it relays");
+    assert_eq!(here.receive_from(at(1), "east", &relayed), Err(ReceiveError::Astray(THERE)), "not of that domain");
     assert_eq!(here.slots(at(1), THERE).count(), 0);
     assert_eq!(here.counters().astray, 3);
     assert_eq!(here.receive_from(at(1), "west", &relayed), Ok(()));
     assert_eq!(here.slots(at(1), THERE).count(), 1);
     let asked = |node| message(Body::Nack(Nack { origin: Origin { node, incarnation: 5 }, ranges: vec![Range(1, 1)] }));
-    assert_eq!(here.answer(at(1), &asked(THERE)), Err(Refused::Astray(THERE)), "nothing is passed on");
-    assert_eq!(here.answer(at(1), &own).map(drop), Err(Refused::Astray(HERE)), "that is no question");
+    assert_eq!(here.answer(at(1), &asked(THERE)), Err(ReceiveError::Astray(THERE)), "nothing is passed on");
+    assert_eq!(here.answer(at(1), &own).map(drop), Err(ReceiveError::Astray(HERE)), "that is no question");
     assert_eq!(here.answer(at(1), &asked(HERE)), Ok(Vec::new()), "it has said nothing yet");
 }
 
@@ -103,7 +103,7 @@ fn the_first_relay_hands_on_at_once_and_the_second_what_the_first_did_not() {
         }
         let sent = run(&mut here, at(begin + 200));
         let at_ms = |(now, effect): &(acp_base::BootInstant, acp_core_sync::Effect)| match effect {
-            acp_core_sync::Effect::Send { to: To::Group, bytes }
+            acp_core_sync::Effect::Send { to: Recipient::Group, bytes }
                 if matches!(decode(bytes).expect("our own").body, Body::Delta(_)) =>
             {
                 Some(now.since(at(begin)).as_millis())
@@ -127,7 +127,7 @@ fn who_lacks_something_of_another_domain_asks_its_relay_or_over_its_link() {
     let mut member = here();
     member.receive(at(1), relay, &said).expect("fine");
     let asked = sent(&run(&mut member, at(60)));
-    assert!(asked.iter().any(|(to, body)| *to == To::Group && matches!(body, Body::Nack(_))), "{asked:?}");
+    assert!(asked.iter().any(|(to, body)| *to == Recipient::Group && matches!(body, Body::Nack(_))), "{asked:?}");
     let mut linked = here();
     linked.set_linked("west".into(), true);
     linked.receive_from(at(1), "west", &said).expect("fine");

@@ -2,14 +2,14 @@
 
 use acp_base::{EpochId, Uid};
 use acp_core_sync::{
-    Hash, Origin, Range, Rolling, Sync,
+    Hash, Origin, Range, RollingHash, Sync,
     limits::{
         INLINE_BYTES_MAX, MTU_BYTES, NACK_RANGES_MAX, NUMBER_MAX, PART_BYTES, REPORTER_BYTES_MAX, REPORTERS_MAX,
         SUMMARY_ORIGINS_MAX,
     },
     wire::{
-        Blob, Body, DecodeError, Delta, Digest, FEATURE_LEVEL, Fetch, Header, Item, Known, Message, Nack, Part, Said,
-        Stand, Status, Summary, decode, encode,
+        Blob, Body, DecodeError, Delta, Digest, FEATURE_LEVEL, Fetch, Header, Item, ItemContent, Message, Nack,
+        OriginPosition, Part, ReporterHeartbeat, Status, Summary, decode, encode,
     },
 };
 use acp_dev_fuzz::{check, peak_bytes};
@@ -23,7 +23,7 @@ const ORIGIN: Origin = Origin { node: MAX, incarnation: NUMBER_MAX };
 /// Returns the longest message of each kind.
 fn longest() -> Vec<Body> {
     let reporter: std::sync::Arc<str> = "r".repeat(REPORTER_BYTES_MAX).into();
-    let known = Known {
+    let known = OriginPosition {
         origin: ORIGIN,
         contiguous: NUMBER_MAX,
         highest: NUMBER_MAX,
@@ -33,12 +33,12 @@ fn longest() -> Vec<Body> {
     };
     let mut key = key(1);
     (key.reporter, key.uid) = (reporter.clone(), MAX);
-    let said = Said::Value(Blob(vec![0; INLINE_BYTES_MAX].into()));
+    let said = ItemContent::Value(Blob(vec![0; INLINE_BYTES_MAX].into()));
     let item = Item { sequence: NUMBER_MAX, age_ms: u64::MAX, key: key.clone(), said };
     let (newest, horizon) = (NUMBER_MAX, NUMBER_MAX);
     let ranges = (0..NACK_RANGES_MAX as u64).map(|n| Range(NUMBER_MAX - 200 + 4 * n, NUMBER_MAX - 199 + 4 * n));
-    let reporters = vec![Stand { reporter, age_ms: u64::MAX }; REPORTERS_MAX];
-    let slots = Rolling { count: u64::MAX, hash: u64::MAX };
+    let reporters = vec![ReporterHeartbeat { reporter, age_ms: u64::MAX }; REPORTERS_MAX];
+    let slots = RollingHash { count: u64::MAX, hash: u64::MAX };
     vec![
         Body::Delta(Delta {
             origin: ORIGIN,
@@ -88,7 +88,7 @@ fn what_cannot_be_is_refused() {
         |delta| delta.origin.incarnation = u64::MAX,
         |delta| delta.items[0].sequence = 2,
         |delta| delta.items.swap(0, 1),
-        |delta| delta.items[0].said = Said::Large(Hash([0; 32]), u32::MAX),
+        |delta| delta.items[0].said = ItemContent::Large(Hash([0; 32]), u32::MAX),
     ];
     for breaks in broken {
         let mut delta = fine.clone();
@@ -186,12 +186,13 @@ fn the_corpus_is_what_is_sent_today() {
 /// Returns a small message of each kind.
 fn samples() -> Vec<Body> {
     let origin = Origin { node: THERE, incarnation: 1_795_296_892_345 };
-    let large = Item { said: Said::Large(Hash([7; 32]), 5_000), ..item(6, 3, "") };
+    let large = Item { said: ItemContent::Large(Hash([7; 32]), 5_000), ..item(6, 3, "") };
     let mut sample = delta(origin.incarnation, 3, 6, vec![item(3, 1, "{\"state\":\"running\"}"), gone(5, 2), large]);
     sample.horizon = 2;
-    let stand = |name: &str| Stand { reporter: name.into(), age_ms: 1_200 };
-    let known = Known { origin, contiguous: 3, highest: 9, count: 5, hash: Some(0x0fed_cba9_8765_4321), silent: true };
-    let slots = Rolling { count: 2, hash: 0x1234_5678_9abc_def0 };
+    let stand = |name: &str| ReporterHeartbeat { reporter: name.into(), age_ms: 1_200 };
+    let known =
+        OriginPosition { origin, contiguous: 3, highest: 9, count: 5, hash: Some(0x0fed_cba9_8765_4321), silent: true };
+    let slots = RollingHash { count: 2, hash: 0x1234_5678_9abc_def0 };
     let reporters = vec![stand("hypervisor"), stand("network")];
     let with_state =
         Digest { origin, newest: 6, horizon: 2, slots, reporters, status: Some(Status { newest: 5, slots }) };

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use acp_base::{BootInstant, EpochId, Uid};
 use acp_core_sync::{
-    Config, Effect, Origin, SlotKey, Sync, To,
-    wire::{Blob, Body, Delta, FEATURE_LEVEL, Header, Item, Message, Said, decode, encode},
+    Config, Effect, Origin, Recipient, SlotKey, Sync,
+    wire::{Blob, Body, Delta, FEATURE_LEVEL, Header, Item, ItemContent, Message, decode, encode},
 };
 use acp_wire_model::{Kind, object::Facet};
 
@@ -40,11 +40,11 @@ pub(crate) fn stats(slot: u64) -> SlotKey {
 }
 
 pub(crate) fn item(sequence: u64, slot: u64, value: &str) -> Item {
-    Item { sequence, age_ms: 0, key: key(slot), said: Said::Value(Blob(value.as_bytes().into())) }
+    Item { sequence, age_ms: 0, key: key(slot), said: ItemContent::Value(Blob(value.as_bytes().into())) }
 }
 
 pub(crate) fn gone(sequence: u64, slot: u64) -> Item {
-    Item { said: Said::Gone, ..item(sequence, slot, "") }
+    Item { said: ItemContent::Gone, ..item(sequence, slot, "") }
 }
 
 /// Creates a delta of THERE with these items.
@@ -81,7 +81,7 @@ pub(crate) fn carry(nodes: &mut [Sync], from: u64, until: u64, mut loses: impl F
                 if loses(&decode(&bytes).expect("our own").body) {
                     continue;
                 }
-                let meant = |node: &&mut Sync| to == To::Group || to == To::Node(node.origin().node);
+                let meant = |node: &&mut Sync| to == Recipient::Group || to == Recipient::Node(node.origin().node);
                 for target in nodes.iter_mut().filter(meant).filter(|node| node.origin().node != uid) {
                     target.receive(now, uid, &bytes).expect("fine");
                 }
@@ -90,7 +90,7 @@ pub(crate) fn carry(nodes: &mut [Sync], from: u64, until: u64, mut loses: impl F
     }
 }
 
-pub(crate) fn sent(effects: &[(BootInstant, Effect)]) -> Vec<(To, Body)> {
+pub(crate) fn sent(effects: &[(BootInstant, Effect)]) -> Vec<(Recipient, Body)> {
     let sent = effects.iter().filter_map(|(_, effect)| match effect {
         Effect::Send { to, bytes } => Some((*to, decode(bytes).expect("our own").body)),
         _ => None,
@@ -98,7 +98,7 @@ pub(crate) fn sent(effects: &[(BootInstant, Effect)]) -> Vec<(To, Body)> {
     sent.collect()
 }
 
-pub(crate) fn deltas(effects: &[(BootInstant, Effect)]) -> Vec<(To, Delta)> {
+pub(crate) fn deltas(effects: &[(BootInstant, Effect)]) -> Vec<(Recipient, Delta)> {
     let deltas = sent(effects).into_iter().filter_map(|(to, body)| match body {
         Body::Delta(delta) => Some((to, delta)),
         _ => None,

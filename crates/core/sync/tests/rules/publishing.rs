@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use acp_core_sync::{
-    Budget, Config, Effect, Mode, Origin, PublishError, Range, SlotKey, To,
+    Budget, Config, Effect, Mode, Origin, PublishError, Range, Recipient, SlotKey,
     limits::{DIGEST_PERIOD, FLUSH_DELAY, GROUP_REPEAT_MAX, MTU_BYTES, REPORTERS_MAX, TOMBSTONE_KEPT, VALUE_BYTES_MAX},
-    wire::{Body, Known, Nack, Said, Summary},
+    wire::{Body, ItemContent, Nack, OriginPosition, Summary},
 };
 
 use crate::harness::{HERE, OTHER, THERE, at, deltas, key, message, run, sent, stats, sync, with_config};
@@ -31,7 +31,7 @@ fn changes_of_a_slot_coalesce_and_leave_within_milliseconds_in_one_datagram() {
     node.publish(at(0), &key(3), b"y"[..].into()).expect("room");
     assert_eq!(node.next_deadline(), at(0) + FLUSH_DELAY);
     let made = deltas(&run(&mut node, at(10)));
-    let [(To::Group, delta)] = made.as_slice() else { panic!("{made:?}") };
+    let [(Recipient::Group, delta)] = made.as_slice() else { panic!("{made:?}") };
     assert_eq!((delta.first, delta.last, delta.newest, delta.relayed), (2, 3, 3, false));
     let said: Vec<_> = delta.items.iter().map(|item| (item.sequence, item.key.clone(), item.age_ms)).collect();
     assert_eq!(said, [(2, key(1), 0), (3, key(3), 0)]);
@@ -47,7 +47,11 @@ fn a_repeat_says_what_is_newest_and_never_what_was() {
     node.receive(at(100), OTHER, &nack(5, vec![Range(1, 4), Range(6, 90)])).expect("fine");
     let made = deltas(&run(&mut node, at(120)));
     let answer: Vec<_> = made.iter().map(|(to, delta)| (*to, delta.first, delta.last, delta.items.len())).collect();
-    assert_eq!(answer, [(To::Group, 1, 4, 0), (To::Group, 6, 6, 1)], "1 to 4 are void, 7 to 90 do not exist");
+    assert_eq!(
+        answer,
+        [(Recipient::Group, 1, 4, 0), (Recipient::Group, 6, 6, 1)],
+        "1 to 4 are void, 7 to 90 do not exist"
+    );
     assert_eq!(made[1].1.items[0].age_ms, 50 + 3, "as old as it is");
 }
 
@@ -62,8 +66,8 @@ fn who_lacks_much_or_is_not_reached_gets_its_own_answer() {
     node.set_mode(THERE, Mode::Unicast);
     node.receive(at(100), THERE, &nack(5, vec![Range(2, 2)])).expect("fine");
     let made = deltas(&run(&mut node, at(200)));
-    assert!(made.iter().all(|(to, _)| matches!(to, To::Node(_))), "{made:?}");
-    assert_eq!(made.iter().filter(|(to, _)| *to == To::Node(THERE)).count(), 1);
+    assert!(made.iter().all(|(to, _)| matches!(to, Recipient::Node(_))), "{made:?}");
+    assert_eq!(made.iter().filter(|(to, _)| *to == Recipient::Node(THERE)).count(), 1);
 }
 
 #[test]
@@ -72,11 +76,11 @@ fn peers_that_multicast_does_not_reach_get_copies_of_all_that_is_for_all() {
     node.set_mode(THERE, Mode::Unicast);
     node.publish(at(0), &key(1), b"v"[..].into()).expect("room");
     let to = |node: &mut _| deltas(&run(node, at(10))).into_iter().map(|(to, _)| to).collect::<Vec<_>>();
-    assert_eq!(to(&mut node), [To::Node(THERE), To::Group]);
+    assert_eq!(to(&mut node), [Recipient::Node(THERE), Recipient::Group]);
     node.set_mode(THERE, Mode::Multicast);
     node.publish(at(10), &key(1), b"w"[..].into()).expect("room");
     let made = run(&mut node, at(20));
-    assert_eq!(deltas(&made).into_iter().map(|(to, _)| to).collect::<Vec<_>>(), [To::Group]);
+    assert_eq!(deltas(&made).into_iter().map(|(to, _)| to).collect::<Vec<_>>(), [Recipient::Group]);
 }
 
 #[test]
@@ -90,8 +94,9 @@ fn a_lane_over_its_budget_waits_and_holds_up_no_other() {
     let early = deltas(&run(&mut node, at(5)));
     let first: Vec<&SlotKey> = early.iter().flat_map(|(_, delta)| &delta.items).map(|item| &item.key).collect();
     assert!(first.contains(&&key(1)) && first.len() < 40, "{} items", first.len());
-    let items =
-        |made: &[(To, acp_core_sync::wire::Delta)]| made.iter().map(|(_, delta)| delta.items.len()).sum::<usize>();
+    let items = |made: &[(Recipient, acp_core_sync::wire::Delta)]| {
+        made.iter().map(|(_, delta)| delta.items.len()).sum::<usize>()
+    };
     node.publish(at(50), &key(1), b"more"[..].into()).expect("room");
     let soon = deltas(&run(&mut node, at(53)));
     assert!(soon.iter().flat_map(|(_, delta)| &delta.items).any(|item| item.key == key(1)), "it need not wait");
@@ -112,7 +117,7 @@ fn a_tombstone_is_repeated_until_it_is_old_and_then_raises_the_horizon() {
         let (_, delta) = deltas(&run(node, now + Duration::from_millis(50))).remove(0);
         (delta.horizon, delta.items.into_iter().map(|item| (item.sequence, item.said)).collect::<Vec<_>>())
     };
-    assert_eq!(ask(&mut node, at(1_000)), (0, vec![(2, Said::Gone)]));
+    assert_eq!(ask(&mut node, at(1_000)), (0, vec![(2, ItemContent::Gone)]));
     run(&mut node, at(30) + TOMBSTONE_KEPT + DIGEST_PERIOD * 2);
     assert_eq!(ask(&mut node, at(1_000) + TOMBSTONE_KEPT + DIGEST_PERIOD * 2), (2, vec![]));
 }
@@ -160,13 +165,15 @@ fn who_has_lived_before_goes_on_above_that_life() {
         ("told", nack(8, Vec::new())),
         ("compared", {
             let origin = Origin { node: HERE, incarnation: 8 };
-            let known = vec![Known { origin, contiguous: 3, highest: 3, count: 3, hash: Some(3), silent: false }];
+            let known =
+                vec![OriginPosition { origin, contiguous: 3, highest: 3, count: 3, hash: Some(3), silent: false }];
             let (first, last) = (HERE, OTHER);
             message(Body::Summary(Summary { joining: false, first, last, known }))
         }),
         ("the same incarnation twice", {
             let origin = Origin { node: HERE, incarnation: 5 };
-            let known = vec![Known { origin, contiguous: 99, highest: 99, count: 99, hash: Some(99), silent: false }];
+            let known =
+                vec![OriginPosition { origin, contiguous: 99, highest: 99, count: 99, hash: Some(99), silent: false }];
             let (first, last) = (HERE, OTHER);
             message(Body::Summary(Summary { joining: false, first, last, known }))
         }),

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use acp_base::{EpochId, Uid};
 use acp_core_sync::{
-    Config, Effect, Origin, Refused, Slot, To,
-    wire::{Body, DecodeError, Delta, Digest, FEATURE_LEVEL, Header, Item, Message, Nack, Rolling, Stand, encode},
+    Config, Effect, Origin, ReceiveError, Recipient, Slot,
+    wire::{
+        Body, DecodeError, Delta, Digest, FEATURE_LEVEL, Header, Item, Message, Nack, ReporterHeartbeat, RollingHash,
+        encode,
+    },
 };
 
 use crate::harness::{
@@ -63,7 +66,7 @@ fn who_speaks_under_an_old_incarnation_is_told() {
     };
     let nack = Nack { origin: Origin { node: THERE, incarnation: 5 }, ranges: Vec::new() };
     let mut other = node;
-    assert_eq!(told(&mut other), [(To::Group, Body::Nack(nack.clone()))]);
+    assert_eq!(told(&mut other), [(Recipient::Group, Body::Nack(nack.clone()))]);
     let mut node = sync(HERE);
     give(&mut node, delta(5, 1, 1, vec![item(1, 1, "a")]));
     give(&mut node, delta(4, 1, 1, vec![item(1, 1, "old")]));
@@ -90,16 +93,19 @@ fn messages_are_refused_with_their_reason_and_counted() {
     let mut node = sync(HERE);
     let body = || Body::Delta(delta(5, 1, 1, vec![item(1, 1, "a")]));
     let with = |level, epoch| encode(&Message { header: Header { level, epoch }, body: body() });
-    assert_eq!(node.receive(at(0), OTHER, &message(body())), Err(Refused::NotItsOwn { from: OTHER, origin: THERE }));
+    assert_eq!(
+        node.receive(at(0), OTHER, &message(body())),
+        Err(ReceiveError::NotItsOwn { from: OTHER, origin: THERE })
+    );
     let theirs = EpochId { number: 3, id: Uid::from_u128(34) };
-    assert_eq!(node.receive(at(0), THERE, &with(1, theirs)), Err(Refused::Epoch { theirs, ours: EPOCH }));
+    assert_eq!(node.receive(at(0), THERE, &with(1, theirs)), Err(ReceiveError::Epoch { theirs, ours: EPOCH }));
     let newer = FEATURE_LEVEL + 1;
-    assert_eq!(node.receive(at(0), THERE, &with(newer, EPOCH)), Err(Refused::Decode(DecodeError::Level(newer))));
+    assert_eq!(node.receive(at(0), THERE, &with(newer, EPOCH)), Err(ReceiveError::Decode(DecodeError::Level(newer))));
     assert!(node.receive(at(0), THERE, b"noise").is_err());
     node.forget(THERE);
-    assert_eq!(node.receive(at(0), THERE, &message(body())), Err(Refused::Forgotten(THERE)));
+    assert_eq!(node.receive(at(0), THERE, &message(body())), Err(ReceiveError::Forgotten(THERE)));
     let relayed = Body::Delta(Delta { relayed: true, ..delta(5, 1, 1, vec![]) });
-    assert_eq!(node.receive(at(0), OTHER, &message(relayed)), Err(Refused::Forgotten(THERE)));
+    assert_eq!(node.receive(at(0), OTHER, &message(relayed)), Err(ReceiveError::Forgotten(THERE)));
     let counters = node.counters();
     assert_eq!((counters.not_its_own, counters.epoch, counters.feature_level), (1, 1, 1));
     assert_eq!((counters.unreadable, counters.forgotten), (1, 2));
@@ -164,8 +170,8 @@ fn a_digest_that_agrees_says_whose_states_stand() {
     let Some(Effect::Stood { origin, reporter, age }) = said.last() else { panic!("{said:?}") };
     assert_eq!((origin.node, &**reporter), (THERE, "hypervisor"));
     assert!((50..200).contains(&age.as_millis()), "{said:?}");
-    let reporters = vec![Stand { reporter: "hypervisor".into(), age_ms: 0 }];
-    let slots = Rolling { count: 1, hash: 1 };
+    let reporters = vec![ReporterHeartbeat { reporter: "hypervisor".into(), age_ms: 0 }];
+    let slots = RollingHash { count: 1, hash: 1 };
     let origin = Origin { node: THERE, incarnation: 5 };
     let other = Digest { origin, newest: 1, horizon: 0, slots, reporters, status: None };
     here.receive(at(300), THERE, &message(Body::Digest(other))).expect("fine");

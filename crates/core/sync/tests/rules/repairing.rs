@@ -2,7 +2,7 @@
 
 use acp_base::{BootInstant, Uid};
 use acp_core_sync::{
-    Effect, Mode, Origin, Range, Sync, To,
+    Effect, Mode, Origin, Range, Recipient, Sync,
     limits::{NACK_DELAY, NACK_JITTER, NACK_RETRY_MAX, SILENT_AFTER},
     wire::{Body, Delta, Digest, Nack, Summary},
 };
@@ -14,7 +14,7 @@ fn give(node: &mut Sync, now: BootInstant, delta: Delta) {
     node.receive(now, from, &message(Body::Delta(delta))).expect("fine");
 }
 
-fn nacks(effects: &[(BootInstant, Effect)]) -> Vec<(To, Vec<Range>)> {
+fn nacks(effects: &[(BootInstant, Effect)]) -> Vec<(Recipient, Vec<Range>)> {
     let nacks = sent(effects).into_iter().filter_map(|(to, body)| match body {
         Body::Nack(nack) => Some((to, nack.ranges)),
         _ => None,
@@ -34,13 +34,13 @@ fn a_gap_is_asked_for_once_it_is_no_reordering() {
     let latest = at(0) + NACK_DELAY + NACK_JITTER;
     let mut node = gap();
     assert_eq!(nacks(&run(&mut node, at(4))), []);
-    assert_eq!(nacks(&run(&mut node, latest)), [(To::Group, vec![Range(2, 3)])]);
+    assert_eq!(nacks(&run(&mut node, latest)), [(Recipient::Group, vec![Range(2, 3)])]);
     let mut node = gap();
     give(&mut node, at(3), delta(5, 2, 3, vec![]));
     assert_eq!(nacks(&run(&mut node, latest)), [], "it came by itself");
     let mut node = gap();
     node.set_mode(THERE, Mode::Unicast);
-    assert_eq!(nacks(&run(&mut node, latest)), [(To::Node(THERE), vec![Range(2, 3)])]);
+    assert_eq!(nacks(&run(&mut node, latest)), [(Recipient::Node(THERE), vec![Range(2, 3)])]);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn asking_backs_off_and_ends_when_the_origin_falls_silent() {
     assert!((5..=9).contains(&asked.len()), "{asked:?}");
     assert!(asked.last().is_some_and(|last| last.since(at(0)) <= SILENT_AFTER + NACK_RETRY_MAX));
     give(&mut node, at(40_000), delta(5, 5, 5, vec![]));
-    assert_eq!(nacks(&run(&mut node, at(40_100))), [(To::Group, vec![Range(2, 3)])], "it is back");
+    assert_eq!(nacks(&run(&mut node, at(40_100))), [(Recipient::Group, vec![Range(2, 3)])], "it is back");
 }
 
 #[test]
@@ -75,12 +75,12 @@ fn a_lost_last_datagram_is_noticed_by_the_digest() {
     there.publish(at(0), &key(1), b"v"[..].into()).expect("room");
     for (_, effect) in run(&mut there, at(100)) {
         if let Effect::Send { bytes, .. } = effect
-            && deltas(&[(at(0), Effect::Send { to: To::Group, bytes: bytes.clone() })]).is_empty()
+            && deltas(&[(at(0), Effect::Send { to: Recipient::Group, bytes: bytes.clone() })]).is_empty()
         {
             here.receive(at(100), THERE, &bytes).expect("fine");
         }
     }
-    assert_eq!(nacks(&run(&mut here, at(140))), [(To::Group, vec![Range(1, 1)])]);
+    assert_eq!(nacks(&run(&mut here, at(140))), [(Recipient::Group, vec![Range(1, 1)])]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_gap_below_the_horizon_is_swept_and_takes_what_is_gone_with_it() {
     let mut later = delta(5, 6, 6, vec![item(6, 6, "f")]);
     later.horizon = 4;
     give(&mut node, at(10), later);
-    assert_eq!(nacks(&run(&mut node, at(45))), [(To::Group, vec![Range(1, 5)])]);
+    assert_eq!(nacks(&run(&mut node, at(45))), [(Recipient::Group, vec![Range(1, 5)])]);
     let part = |first, last, items| Delta { newest: 6, horizon: 4, ..delta(5, first, last, items) };
     give(&mut node, at(50), part(1, 2, vec![item(1, 1, "a")]));
     assert_eq!(held(&node, at(50)).len(), 4, "not before all is here: a newer value may be on its way");
@@ -129,7 +129,7 @@ fn a_replica_that_differs_though_it_lacks_nothing_goes_through_everything() {
 }
 
 /// Returns the answers of a node to an empty summary of another node.
-fn answers(node: &mut Sync, now: BootInstant, joining: bool) -> Vec<(To, Delta)> {
+fn answers(node: &mut Sync, now: BootInstant, joining: bool) -> Vec<(Recipient, Delta)> {
     let (first, last) = (Uid::from_u128(0), Uid::from_u128(u128::MAX));
     let summary = Summary { joining, first, last, known: Vec::new() };
     node.receive(now, OTHER, &message(Body::Summary(summary))).expect("fine");
@@ -143,7 +143,7 @@ fn the_slots_of_a_dead_node_are_told_by_another_with_their_age() {
     give(&mut node, at(0), delta(5, 1, 3, vec![item(1, 1, "a"), item(2, 2, "b"), gone(3, 3)]));
     assert_eq!(answers(&mut node, at(1_000), true), [], "the joiner will hear it itself");
     let told = answers(&mut node, at(20_000), true);
-    let [(To::Node(OTHER), delta)] = told.as_slice() else { panic!("{told:?}") };
+    let [(Recipient::Node(OTHER), delta)] = told.as_slice() else { panic!("{told:?}") };
     assert_eq!((delta.first, delta.last, delta.newest, delta.relayed), (1, 3, 3, true));
     assert_eq!(delta.items.len(), 3, "tombstones too");
     assert!(delta.items.iter().all(|item| (20_000..20_030).contains(&item.age_ms)), "{delta:?}");
@@ -176,7 +176,7 @@ fn too_many_gaps_wait_to_be_repeated() {
     }
     assert_eq!(node.counters().deferred, 80 - 64);
     let asked = nacks(&run(&mut node, at(35)));
-    assert!(matches!(asked.as_slice(), [(To::Group, ranges)] if ranges.len() == 24), "{asked:?}");
+    assert!(matches!(asked.as_slice(), [(Recipient::Group, ranges)] if ranges.len() == 24), "{asked:?}");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn an_old_digest_changes_nothing() {
     let mut node = sync(HERE);
     give(&mut node, at(0), delta(5, 1, 2, vec![item(1, 1, "a"), item(2, 2, "b")]));
     let origin = Origin { node: THERE, incarnation: 5 };
-    let slots = acp_core_sync::Rolling::default();
+    let slots = acp_core_sync::RollingHash::default();
     let digest = Digest { origin, newest: 1, horizon: 0, slots, reporters: Vec::new(), status: None };
     node.receive(at(1), THERE, &message(Body::Digest(digest))).expect("fine");
     assert_eq!((nacks(&run(&mut node, at(3_000))), held(&node, at(3_000)).len()), (vec![], 2));

@@ -2,7 +2,7 @@
 
 use acp_base::BootInstant;
 use acp_core_sync::{
-    Origin, Rolling, Sync,
+    Origin, RollingHash, Sync,
     limits::TOMBSTONES_HELD_MAX,
     wire::{Body, Delta, Digest, Item},
 };
@@ -58,7 +58,7 @@ fn a_later_life_of_which_only_its_beginning_was_heard_ends_the_earlier_one() {
     let mut nodes = survivors(said.clone(), said);
     let origin = Origin { node: THERE, incarnation: 6 };
     let digest =
-        Digest { origin, newest: 4, horizon: 0, slots: Rolling::default(), reporters: Vec::new(), status: None };
+        Digest { origin, newest: 4, horizon: 0, slots: RollingHash::default(), reporters: Vec::new(), status: None };
     nodes[0].receive(at(0), THERE, &message(Body::Digest(digest))).expect("fine");
     assert_eq!(held(&nodes[1], at(0)).len(), 1);
     carry(&mut nodes, 1, 30_000, |_| false);

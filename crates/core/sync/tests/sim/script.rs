@@ -38,7 +38,7 @@ fn setting(name: &str) -> Option<u64> {
 
 /// Result of one simulation.
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct SimulationResult {
     seed: u64,
     nodes: u64,
     domains: usize,
@@ -54,8 +54,8 @@ pub(crate) struct Life {
 }
 
 /// Returns all simulations, which are run once for all invariants.
-pub(crate) fn lives() -> &'static [Life] {
-    static LIVES: LazyLock<Vec<Life>> = LazyLock::new(|| match setting("ACP_SIM_SEED") {
+pub(crate) fn lives() -> &'static [SimulationResult] {
+    static LIVES: LazyLock<Vec<SimulationResult>> = LazyLock::new(|| match setting("ACP_SIM_SEED") {
         Some(seed) => (1..=DOMAINS).map(|domains| observe(seed, domains)).collect(),
         None => {
             let seeds = 0..SEEDS * setting("ACP_SIM_SEEDS").unwrap_or(1);
@@ -68,13 +68,13 @@ pub(crate) fn lives() -> &'static [Life] {
 
 /// Fails if all simulations together have seen too few events of this kind, because they were too easy then. A single
 /// simulation does not need to have all kinds.
-pub(crate) fn expect_faults(least: u64, what: &str, seen: impl Fn(&Life) -> u64) {
+pub(crate) fn expect_faults(least: u64, what: &str, seen: impl Fn(&SimulationResult) -> u64) {
     let seen: u64 = lives().iter().map(seen).sum();
     assert!(setting("ACP_SIM_SEED").is_some() || seen > least, "{seen}: hardly anything {what}");
 }
 
 /// Fails and lists all simulations with a violation.
-pub(crate) fn expect_none<'a>(wrong: impl Fn(&'a Life) -> Option<&'a String>) {
+pub(crate) fn expect_none<'a>(wrong: impl Fn(&'a SimulationResult) -> Option<&'a String>) {
     let found: Vec<String> = lives()
         .iter()
         .filter_map(|life| {
@@ -84,13 +84,13 @@ pub(crate) fn expect_none<'a>(wrong: impl Fn(&'a Life) -> Option<&'a String>) {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-fn observe(seed: u64, domains: usize) -> Life {
+fn observe(seed: u64, domains: usize) -> SimulationResult {
     let most = setting("ACP_SIM_NODES").unwrap_or(NODES);
     // Most simulations are small, because the purpose is to find bugs. Some have the full size.
     let nodes = if seed % 20 == 19 { most } else { 3 * domains as u64 + seed % 6 };
     let world = live(seed, nodes, domains);
     let syncs = || world.nodes.iter().filter_map(|node| node.sync.as_ref());
-    Life {
+    SimulationResult {
         seed,
         nodes,
         domains,

@@ -13,8 +13,8 @@ use anyhow::Result;
 
 use crate::{
     block_on,
-    http::{Place, Question},
-    programs::{Peers, Running},
+    http::{HttpRequest, ServerAddress},
+    programs::{ChildProcess, Peers},
 };
 
 /// Time limit for the first answer after a start. LXD loads its database and checks the kernel's features first.
@@ -28,7 +28,7 @@ const THREE_BYTES: &str = "YWFh";
 
 /// An etcd cluster with a single member.
 pub(super) struct Etcd {
-    _process: Running,
+    _process: ChildProcess,
 }
 
 impl Etcd {
@@ -43,20 +43,24 @@ impl Etcd {
         command.args(["--initial-cluster", &format!("default={ETCD_PEERS}"), "--logger", "zap"]);
         let process = start(command, namespace, dir)?;
         let value = THREE_BYTES.repeat(answer_bytes / THREE_BYTES.len());
-        let put = Question::post(Place::Tcp(ETCD), "/v3/kv/put", &format!(r#"{{"key":"{KEY}","value":"{value}"}}"#));
+        let put = HttpRequest::post(
+            ServerAddress::Tcp(ETCD),
+            "/v3/kv/put",
+            &format!(r#"{{"key":"{KEY}","value":"{value}"}}"#),
+        );
         wait_answer("etcd", namespace, &put)?;
         Ok(Self { _process: process })
     }
 
-    pub(super) fn question(&self) -> Question {
-        Question::post(Place::Tcp(ETCD), "/v3/kv/range", &format!(r#"{{"key":"{KEY}"}}"#))
+    pub(super) fn question(&self) -> HttpRequest {
+        HttpRequest::post(ServerAddress::Tcp(ETCD), "/v3/kv/range", &format!(r#"{{"key":"{KEY}"}}"#))
     }
 }
 
 /// LXD without any configuration.
 pub(super) struct Lxd {
     socket: PathBuf,
-    _process: Running,
+    _process: ChildProcess,
 }
 
 impl Lxd {
@@ -73,19 +77,19 @@ impl Lxd {
     }
 
     /// The request of `lxc query /1.0/profiles/default`.
-    pub(super) fn question(&self) -> Question {
-        Question::get(Place::Unix(self.socket.clone()), "/1.0/profiles/default", "")
+    pub(super) fn question(&self) -> HttpRequest {
+        HttpRequest::get(ServerAddress::Unix(self.socket.clone()), "/1.0/profiles/default", "")
     }
 }
 
 /// Starts a program in a namespace, with its output in a file.
-fn start(mut command: Command, namespace: &Namespace, dir: &Path) -> Result<Running> {
+fn start(mut command: Command, namespace: &Namespace, dir: &Path) -> Result<ChildProcess> {
     let log = File::create(dir.join("log"))?;
     command.stdout(log.try_clone()?).stderr(log);
-    namespace.run(|| Running::start(&mut command))
+    namespace.run(|| ChildProcess::start(&mut command))
 }
 
-fn wait_answer(who: &str, namespace: &Namespace, question: &Question) -> Result<()> {
+fn wait_answer(who: &str, namespace: &Namespace, question: &HttpRequest) -> Result<()> {
     wait_for(&format!("{who} to answer"), START_LIMIT, || {
         namespace.run(|| block_on(question.ask())).map(drop).map_err(|error| format!("{error:#}"))
     })

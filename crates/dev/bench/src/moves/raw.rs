@@ -10,7 +10,7 @@ use super::MOVE_LIMIT;
 use crate::{
     bare_tls::{Certificates, Server},
     block_on,
-    by_hand::{ByHand, Started},
+    by_hand::{ByHand, QemuProcess},
     cluster::Cluster,
 };
 
@@ -23,7 +23,7 @@ pub(super) struct Raw<'a> {
     sides: [ByHand; 2],
     certificates: Certificates,
     server: Server,
-    now: Started,
+    now: QemuProcess,
     at: usize,
 }
 
@@ -75,7 +75,7 @@ impl<'a> Raw<'a> {
             .member(1)?
             .layout
             .namespace()
-            .run(|| block_on(async { server.lead_on(tokio::net::UnixStream::from_std(from)?).await }))?;
+            .run(|| block_on(async { server.forward_connection(tokio::net::UnixStream::from_std(from)?).await }))?;
         let stood = self.now.monitor.wait_for_event("STOP")?;
         let ran = there.monitor.wait_for_event("RESUME")?;
         (self.now, self.at) = (there, next);

@@ -15,7 +15,7 @@ use anyhow::{Context as _, Result};
 
 use crate::{
     bare_tls::{Certificates, NAME},
-    programs::{Peers, Running},
+    programs::{ChildProcess, Peers},
 };
 
 /// Time limit for nginx to listen.
@@ -27,8 +27,8 @@ const MODULE: &str = "usr/lib/nginx/modules/ngx_stream_module.so";
 /// Both running nginx processes.
 pub(super) struct Nginx {
     run_dir: PathBuf,
-    _near: Running,
-    _far: Running,
+    _near: ChildProcess,
+    _far: ChildProcess,
 }
 
 impl Nginx {
@@ -78,7 +78,7 @@ impl Nginx {
 }
 
 /// Starts a single nginx process in a node's network. It runs as root, because the daemon only answers root.
-fn start(peers: &Peers, dir: &Path, member: &Member, server: &str) -> Result<Running> {
+fn start(peers: &Peers, dir: &Path, member: &Member, server: &str) -> Result<ChildProcess> {
     std::fs::create_dir_all(dir)?;
     let configuration = format!(
         "user root; daemon off; master_process off; pid {0}/pid; error_log {0}/log; load_module {1};\n\
@@ -90,5 +90,5 @@ fn start(peers: &Peers, dir: &Path, member: &Member, server: &str) -> Result<Run
     std::fs::write(&file, configuration)?;
     let mut command = peers.command(PROGRAM)?;
     command.arg("-p").arg(dir).arg("-e").arg(dir.join("log")).arg("-c").arg(&file);
-    member.layout.namespace().run(|| Running::start(&mut command))
+    member.layout.namespace().run(|| ChildProcess::start(&mut command))
 }

@@ -28,7 +28,7 @@ pub(crate) struct Size {
 }
 
 /// A call in progress.
-struct UnderWay {
+struct PendingCall {
     operation: Operation,
     /// Time at which it takes effect; `None` if never.
     effect: Option<u64>,
@@ -37,7 +37,7 @@ struct UnderWay {
 
 pub(crate) fn linearizable(size: Size, random: &mut Random) -> Vec<Operation> {
     let mut held = BTreeMap::<u64, u64>::new();
-    let mut under_way: Vec<UnderWay> = Vec::new();
+    let mut under_way: Vec<PendingCall> = Vec::new();
     let (mut history, mut begun, mut free) = (Vec::new(), 0, (0..size.clients).collect::<Vec<_>>());
     let mut values = 0;
     for now in 0_u64.. {
@@ -65,7 +65,7 @@ pub(crate) fn linearizable(size: Size, random: &mut Random) -> Vec<Operation> {
     history
 }
 
-fn begin(size: Size, random: &mut Random, now: u64, client: u64, value: u64) -> UnderWay {
+fn begin(size: Size, random: &mut Random, now: u64, client: u64, value: u64) -> PendingCall {
     let end = now + 2 + random.below(2 * size.clients);
     let is_unknown = random.below(100) < size.unknown;
     let action = match random.below(10) {
@@ -82,7 +82,7 @@ fn begin(size: Size, random: &mut Random, now: u64, client: u64, value: u64) -> 
     let object = random.below(size.objects);
     let ended = (!is_unknown).then(|| Duration::from_micros(end));
     let operation = Operation { object, client, action, begun: Duration::from_micros(now), ended };
-    UnderWay { operation, effect, end }
+    PendingCall { operation, effect, end }
 }
 
 fn take_effect(operation: &mut Operation, held: &mut BTreeMap<u64, u64>) {

@@ -9,7 +9,7 @@ use std::{
 use acp_base::{EpochId, Failure, Name, Uid, from_base64, to_base64};
 use acp_core_cdb::{Hash, Outcome, State, encode};
 use acp_io_daemon::{new_uid, wall_now};
-use acp_wire_api::hub::Proposed;
+use acp_wire_api::hub::ProposalResult;
 use acp_wire_model::entry::{Action, Entry};
 
 use super::no_log;
@@ -99,15 +99,15 @@ impl Log {
     }
 
     /// Appends an action and applies it.
-    pub(super) fn order(&mut self, actor: &str, request: &str, action: Action) -> Result<Proposed, Failure> {
+    pub(super) fn order(&mut self, actor: &str, request: &str, action: Action) -> Result<ProposalResult, Failure> {
         let epoch = self.state.epoch().ok_or_else(no_log)?;
         let (index, time) = (self.state.index() + 1, wall_now().max(self.state.time()));
         let (actor, request) = (actor.to_owned(), request.to_owned());
         let outcome = self.enter(Entry { index, epoch, time, actor, request, action });
         Ok(match outcome {
-            Outcome::Done(_) => Proposed { index, code: None, refused: None },
+            Outcome::Done(_) => ProposalResult { index, code: None, refused: None },
             Outcome::Refused(refusal) => {
-                Proposed { index, code: Some(refusal.code.name().to_owned()), refused: Some(refusal.message) }
+                ProposalResult { index, code: Some(refusal.code.name().to_owned()), refused: Some(refusal.message) }
             }
             Outcome::Stalled(stall) => return Err(stall.into()),
         })

@@ -6,9 +6,9 @@ use crate::{raft::Item, world::World};
 
 /// The longest committed log that any node has reported.
 #[derive(Debug, Default)]
-pub(super) struct Committed(Vec<Arc<Item>>);
+pub(super) struct CommittedLog(Vec<Arc<Item>>);
 
-impl Committed {
+impl CommittedLog {
     pub(super) fn look(&mut self, world: &World) -> Result<(), String> {
         for (node, voter) in world.voters.iter().enumerate() {
             let own = voter.log.get(..voter.committed).ok_or_else(|| format!("{node} has lost committed entries"))?;

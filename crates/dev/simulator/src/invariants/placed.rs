@@ -5,7 +5,7 @@ use acp_wire_model::Kind;
 use crate::{node::Node, world::World};
 
 /// Checks in every replica that the holder of a lease is the node to which the system is assigned.
-pub(super) fn leases_go_along(world: &World) -> Result<(), String> {
+pub(super) fn leases_match_assignment(world: &World) -> Result<(), String> {
     for node in &world.nodes {
         for (system, lease) in node.state.leases() {
             let holder = lease.holder.and_then(|holder| Some(&node.state.get(holder)?.name));

@@ -5,8 +5,8 @@ use acp_base::{Failure, Uid};
 use acp_core_cdb::State;
 use acp_core_lease::DeadMan;
 use acp_core_system::{
-    coming::{self, Arrival},
-    leaving::{self, Departure, Location},
+    migration_source::{self, Location, MigrationSource},
+    migration_target::{self, MigrationTarget},
 };
 use acp_wire_model::{Kind, entry::Action};
 
@@ -28,7 +28,7 @@ const FAILURES: u64 = 20;
 
 /// A migration to another node, as stored in the record of its system.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Leaves {
+pub(crate) struct OutgoingMigration {
     to: usize,
     version: u64,
     is_offered: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Leaves {
 
 /// A migration to this node, as stored in the record of its system.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Comes {
+pub(crate) struct IncomingMigration {
     version: u64,
     is_whole: bool,
     /// Whether the log has assigned the system to this node
@@ -86,13 +86,13 @@ impl Node {
     pub(crate) fn take_up(&mut self, now: u64) {
         let here = uid_of(self.number);
         self.departures.clear();
-        for (system, Leaves { to, version, is_offered }) in &self.leaves {
-            let (machine, act) = Departure::new(here, uid_of(*to), *version, false).resume(*is_offered);
+        for (system, OutgoingMigration { to, version, is_offered }) in &self.leaves {
+            let (machine, act) = MigrationSource::new(here, uid_of(*to), *version, false).resume(*is_offered);
             self.departures.insert(*system, MoveEnd::new(machine, act, (*to, 0), now));
         }
         self.arrivals.clear();
-        for (system, Comes { version, is_whole, .. }) in &self.comes {
-            let (machine, act) = Arrival::resume(here, *version, *is_whole);
+        for (system, IncomingMigration { version, is_whole, .. }) in &self.comes {
+            let (machine, act) = MigrationTarget::resume(here, *version, *is_whole);
             self.arrivals.insert(*system, MoveEnd::new(machine, Some(act), (self.number, 0), now));
         }
     }
@@ -132,12 +132,14 @@ impl World {
         }
         self.summary.moves += 1;
         let (now, call, version) = (self.now, self.summary.moves, at.version);
-        let machine = Departure::new(uid_of(number), uid_of(to), version, false);
-        self.nodes[number].leaves.insert(system, Leaves { to, version, is_offered: false });
-        self.nodes[number].departures.insert(system, MoveEnd::new(machine, leaving::Act::Carry, (to, call), now));
-        let machine = Arrival::new(uid_of(to), version);
-        self.nodes[to].comes.insert(system, Comes { version, is_whole: false, is_taken: false });
-        let act = Some(coming::Act::MakeRoom);
+        let machine = MigrationSource::new(uid_of(number), uid_of(to), version, false);
+        self.nodes[number].leaves.insert(system, OutgoingMigration { to, version, is_offered: false });
+        self.nodes[number]
+            .departures
+            .insert(system, MoveEnd::new(machine, migration_source::Action::Carry, (to, call), now));
+        let machine = MigrationTarget::new(uid_of(to), version);
+        self.nodes[to].comes.insert(system, IncomingMigration { version, is_whole: false, is_taken: false });
+        let act = Some(migration_target::Action::MakeRoom);
         self.nodes[to].arrivals.insert(system, MoveEnd::new(machine, act, (number, call), now));
     }
 
@@ -159,14 +161,14 @@ impl World {
         for system in self.nodes[here].departures.keys().copied().collect::<Vec<_>>() {
             let Some(mut end) = self.nodes[here].departures.remove(&system) else { continue };
             let input = if end.machine.can_cancel() && self.now < CALM_MS && self.dice.once_in(100) {
-                Some(leaving::Input::Cancel)
+                Some(migration_source::Input::Cancel)
             } else if end.due_ms <= self.now {
-                self.perform_leaving(here, system, &mut end)
+                self.perform_outgoing(here, system, &mut end)
             } else {
                 None
             };
             if let Some(next) = input.and_then(|input| end.machine.step(input)) {
-                if matches!(next, leaving::Act::End(_)) {
+                if matches!(next, migration_source::Action::End(_)) {
                     self.nodes[here].leaves.remove(&system);
                     continue;
                 }
@@ -178,20 +180,20 @@ impl World {
     }
 
     /// Returns the result of an action, or nothing while it is unknown.
-    fn perform_leaving(
+    fn perform_outgoing(
         &mut self,
         here: usize,
         system: Uid,
-        end: &mut MoveEnd<Departure, leaving::Act>,
-    ) -> Option<leaving::Input> {
-        use leaving::{Act, Input};
-        if !matches!(end.act, Act::Order { .. }) && self.fails() {
+        end: &mut MoveEnd<MigrationSource, migration_source::Action>,
+    ) -> Option<migration_source::Input> {
+        use migration_source::{Action, Input};
+        if !matches!(end.act, Action::Order { .. }) && self.fails() {
             return Some(Input::Done(Err(lost())));
         }
         let stands = self.nodes[here].mistake != Mistake::MovesBeforeItStands;
         let leaves = self.nodes[here].leaves.get_mut(&system)?;
         let done = match end.act {
-            Act::Carry => {
+            Action::Carry => {
                 let Some(other) = self.other_end(here, end.other, system, end.call) else {
                     return Some(Input::Done(Err(lost())));
                 };
@@ -207,38 +209,38 @@ impl World {
                     self.nodes[end.other].received.insert(system, memory);
                 })
             }
-            Act::Offer => {
+            Action::Offer => {
                 leaves.is_offered = true;
                 Ok(())
             }
-            Act::AskToKeep { version } => {
+            Action::AskToKeep { version } => {
                 leaves.version = version;
                 let (now, delay) = (self.now, self.delay());
                 match self.other_end(here, end.other, system, end.call) {
                     None => Err(lost()),
                     Some(other) if other.answered == Some(version) => Ok(()),
                     Some(other) => {
-                        if let Some(act) = other.machine.step(coming::Input::KeepAsked { version }) {
+                        if let Some(act) = other.machine.step(migration_target::Input::KeepAsked { version }) {
                             other.begin(Some(act), now, delay);
                         }
                         return None;
                     }
                 }
             }
-            Act::Order { to, version } => self.order(here, system, (to, version), end)?,
-            Act::Locate => match self.read(here, system) {
+            Action::Order { to, version } => self.order(here, system, (to, version), end)?,
+            Action::Locate => match self.read(here, system) {
                 Ok(location) => return Some(Input::Located(location)),
                 Err(failure) => Err(failure),
             },
-            Act::Undo => {
+            Action::Undo => {
                 self.nodes[here].guests.get_mut(&system).into_iter().for_each(|guest| guest.stands = false);
                 Ok(())
             }
-            Act::RemoveUnits | Act::RemoveAll => {
+            Action::RemoveUnits | Action::RemoveAll => {
                 self.nodes[here].remove_units(system);
                 Ok(())
             }
-            Act::End(_) => return None,
+            Action::End(_) => return None,
         };
         Some(Input::Done(done))
     }
@@ -250,7 +252,7 @@ impl World {
         to: usize,
         system: Uid,
         call: u64,
-    ) -> Option<&mut MoveEnd<Arrival, Option<coming::Act>>> {
+    ) -> Option<&mut MoveEnd<MigrationTarget, Option<migration_target::Action>>> {
         let is_joined = self.reached(here).contains(&to);
         self.nodes[to].arrivals.get_mut(&system).filter(|other| is_joined && other.call == call && call > 0)
     }
@@ -261,7 +263,7 @@ impl World {
         here: usize,
         system: Uid,
         (to, version): (Uid, u64),
-        end: &mut MoveEnd<Departure, leaving::Act>,
+        end: &mut MoveEnd<MigrationSource, migration_source::Action>,
     ) -> Option<Result<(), Failure>> {
         let (node, from) = (&mut self.nodes[here], uid_of(here));
         if to == from && node.mistake == Mistake::GoesOnByItself {
@@ -290,17 +292,17 @@ impl World {
             let holds = source.is_up && source.departures.get(&system).is_some_and(|other| other.call == end.call);
             if end.call > 0 && !(holds && self.network.is_joined(here, end.other)) {
                 end.call = 0;
-                if let Some(act) = end.machine.step(coming::Input::Released) {
+                if let Some(act) = end.machine.step(migration_target::Input::Released) {
                     end.begin(Some(act), self.now, 0);
                 }
             }
             if let Some(act) = end.act.filter(|_act| end.due_ms <= self.now)
-                && let Some(input) = self.perform_coming(here, system, act, &mut end)
+                && let Some(input) = self.perform_incoming(here, system, act, &mut end)
             {
                 let (next, delay) = (end.machine.step(input), self.delay());
                 end.begin(next, self.now, delay);
             }
-            if end.act == Some(coming::Act::End) {
+            if end.act == Some(migration_target::Action::End) {
                 self.nodes[here].comes.remove(&system);
                 self.nodes[here].received.remove(&system);
                 continue;
@@ -309,40 +311,40 @@ impl World {
         }
     }
 
-    fn perform_coming(
+    fn perform_incoming(
         &mut self,
         here: usize,
         system: Uid,
-        act: coming::Act,
-        end: &mut MoveEnd<Arrival, Option<coming::Act>>,
-    ) -> Option<coming::Input> {
-        use coming::{Act, Input};
+        act: migration_target::Action,
+        end: &mut MoveEnd<MigrationTarget, Option<migration_target::Action>>,
+    ) -> Option<migration_target::Input> {
+        use migration_target::{Action, Input};
         if self.fails() {
             return Some(Input::Done(Err(lost())));
         }
         let comes = self.nodes[here].comes.get_mut(&system)?;
         let version = comes.version;
         let done = match act {
-            Act::MakeRoom | Act::End => Ok(()),
-            Act::Load => self.nodes[here].received.get(&system).map(drop).ok_or_else(lost),
-            Act::Keep { version } => {
+            Action::MakeRoom | Action::End => Ok(()),
+            Action::Load => self.nodes[here].received.get(&system).map(drop).ok_or_else(lost),
+            Action::Keep { version } => {
                 (comes.version, comes.is_whole, end.answered) = (version, true, Some(version));
                 Ok(())
             }
-            Act::Locate => match self.locate(here, system, version) {
+            Action::Locate => match self.locate(here, system, version) {
                 Ok(location) => return Some(Input::Located(location)),
                 Err(failure) => Err(failure),
             },
-            Act::TakeOver => {
+            Action::TakeOver => {
                 comes.is_taken = true;
                 self.take_over(here, system, version, end.since_ms)?
             }
-            Act::TakeDisks => {
+            Action::TakeDisks => {
                 comes.is_taken = true;
                 self.nodes[here].remove_units(system);
                 Ok(())
             }
-            Act::RemoveUnits | Act::RemoveAll => {
+            Action::RemoveUnits | Action::RemoveAll => {
                 self.nodes[here].remove_units(system);
                 Ok(())
             }

@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn work(say: load::Say<'_>) -> Result<()> {
+fn work(say: load::ReportSink<'_>) -> Result<()> {
     let mut arguments = std::env::args_os().skip(1).map(PathBuf::from);
     let mut next = || arguments.next().context("arguments: RUN STATE LIFE SYSTEMS");
     let (run, state, life, systems) = (next()?, next()?, next()?, next()?);

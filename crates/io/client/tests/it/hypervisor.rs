@@ -10,7 +10,7 @@ use acp_dev_nodes::{Nodes, only};
 use acp_io_daemon::Router;
 use acp_wire_api::{
     hypervisor::StopSystem,
-    jobs::{Get, Started},
+    jobs::{Get, StartedJob},
 };
 
 /// Adds a hypervisor that counts deletions. The deletion of a system named `forever` never ends. Only the second
@@ -25,7 +25,7 @@ pub(crate) fn add(nodes: &mut Nodes, node: &str) -> Arc<AtomicU32> {
             if call.request.name.as_str() == "forever" {
                 std::future::pending::<()>().await;
             }
-            Ok(Started::default())
+            Ok(StartedJob::default())
         }
     });
     routes.once::<Get, _>(|count, _call| {

@@ -164,7 +164,7 @@ async fn a_console_on_another_node_is_a_stream_of_bytes() {
     let mut nodes = Nodes::start();
     let mut router = Router::new();
     router.upgrade::<AttachConsole, _, _, _, _>(|_call| {
-        let echo = |mut io: acp_io_client::Upgraded| async move {
+        let echo = |mut io: acp_io_client::UpgradedStream| async move {
             let mut chunk = [0; 5];
             io.read_exact(&mut chunk).await.expect("they come");
             io.write_all(&chunk.map(|byte| byte.to_ascii_uppercase())).await.expect("they are taken");

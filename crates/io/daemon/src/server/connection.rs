@@ -22,12 +22,12 @@ use tracing::Instrument as _;
 
 use super::{
     CALL_BYTES_MAX, Shared,
-    farewell::{self, REFUSAL_TIMEOUT},
+    closing_errors::{self, REFUSAL_TIMEOUT},
     varlink_service,
 };
 use crate::{
     Caller,
-    router::{self, CallContext, Encoded, Handler, Outgoing, RawRequest, Route},
+    router::{self, CallContext, EncodedReply, Handler, QueuedReply, RawRequest, Route},
 };
 
 /// Default time limit of a call.
@@ -44,7 +44,7 @@ const REQUEST_ID_BYTES_MAX: usize = 256;
 
 /// Error: the connection is closed, and no further reply can be sent.
 #[derive(Debug)]
-struct Ended;
+struct ConnectionClosed;
 
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -84,14 +84,14 @@ impl Connection {
             let (call, fds) = match self.next_call().await {
                 Ok(next) => next,
                 Err(error) => {
-                    self.say_goodbye(&error).await;
+                    self.reject_and_close(&error).await;
                     return None;
                 }
             };
             match self.answer_counted(call, fds).await {
                 Ok(None) => {}
                 Ok(upgrade) => return upgrade,
-                Err(Ended) => return None,
+                Err(ConnectionClosed) => return None,
             }
             if self.reader.has_message() {
                 // Let other connections proceed before the next call of a client that does not wait for replies.
@@ -101,7 +101,11 @@ impl Connection {
     }
 
     /// Processes a call. Its parameters and file descriptors count towards the memory limit until it ends.
-    async fn answer_counted(&mut self, call: IncomingCall, fds: Vec<OwnedFd>) -> Result<Option<Upgrade>, Ended> {
+    async fn answer_counted(
+        &mut self,
+        call: IncomingCall,
+        fds: Vec<OwnedFd>,
+    ) -> Result<Option<Upgrade>, ConnectionClosed> {
         let bytes = call.parameters.as_ref().map_or(0, |parameters| parameters.get().len());
         let held = acp_io_varlink::weight(bytes, fds.len());
         if held == 0 {
@@ -123,12 +127,12 @@ impl Connection {
     /// Closes a connection that uses too much memory.
     async fn leave(mut self) {
         metrics::counter!("acp_connections_evicted_total").increment(1);
-        self.refuse_rest(&farewell::holds_too_much(self.shared.budget.max())).await;
+        self.refuse_rest(&closing_errors::holds_too_much(self.shared.budget.max())).await;
     }
 
     /// Reports an invalid message, then closes the connection: data after an invalid message cannot be trusted.
-    async fn say_goodbye(&mut self, error: &ReadError) {
-        if let Some(failure) = farewell::unreadable(error) {
+    async fn reject_and_close(&mut self, error: &ReadError) {
+        if let Some(failure) = closing_errors::unreadable(error) {
             self.refuse_rest(&failure).await;
         }
     }
@@ -141,11 +145,13 @@ impl Connection {
         }
         match timeout(REFUSAL_TIMEOUT, self.fail(failure)).await {
             Ok(Ok(())) => {}
-            Ok(Err(Ended)) | Err(_) => tracing::debug!("the caller did not read the reason for the rejection"),
+            Ok(Err(ConnectionClosed)) | Err(_) => {
+                tracing::debug!("the caller did not read the reason for the rejection")
+            }
         }
     }
 
-    async fn answer(&mut self, call: IncomingCall, fds: Vec<OwnedFd>) -> Result<Option<Upgrade>, Ended> {
+    async fn answer(&mut self, call: IncomingCall, fds: Vec<OwnedFd>) -> Result<Option<Upgrade>, ConnectionClosed> {
         self.shared.calls.fetch_add(1, Ordering::Relaxed);
         self.traced = call.context.trace.then(Instant::now);
         let Some(route) = self.shared.router.get(&call.method).cloned() else {
@@ -188,7 +194,7 @@ impl Connection {
                     biased;
                     answered = tokio::time::timeout_at(deadline, handler(request)) => answered,
                     // Preparing the reply can take hours. Cancel it if the caller disconnects.
-                    () = self.reader.hung_up(), if asked > DEADLINE_DEFAULT => return Err(Ended),
+                    () = self.reader.hung_up(), if asked > DEADLINE_DEFAULT => return Err(ConnectionClosed),
                 };
                 match answered {
                     Ok(Ok((reply, continuation))) => {
@@ -196,14 +202,14 @@ impl Connection {
                         Ok(Some(Upgrade(continuation)))
                     }
                     Ok(Err(failure)) => self.fail(&failure).await.map(|()| None),
-                    Err(_elapsed) => self.fail(&farewell::too_late(&method)).await.map(|()| None),
+                    Err(_elapsed) => self.fail(&closing_errors::too_late(&method)).await.map(|()| None),
                 }
             }
         }
     }
 
     /// Handles the method that changes the identity of the connection.
-    async fn act_for(&mut self, call: &IncomingCall) -> Result<(), Ended> {
+    async fn act_for(&mut self, call: &IncomingCall) -> Result<(), ConnectionClosed> {
         let named = router::parameters::<ActFor>(call.parameters.as_deref())
             .and_then(|request| self.caller.act_for(request.principal))
             .and_then(|()| router::encode::<ActFor>(&Empty {}, Vec::new()));
@@ -238,13 +244,13 @@ impl Connection {
     async fn answer_once(
         &mut self,
         method: &str,
-        answer: router::BoxFuture<Result<Encoded, Failure>>,
+        answer: router::BoxFuture<Result<EncodedReply, Failure>>,
         deadline: Instant,
         oneway: bool,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), ConnectionClosed> {
         let answer = match tokio::time::timeout_at(deadline, answer).await {
             Ok(answer) => answer,
-            Err(_elapsed) => Err(farewell::too_late(method)),
+            Err(_elapsed) => Err(closing_errors::too_late(method)),
         };
         match answer {
             _ if oneway => Ok(()),
@@ -257,10 +263,10 @@ impl Connection {
     /// not have the flag `more`, only the first reply is sent.
     async fn answer_many(
         &mut self,
-        mut answer: router::BoxFuture<Result<Encoded, Failure>>,
-        mut incoming: mpsc::Receiver<Outgoing>,
+        mut answer: router::BoxFuture<Result<EncodedReply, Failure>>,
+        mut incoming: mpsc::Receiver<QueuedReply>,
         more: bool,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), ConnectionClosed> {
         let mut has_next = self.reader.has_message();
         loop {
             tokio::select! {
@@ -284,8 +290,8 @@ impl Connection {
                     // The next call is processed after this one. Further data stays in the kernel.
                     Ok(()) => has_next = true,
                     Err(error) => {
-                        self.say_goodbye(&error).await;
-                        return Err(Ended);
+                        self.reject_and_close(&error).await;
+                        return Err(ConnectionClosed);
                     }
                 },
                 () = self.shared.context.drain.cancelled() => {
@@ -295,7 +301,7 @@ impl Connection {
         }
     }
 
-    async fn answer_standard(&mut self, call: &IncomingCall) -> Result<(), Ended> {
+    async fn answer_standard(&mut self, call: &IncomingCall) -> Result<(), ConnectionClosed> {
         let parameters = call.parameters.as_ref().and_then(|raw| serde_json::from_str::<Value>(raw.get()).ok());
         let parameters = parameters.unwrap_or_default();
         let interfaces = Arc::clone(&self.shared.context.interfaces);
@@ -312,11 +318,11 @@ impl Connection {
         self.write(error.as_deref(), &parameters, false, &[]).await
     }
 
-    async fn reply(&mut self, reply: Encoded, continues: bool) -> Result<(), Ended> {
+    async fn reply(&mut self, reply: EncodedReply, continues: bool) -> Result<(), ConnectionClosed> {
         self.write(None, &reply.parameters, continues, &reply.fds).await
     }
 
-    async fn fail(&mut self, failure: &Failure) -> Result<(), Ended> {
+    async fn fail(&mut self, failure: &Failure) -> Result<(), ConnectionClosed> {
         if failure.code == Code::Internal {
             tracing::error!(caller = self.caller.actor(), reason = %failure, "call failed by a defect");
         }
@@ -332,7 +338,7 @@ impl Connection {
         parameters: &P,
         continues: bool,
         fds: &[OwnedFd],
-    ) -> Result<(), Ended> {
+    ) -> Result<(), ConnectionClosed> {
         let fds: Vec<_> = fds.iter().map(AsFd::as_fd).collect();
         let trace = self.traced.map(|read| Trace {
             node: Cow::Owned(self.shared.context.node().to_string()),
@@ -342,12 +348,12 @@ impl Connection {
         let reply = OutgoingReply { error, parameters, continues, trace };
         match timeout(WRITE_TIMEOUT, self.writer.send(&reply, &fds)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_gone)) => Err(Ended),
+            Ok(Err(_gone)) => Err(ConnectionClosed),
             Err(_elapsed) => {
                 if let Some(unsaid) = self.shared.refusals.admit() {
                     tracing::info!(caller = self.caller.actor(), unsaid, "a caller that reads no replies was dropped");
                 }
-                Err(Ended)
+                Err(ConnectionClosed)
             }
         }
     }
@@ -362,4 +368,4 @@ impl Connection {
 }
 
 /// Continuation that takes over the raw connection.
-struct Upgrade(Box<dyn FnOnce(acp_io_varlink::Upgraded) -> router::BoxFuture<()> + Send>);
+struct Upgrade(Box<dyn FnOnce(acp_io_varlink::UpgradedStream) -> router::BoxFuture<()> + Send>);

@@ -1,7 +1,7 @@
 use std::{fs, net::Ipv4Addr};
 
 use super::*;
-use crate::{GroupKey, Sealer, key::Life, limits::WINDOW_COUNTERS};
+use crate::{GroupKey, Sealer, key::RunId, limits::WINDOW_COUNTERS};
 
 mod corpus;
 mod lives;
@@ -22,7 +22,7 @@ fn ring(number: u32) -> KeyRing {
 }
 
 fn sealer_of(cluster: Uid, node: Uid, incarnation: u64) -> Sealer {
-    Sealer::of_life(Identity { cluster, node }, Life::of(incarnation, 5), &ring(1)).expect("a sealer")
+    Sealer::of_life(Identity { cluster, node }, RunId::of(incarnation, 5), &ring(1)).expect("a sealer")
 }
 
 /// Returns a sealer for the other node.
@@ -61,7 +61,7 @@ fn what_a_member_seals_opens_once_and_says_whose_it_is_and_for_whom() {
         sealer.seal(path, channel, b"slots", &mut datagram).expect("sealed");
         let mut copy = datagram.clone();
         let opened = opener.open(NOW, Arrival { bytes: &mut datagram, from: FROM, path });
-        assert_eq!(opened, Ok(Opened { sender: THERE, channel, path, payload: b"slots" }));
+        assert_eq!(opened, Ok(VerifiedDatagram { sender: THERE, channel, path, payload: b"slots" }));
         let again = opener.open(NOW, Arrival { bytes: &mut copy, from: FROM, path });
         assert_eq!(again, Err(Refusal::Replayed));
     }
@@ -122,7 +122,7 @@ fn nobody_without_the_key_can_speak_for_a_member() {
     assert!(open(&mut opener, &sealed(&mut peer, b"real")).is_ok());
     let mut stranger = Sealer::of_life(
         Identity { cluster: CLUSTER, node: THERE },
-        Life::of(u64::MAX, 5),
+        RunId::of(u64::MAX, 5),
         &KeyRing::new(GroupKey::new(1, &mut [99; 32])),
     )
     .expect("a sealer");

@@ -7,18 +7,18 @@ use acp_base::{BootInstant, Uid, WallTime};
 use super::{
     limits::{ANSWER_GAP, ECHO_PERIOD, HEARD_LIMIT},
     measure::{Arrivals, Outcomes, Trips},
-    sending::{Mode, Sending},
+    path_selector::{Mode, PathSelector},
     size::Sizes,
 };
 
 /// State of one peer.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    pub(crate) sending: Sending,
+    pub(crate) sending: PathSelector,
     heard_at: Option<BootInstant>,
     pub(crate) arrivals: Arrivals,
     asked_at: Option<BootInstant>,
-    pending: Option<Asked>,
+    pending: Option<PendingEcho>,
     answered_at: Option<BootInstant>,
     outcomes: Outcomes,
     trips: Trips,
@@ -27,7 +27,7 @@ pub(crate) struct Peer {
 
 /// An echo request without a reply yet.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct PendingEcho {
     token: u32,
     at: BootInstant,
     wall: WallTime,
@@ -63,7 +63,7 @@ pub struct PeerReport {
 impl Peer {
     pub(crate) fn new(now: BootInstant) -> Self {
         Self {
-            sending: Sending::new(now),
+            sending: PathSelector::new(now),
             heard_at: None,
             arrivals: Arrivals::default(),
             asked_at: None,
@@ -75,7 +75,7 @@ impl Peer {
         }
     }
 
-    pub(crate) const fn hear(&mut self, now: BootInstant) {
+    pub(crate) const fn note_heard(&mut self, now: BootInstant) {
         self.heard_at = Some(now);
     }
 
@@ -112,7 +112,7 @@ impl Peer {
             self.outcomes.push(false);
         }
         self.asked_at = Some(now);
-        self.pending = Some(Asked { token, at: now, wall });
+        self.pending = Some(PendingEcho { token, at: now, wall });
     }
 
     /// Returns whether a reply to this peer is allowed, and records the reply.

@@ -7,7 +7,7 @@ use acp_dev_wait::{seen, wait_for_async};
 use acp_io_datagram::{
     Batch, Channel,
     Path::{Multicast, Unicast},
-    selftest::{Input, Mode, Now, Output, SelfTest},
+    selftest::{ClockReading, Input, Mode, Output, SelfTest},
 };
 
 use crate::namespace::{CLUSTER, Node, in_namespace};
@@ -21,9 +21,9 @@ pub(crate) struct Tester {
 }
 
 impl Tester {
-    pub(crate) fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> ClockReading {
         let millis = u64::try_from(self.started.elapsed().as_millis()).expect("short");
-        Now { boot: BootInstant::from_millis(millis), wall: WallTime(1_000_000 + millis) }
+        ClockReading { boot: BootInstant::from_millis(millis), wall: WallTime(1_000_000 + millis) }
     }
 
     pub(crate) fn give(&mut self, input: Input<'_>) {

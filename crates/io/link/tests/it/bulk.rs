@@ -1,12 +1,14 @@
 //! Tests raw streams.
 
 use acp_base::{Code, Failure};
-use acp_io_link::{Class, LinkError, Opening, accept_bulk, open_bulk};
+use acp_io_link::{Class, ConversationHeader, LinkError, accept_bulk, open_bulk};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::world::{Cluster, LIMIT, to};
 
-async fn exchange(decide: Result<(), Failure>) -> (Result<(), LinkError>, Result<Opening, LinkError>, Vec<u8>) {
+async fn exchange(
+    decide: Result<(), Failure>,
+) -> (Result<(), LinkError>, Result<ConversationHeader, LinkError>, Vec<u8>) {
     let cluster = Cluster::new(1);
     let (target, caller) = (cluster.node(1).await, cluster.node(2).await);
     let taking = async {

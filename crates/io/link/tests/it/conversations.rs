@@ -7,7 +7,7 @@ use std::{
 
 use acp_base::Code;
 use acp_dev_wait::wait_for_async;
-use acp_io_link::{Class, Link, LinkError, Spliced, limits, serve};
+use acp_io_link::{Class, Link, LinkError, SpliceTotals, limits, serve};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 
@@ -44,7 +44,7 @@ async fn bytes_go_there_and_back_and_both_directions_end_together() {
     let total = u64::try_from(sent.len() + 5).expect("fits");
     wait_for_async("the splice to end", LIMIT, async || {
         let ended = service.ended.lock().expect("no panic").clone();
-        if ended == [Ok(Spliced { there: total, back: total })] { Ok(()) } else { Err(format!("{ended:?}")) }
+        if ended == [Ok(SpliceTotals { there: total, back: total })] { Ok(()) } else { Err(format!("{ended:?}")) }
     })
     .await
     .expect("both directions ended");

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::Uid;
 use acp_dev_wait::wait_for_async;
-use acp_io_link::{Class, Link, LinkError, Unwelcome, dial_to_ask, dial_to_join, limits};
+use acp_io_link::{CertificateRejection, Class, Link, LinkError, dial_to_ask, dial_to_join, limits};
 use acp_io_pki::Refusal;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -32,7 +32,7 @@ async fn strangers_are_refused_with_the_reason_on_both_sides() {
     let error = stranger.dialer().dial(open.address, open.uid, Class::Calls).await.expect_err("another cluster");
     assert!(matches!(error, LinkError::Refused(Refusal::Issuer)), "{error:?}");
     let said = told(&mut doors).await.expect_err("it refused us");
-    assert!(matches!(said, LinkError::Unwelcome(Unwelcome::Stranger)), "{said:?}");
+    assert!(matches!(said, LinkError::Unwelcome(CertificateRejection::Stranger)), "{said:?}");
     // This node is in another cluster but trusts our authority. Our side rejects it.
     let lenient = acp_io_link::Dialer::new(caller.trust.clone(), stranger.held.clone());
     let stream = lenient.dial(open.address, open.uid, Class::Calls).await.expect("TLS 1.3 tells a client later");
@@ -62,7 +62,7 @@ async fn a_caller_that_is_turned_away_is_told_why() {
     trust.revoke([caller.uid].into());
     let stream = caller.dialer().dial(open.address, open.uid, Class::Calls).await.expect("its side accepts");
     let error = Link::over(stream, &caller.tasks).await.expect_err("removed");
-    assert!(matches!(error, LinkError::Unwelcome(Unwelcome::Removed)), "{error:?}");
+    assert!(matches!(error, LinkError::Unwelcome(CertificateRejection::Removed)), "{error:?}");
     assert!(matches!(told(&mut doors).await, Err(LinkError::Refused(Refusal::Revoked(_)))));
     // The owner closes a link. All its users are notified.
     let conversation = standing.open(&to("echo"), LIMIT).await.expect("it stands");

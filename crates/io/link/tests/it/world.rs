@@ -12,9 +12,10 @@ use std::{
 use acp_base::{Code, Failure, Uid};
 use acp_io_daemon::Tasks;
 use acp_io_link::{
-    Accepted, Class, Conversation, Dialer, Gate, Handler, Link, LinkError, Opening, Spliced, serve, splice,
+    AcceptedConnection, Class, Conversation, ConversationHeader, Dialer, Gate, Handler, Link, LinkError, SpliceTotals,
+    serve, splice,
 };
-use acp_io_pki::{Authority, Held, NodeKey, Trust, Validity};
+use acp_io_pki::{Authority, NodeCredentials, NodeKey, Trust, Validity};
 use tokio::{
     io::{DuplexStream, duplex},
     net::TcpListener,
@@ -47,7 +48,7 @@ impl Cluster {
         let (uid, key) = (Uid::from_u128(uid), NodeKey::generate().expect("a key"));
         let validity = Validity::of_node(rustls::pki_types::UnixTime::now());
         let certificate = self.authority.sign(&key.request().expect("made"), uid, validity).expect("signed");
-        let held = Held::new(&key, certificate, self.authority.certificate()).expect("its own key");
+        let held = NodeCredentials::new(&key, certificate, self.authority.certificate()).expect("its own key");
         let trust = Trust::new(self.uid, self.authority.certificate().clone()).expect("an authority");
         let listener = TcpListener::bind((HERE, 0)).await.expect("bound");
         let address = listener.local_addr().expect("bound");
@@ -59,7 +60,7 @@ impl Cluster {
 /// A node with a listening socket.
 pub(crate) struct Node {
     pub(crate) uid: Uid,
-    pub(crate) held: Held,
+    pub(crate) held: NodeCredentials,
     pub(crate) trust: Trust,
     pub(crate) gate: Gate,
     pub(crate) listener: TcpListener,
@@ -73,7 +74,7 @@ impl Node {
     }
 
     /// Accepts the next connection.
-    pub(crate) async fn admit(&self) -> Result<Accepted, LinkError> {
+    pub(crate) async fn admit(&self) -> Result<AcceptedConnection, LinkError> {
         let (tcp, from) = self.listener.accept().await.expect("a connection");
         self.gate.admit(tcp, from.ip()).await
     }
@@ -120,8 +121,8 @@ pub(crate) async fn link(from: &Node, to: &Open) -> Link {
     Link::over(stream, &from.tasks).await.expect("linked")
 }
 
-pub(crate) fn to(service: &str) -> Opening {
-    Opening { service: service.to_owned(), instance: None, context: serde_json::Value::Null }
+pub(crate) fn to(service: &str) -> ConversationHeader {
+    ConversationHeader { service: service.to_owned(), instance: None, context: serde_json::Value::Null }
 }
 
 /// Services for tests: `echo`, `silent` (never reads or writes) and `brief` (sends one word and ends).
@@ -130,13 +131,13 @@ pub(crate) struct Service {
     /// Number of running conversations.
     pub(crate) running: AtomicUsize,
     /// Results of the finished conversations.
-    pub(crate) ended: std::sync::Mutex<Vec<Result<Spliced, std::io::ErrorKind>>>,
+    pub(crate) ended: std::sync::Mutex<Vec<Result<SpliceTotals, std::io::ErrorKind>>>,
 }
 
 impl Handler for Service {
     type Target = String;
 
-    async fn open(&self, opening: Opening) -> Result<(String, serde_json::Value), Failure> {
+    async fn open(&self, opening: ConversationHeader) -> Result<(String, serde_json::Value), Failure> {
         match opening.service.as_str() {
             "echo" | "silent" | "brief" => Ok((opening.service, serde_json::json!({ "taken": "é" }))),
             other => Err(Failure::new(Code::NotFound, format!("there is no service {other} — none"))),

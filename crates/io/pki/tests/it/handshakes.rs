@@ -6,18 +6,18 @@ use acp_base::Uid;
 use acp_io_pki::{LEEWAY, NodeIdentity, Refusal, Validity, asking, joining, newcomers, renewing};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, SanType};
 
-use crate::world::{Cluster, Met, Node, PROTOCOL, meet, moment, now, peers_meet};
+use crate::world::{Cluster, HandshakeResult, Node, PROTOCOL, meet, moment, now, peers_meet};
 
 const HOUR: i64 = 3_600;
 const OURS: u128 = 0xc1;
 
 /// Returns the reason for which the server has rejected the client.
-fn server_refused(met: &Met) -> Option<Refusal> {
+fn server_refused(met: &HandshakeResult) -> Option<Refusal> {
     Refusal::of(met.server.as_ref().expect_err("the server accepted"))
 }
 
 /// Returns the reason for which the client has rejected the server.
-fn client_refused(met: &Met) -> Option<Refusal> {
+fn client_refused(met: &HandshakeResult) -> Option<Refusal> {
     Refusal::of(met.client.as_ref().expect_err("the client accepted"))
 }
 
@@ -72,7 +72,8 @@ async fn our_own_authority_vouches_for_our_cluster_only() {
     let good = {
         let key = acp_io_pki::NodeKey::generate().expect("a key");
         let certificate = ours.sign(&key.request().expect("made"), Uid::from_u128(1), Validity::of_node(now()));
-        let held = acp_io_pki::Held::new(&key, certificate.expect("signed"), ours.certificate()).expect("its key");
+        let held =
+            acp_io_pki::NodeCredentials::new(&key, certificate.expect("signed"), ours.certificate()).expect("its key");
         // Trust the authority, but for another cluster than the one it signs for.
         let trust = acp_io_pki::Trust::new(Uid::from_u128(0xdd), ours.certificate().clone()).expect("an authority");
         Node { uid: Uid::from_u128(1), key, held, trust }
@@ -113,7 +114,7 @@ async fn a_self_signed_certificate_is_refused() {
     let pair = KeyPair::from_pem(&std::fs::read_to_string(&path).expect("kept")).expect("a key");
     let der = params.self_signed(&pair).expect("signed").der().clone();
     let certificate = acp_io_pki::Certificate::read(der).expect("it names a node");
-    let held = acp_io_pki::Held::new(&key, certificate, cluster.authority.certificate()).expect("its key");
+    let held = acp_io_pki::NodeCredentials::new(&key, certificate, cluster.authority.certificate()).expect("its key");
     let node = Node { uid: identity.node, key, held, trust: good.trust.clone() };
     assert_eq!(server_refused(&peers_meet(&good, &node).await), Some(Refusal::Issuer));
     assert_eq!(client_refused(&peers_meet(&node, &good).await), Some(Refusal::Issuer));
@@ -157,7 +158,7 @@ async fn a_newcomer_finds_the_cluster_of_its_token_and_no_other() {
     assert_eq!(client_refused(&meet(server, wrong, member.uid).await), Some(Refusal::Issuer));
     // A server that presents the certificate of the right authority, but was not signed by it.
     let forged = theirs.node(1);
-    let shown = acp_io_pki::Held::new(&forged.key, forged.held.certificate(), ours.authority.certificate());
+    let shown = acp_io_pki::NodeCredentials::new(&forged.key, forged.held.certificate(), ours.authority.certificate());
     let server = newcomers(&shown.expect("its key"), PROTOCOL).expect("configured");
     let right = joining(ours.authority.fingerprint(), PROTOCOL).expect("configured");
     assert_eq!(client_refused(&meet(server.clone(), right, forged.uid).await), Some(Refusal::Issuer));

@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use acp_base::Uid;
-use acp_io_pki::{Authority, Certificate, Held, NodeKey, Side, Trust, Validity, peers, server_name};
+use acp_io_pki::{Authority, Certificate, NodeCredentials, NodeKey, Side, Trust, Validity, peers, server_name};
 use rustls::{ClientConfig, ServerConfig, pki_types::UnixTime};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -46,7 +46,7 @@ impl Cluster {
     pub(crate) fn node_at(&self, node: u128, validity: Validity) -> Node {
         let key = NodeKey::generate().expect("a key");
         let certificate = self.sign(&key, node, validity);
-        let held = Held::new(&key, certificate, self.authority.certificate()).expect("its own key");
+        let held = NodeCredentials::new(&key, certificate, self.authority.certificate()).expect("its own key");
         let trust = Trust::new(self.uid, self.authority.certificate().clone()).expect("an authority");
         Node { uid: Uid::from_u128(node), key, held, trust }
     }
@@ -61,7 +61,7 @@ impl Cluster {
 pub(crate) struct Node {
     pub(crate) uid: Uid,
     pub(crate) key: NodeKey,
-    pub(crate) held: Held,
+    pub(crate) held: NodeCredentials,
     pub(crate) trust: Trust,
 }
 
@@ -72,14 +72,14 @@ impl Node {
 }
 
 /// Result of a handshake: the certificate that each side has received, or its error.
-pub(crate) struct Met {
+pub(crate) struct HandshakeResult {
     pub(crate) server: io::Result<Option<Certificate>>,
     pub(crate) client: io::Result<Option<Certificate>>,
 }
 
 /// Connects with these configurations and sends one byte in each direction. In TLS 1.3, a client notices a rejection
 /// only when it reads.
-pub(crate) async fn meet(server: Arc<ServerConfig>, client: Arc<ClientConfig>, to: Uid) -> Met {
+pub(crate) async fn meet(server: Arc<ServerConfig>, client: Arc<ClientConfig>, to: Uid) -> HandshakeResult {
     let (near, far) = duplex(PIPE_BYTES);
     let accept = async {
         let mut stream = TlsAcceptor::from(server).accept(far).await?;
@@ -98,7 +98,7 @@ pub(crate) async fn meet(server: Arc<ServerConfig>, client: Arc<ClientConfig>, t
         Ok(seen)
     };
     let (server, client) = tokio::join!(accept, dial);
-    Met { server, client }
+    HandshakeResult { server, client }
 }
 
 fn certificate(shown: Option<&[rustls::pki_types::CertificateDer<'_>]>) -> Option<Certificate> {
@@ -107,6 +107,6 @@ fn certificate(shown: Option<&[rustls::pki_types::CertificateDer<'_>]>) -> Optio
 }
 
 /// Connects two nodes as members.
-pub(crate) async fn peers_meet(server: &Node, client: &Node) -> Met {
+pub(crate) async fn peers_meet(server: &Node, client: &Node) -> HandshakeResult {
     meet(server.peers().server, client.peers().client, server.uid).await
 }

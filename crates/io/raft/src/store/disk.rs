@@ -37,7 +37,7 @@ const LEARNS: &str = "learns";
 
 /// The current snapshot.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
-struct Kept {
+struct StoredSnapshot {
     id: i64,
     parts: i64,
     meta: SnapshotMeta,
@@ -45,7 +45,7 @@ struct Kept {
 
 /// Data recovered from an opened database.
 #[derive(Debug, Default)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredState {
     pub(crate) group: Option<Uid>,
     /// Whether the node joined its group as a learner, and no leader has addressed it as a voter since.
     pub(crate) learns: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// Opens the database of this node and verifies all rows.
-    pub(crate) fn open(vfs: &CStr, directory: &Path, node: Uid) -> Result<(Self, Recovered), OpenError> {
+    pub(crate) fn open(vfs: &CStr, directory: &Path, node: Uid) -> Result<(Self, RecoveredState), OpenError> {
         std::fs::create_dir_all(directory).map_err(OpenError::io("create the log's directory"))?;
         let path = directory.join(schema::FILE);
         acp_io_store::inspect_write_ahead_log(&path, &directory.join(schema::LOG_FILE))
@@ -102,13 +102,13 @@ impl Disk {
     }
 
     /// Reads and verifies all data. The flag says whether the database is new.
-    fn recover(&self, node: Uid) -> Result<(Recovered, bool), OpenError> {
+    fn recover(&self, node: Uid) -> Result<(RecoveredState, bool), OpenError> {
         let owner: Option<Uid> = self.fact(NODE)?;
         if let Some(found) = owner.filter(|found| *found != node) {
             return Err(OpenError::OtherNode { path: self.path.clone(), found, node });
         }
         let purged: Option<LogId> = self.fact(PURGED)?;
-        let recovered = Recovered {
+        let recovered = RecoveredState {
             group: self.fact(GROUP)?,
             learns: self.fact(LEARNS)?.unwrap_or(false),
             vote: self.fact(VOTE)?,
@@ -151,7 +151,7 @@ impl Disk {
             return Ok(None);
         };
         self.entry(index, &bytes, &sum)?;
-        self.decode::<Before>(&format!("log {index}"), &bytes).map(|before| before.committed)
+        self.decode::<RowMetadata>(&format!("log {index}"), &bytes).map(|before| before.committed)
     }
 
     fn entry(&self, index: u64, bytes: &[u8], sum: &[u8]) -> Result<Entry, OpenError> {
@@ -188,7 +188,7 @@ impl Disk {
     /// Reads the current snapshot.
     pub(crate) fn snapshot(&self) -> Result<Option<(SnapshotMeta, Vec<u8>)>, OpenError> {
         let reading = || OpenError::sqlite(&self.path, "read the snapshot");
-        let Some(kept) = self.fact::<Kept>(SNAPSHOT)? else { return Ok(None) };
+        let Some(kept) = self.fact::<StoredSnapshot>(SNAPSHOT)? else { return Ok(None) };
         let query = "SELECT part, bytes, sum FROM part WHERE id = ?1 ORDER BY part";
         let mut statement = self.connection.prepare_cached(query).map_err(reading())?;
         let mut rows = statement.query([kept.id]).map_err(reading())?;
@@ -243,7 +243,7 @@ impl Disk {
 
     /// Deletes entries as soon as a stored snapshot contains them.
     pub(crate) fn purge(&mut self, upto: LogId) -> Result<(), OpenError> {
-        let snapshot: Option<Kept> = self.fact(SNAPSHOT)?;
+        let snapshot: Option<StoredSnapshot> = self.fact(SNAPSHOT)?;
         if snapshot.is_none_or(|snapshot| snapshot.meta.last_log_id < Some(upto)) {
             self.to_purge = Some(upto);
             return Ok(());
@@ -270,12 +270,12 @@ impl Disk {
     /// entries.
     pub(crate) fn end_snapshot(&mut self, id: i64, parts: i64, meta: SnapshotMeta) -> Result<(), OpenError> {
         self.writing.remove(&id);
-        let before: Option<Kept> = self.fact(SNAPSHOT)?;
+        let before: Option<StoredSnapshot> = self.fact(SNAPSHOT)?;
         if before.is_none_or(|before| before.meta.last_log_id <= meta.last_log_id) {
             let purge = self.to_purge.take_if(|upto| Some(*upto) <= meta.last_log_id);
             self.transact("store a snapshot", |write| {
                 purge.map_or(Ok(()), |upto| write.purge(upto))?;
-                write.fact(SNAPSHOT, &Kept { id, parts, meta })
+                write.fact(SNAPSHOT, &StoredSnapshot { id, parts, meta })
             })?;
         }
         self.tidy()
@@ -292,7 +292,7 @@ impl Disk {
                 statement.execute(params![id, part, bytes, checksum(&format!("part {id} {part}"), bytes)])?;
             }
             let parts = to_sql(parts_of(image).len() as u64);
-            write.fact(SNAPSHOT, &Kept { id, parts, meta: meta.clone() })?;
+            write.fact(SNAPSHOT, &StoredSnapshot { id, parts, meta: meta.clone() })?;
             write.fact(PURGED, &meta.last_log_id)?;
             write.fact(GROUP, &group)
         })
@@ -310,7 +310,7 @@ impl Disk {
     /// Deletes the parts of incomplete and replaced snapshots, a few at a time, so that writes to the log do not have
     /// to wait.
     fn tidy(&mut self) -> Result<(), OpenError> {
-        let kept = self.fact::<Kept>(SNAPSHOT)?.map_or(0, |kept| kept.id);
+        let kept = self.fact::<StoredSnapshot>(SNAPSHOT)?.map_or(0, |kept| kept.id);
         let writing = self.writing.first().copied().unwrap_or(i64::MAX);
         let reading = OpenError::sqlite(&self.path, "read the snapshot");
         let newest = self.connection.query_row("SELECT coalesce(max(id), 0) FROM part", [], |row| row.get::<_, i64>(0));
@@ -401,7 +401,7 @@ impl Write<'_> {
 
 /// Additional data in a row of the log.
 #[derive(serde::Deserialize)]
-struct Before {
+struct RowMetadata {
     #[serde(default)]
     committed: Option<LogId>,
 }

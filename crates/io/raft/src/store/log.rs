@@ -24,7 +24,7 @@ use openraft::{
 };
 
 use super::{
-    Durable, Recovered, Store, disk,
+    Durable, RecoveredState, Store, disk,
     recent::{Recent, cost},
 };
 use crate::{
@@ -44,7 +44,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    pub(crate) fn new(store: Store, recovered: &Recovered, me: Voter) -> Self {
+    pub(crate) fn new(store: Store, recovered: &RecoveredState, me: Voter) -> Self {
         let recent = Recent::new(recovered, me);
         Self { store, recent: Arc::new(Mutex::new(recent)), me }
     }

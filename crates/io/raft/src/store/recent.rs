@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use openraft::EntryPayload;
 
-use super::Recovered;
+use super::RecoveredState;
 use crate::types::{Entry, LogId, Vote, Voter};
 
 /// Maximum size of the entries in memory, in bytes. It is enough for some full batches, for the machine and for peers
@@ -28,7 +28,7 @@ pub(super) struct Recent {
 
 impl Recent {
     /// Creates the state from the data that was found on disk.
-    pub(super) fn new(recovered: &Recovered, me: Voter) -> Self {
+    pub(super) fn new(recovered: &RecoveredState, me: Voter) -> Self {
         Self {
             purged: recovered.purged,
             last: recovered.last,

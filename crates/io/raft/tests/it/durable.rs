@@ -41,10 +41,10 @@ fn is_pending<T>(answer: &mut Receiver<T>) -> bool {
     matches!(answer.try_recv(), Err(TryRecvError::Empty))
 }
 
-type Proposing = Receiver<Result<usize, ProposeError>>;
+type PendingProposal = Receiver<Result<usize, ProposeError>>;
 
 /// Proposes a command on node 1, which is the leader. Returns the index of the entry, and a receiver for the result.
-async fn begin(group: &Group, command: &'static [u8]) -> (Proposing, u64) {
+async fn begin(group: &Group, command: &'static [u8]) -> (PendingProposal, u64) {
     let (node, before) = (group.node(1), group.status(1).last_index);
     let proposing = beside(group, async move { node.propose(command.to_vec()).await });
     let taken = async || seen(group.status(1).last_index, |last| *last > before);

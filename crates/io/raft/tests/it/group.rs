@@ -24,11 +24,11 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) const LEASE: Duration = Duration::from_millis(400);
 
 /// Commands that a machine has applied, in order.
-pub(crate) type Applied = Arc<Mutex<Vec<Vec<u8>>>>;
+pub(crate) type AppliedCommands = Arc<Mutex<Vec<Vec<u8>>>>;
 
 /// Machine that records all commands.
 #[derive(Default)]
-pub(crate) struct Recorder(pub(crate) Applied);
+pub(crate) struct Recorder(pub(crate) AppliedCommands);
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
@@ -65,7 +65,7 @@ impl Machine for Recorder {
 }
 
 /// Conditions of the simulated network.
-pub(crate) struct Weather {
+pub(crate) struct NetworkConditions {
     dice: Dice,
     /// Directions in which no messages arrive.
     cuts: BTreeSet<(u64, u64)>,
@@ -79,7 +79,7 @@ pub(crate) struct Weather {
 
 /// A message as it was sent.
 #[derive(Clone)]
-pub(crate) struct Sent {
+pub(crate) struct SentMessage {
     pub(crate) from: u64,
     pub(crate) to: u64,
     pub(crate) frame: Vec<u8>,
@@ -87,10 +87,10 @@ pub(crate) struct Sent {
 
 #[derive(Clone)]
 pub(crate) struct Net {
-    weather: Arc<Mutex<Weather>>,
+    weather: Arc<Mutex<NetworkConditions>>,
     nodes: Arc<Mutex<BTreeMap<u64, Raft<Recorder>>>>,
     /// Recorded messages, while recording is on.
-    tap: Arc<Mutex<Option<Vec<Sent>>>>,
+    tap: Arc<Mutex<Option<Vec<SentMessage>>>>,
     tasks: Tasks,
 }
 
@@ -110,16 +110,16 @@ async fn lag(delay: Duration) {
     tokio::time::sleep_until(tokio::time::Instant::now() + delay).await;
 }
 
-struct Door {
+struct SimulatedTransport {
     me: u64,
     net: Net,
 }
 
-impl Transport for Door {
+impl Transport for SimulatedTransport {
     async fn call(&self, to: Uid, frame: Vec<u8>, limit: Duration) -> Result<Vec<u8>, Unreachable> {
         let (net, me, to) = (self.net.clone(), self.me, number(to));
         if let Some(heard) = &mut *lock(&net.tap) {
-            heard.push(Sent { from: me, to, frame: frame.clone() });
+            heard.push(SentMessage { from: me, to, frame: frame.clone() });
         }
         let (done, answer) = tokio::sync::oneshot::channel();
         // Use a separate task, because a message arrives even if its sender no longer waits.
@@ -159,7 +159,7 @@ pub(crate) struct Group {
     pub(crate) seed: u64,
     pub(crate) directory: TempDir,
     pub(crate) net: Net,
-    pub(crate) applied: BTreeMap<u64, Applied>,
+    pub(crate) applied: BTreeMap<u64, AppliedCommands>,
     pub(crate) acknowledged: Arc<Mutex<Vec<Vec<u8>>>>,
     pub(crate) options: fn(Options) -> Options,
     /// Nodes that use a simulated disk.
@@ -180,7 +180,7 @@ impl Group {
         options: fn(Options) -> Options,
     ) -> Self {
         eprintln!("seed {seed}");
-        let weather = Weather { dice: Dice(seed), cuts: BTreeSet::new(), loss: 0, lag_ms: 0, delay_ms: 0 };
+        let weather = NetworkConditions { dice: Dice(seed), cuts: BTreeSet::new(), loss: 0, lag_ms: 0, delay_ms: 0 };
         let weather = Arc::new(Mutex::new(weather));
         let net = Net { weather, nodes: Arc::default(), tap: Arc::default(), tasks: Tasks::default() };
         // In memory if possible: the tests measure time, and a disk can take 40 ms for each write.
@@ -213,7 +213,7 @@ impl Group {
     }
 
     pub(crate) fn door(&self, node: u64) -> impl Transport + use<> {
-        Door { me: node, net: self.net.clone() }
+        SimulatedTransport { me: node, net: self.net.clone() }
     }
 
     /// Starts a node with an empty machine and the existing data on its disk.
@@ -246,7 +246,7 @@ impl Group {
         self.node(node).status().borrow().clone()
     }
 
-    pub(crate) fn weather(&self) -> MutexGuard<'_, Weather> {
+    pub(crate) fn weather(&self) -> MutexGuard<'_, NetworkConditions> {
         lock(&self.net.weather)
     }
 
@@ -256,7 +256,7 @@ impl Group {
     }
 
     /// Stops recording, and returns the recorded messages.
-    pub(crate) fn tapped(&self) -> Vec<Sent> {
+    pub(crate) fn tapped(&self) -> Vec<SentMessage> {
         lock(&self.net.tap).take().expect("somebody listened")
     }
 

@@ -2,7 +2,7 @@
 
 use acp_io_raft::{Options, Status};
 
-use crate::group::{Group, Sent, lock, uid};
+use crate::group::{Group, SentMessage, lock, uid};
 
 fn plain(options: Options) -> Options {
     options
@@ -15,7 +15,7 @@ fn standing(group: &Group, node: u64) -> (u64, Option<acp_base::Uid>, u64, u64) 
 }
 
 /// Records the messages of a leader that replicates entries and then transfers its leadership.
-async fn tapped(group: &Group, name: &str) -> Vec<Sent> {
+async fn tapped(group: &Group, name: &str) -> Vec<SentMessage> {
     group.tap();
     for number in 0..20 {
         group.write(&format!("{name}-{number}")).await;

@@ -46,7 +46,7 @@ pub(crate) enum Fault {
 
 /// Result of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Written {
+pub(crate) enum WriteOutcome {
     Whole,
     /// This number of bytes reaches the file.
     Part(usize),
@@ -150,7 +150,7 @@ impl Disk {
         Ok(())
     }
 
-    pub(crate) fn write(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> Written {
+    pub(crate) fn write(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> WriteOutcome {
         let was_stopped = self.stopped;
         let fault = self.next();
         let sector = self.sector;
@@ -159,19 +159,19 @@ impl Disk {
         match fault {
             None => {
                 image.write(sector, offset, bytes);
-                Written::Whole
+                WriteOutcome::Whole
             }
-            Some(Fault::Full) => Written::Nothing(ffi::SQLITE_FULL),
-            Some(Fault::Io) => Written::Nothing(ffi::SQLITE_IOERR_WRITE),
+            Some(Fault::Full) => WriteOutcome::Nothing(ffi::SQLITE_FULL),
+            Some(Fault::Io) => WriteOutcome::Nothing(ffi::SQLITE_IOERR_WRITE),
             Some(Fault::Torn) => {
                 image.write(sector, offset, &bytes[..part]);
-                Written::Part(part)
+                WriteOutcome::Part(part)
             }
             Some(Fault::Stop) => {
                 if !was_stopped {
                     image.write(sector, offset, bytes);
                 }
-                Written::Nothing(ffi::SQLITE_IOERR_WRITE)
+                WriteOutcome::Nothing(ffi::SQLITE_IOERR_WRITE)
             }
         }
     }

@@ -24,14 +24,14 @@ const OPENS: usize = 4;
 
 /// Entries that the store must contain.
 #[derive(Debug, Default)]
-struct Promised {
+struct ExpectedEntries {
     /// All confirmed entries, by index starting at 1.
     entries: Vec<Row>,
     /// Batches that have failed with an unknown result since the last confirmation. At most one of them may be found.
     in_doubt: Vec<Vec<Row>>,
 }
 
-impl Promised {
+impl ExpectedEntries {
     fn last(&self) -> Anchor {
         self.entries.last().map_or_else(Anchor::default, anchor)
     }
@@ -85,7 +85,7 @@ fn plan(disk: &mut Disk, dice: &mut Dice) {
     disk.plan(dice.roll(SPAN), Fault::Stop);
 }
 
-async fn write(store: &Store, promised: &mut Promised, dice: &mut Dice) {
+async fn write(store: &Store, promised: &mut ExpectedEntries, dice: &mut Dice) {
     let result = match dice.roll(10) {
         0 => store.snapshot(Snapshot { at: promised.last(), bytes: vec![1; 1 + dice.index(9_000)] }).await,
         1 => {
@@ -111,7 +111,7 @@ async fn write(store: &Store, promised: &mut Promised, dice: &mut Dice) {
 }
 
 /// Opens the store with planned faults, checks it, and writes until the machine stops or all writes are done.
-async fn live(vfs: &Vfs, directory: &Path, promised: &mut Promised, dice: &mut Dice) {
+async fn live(vfs: &Vfs, directory: &Path, promised: &mut ExpectedEntries, dice: &mut Dice) {
     plan(&mut vfs.disk(), dice);
     let mut attempts = 0;
     let opened = loop {
@@ -138,7 +138,7 @@ async fn live(vfs: &Vfs, directory: &Path, promised: &mut Promised, dice: &mut D
 fn run(vfs: &Vfs, seed: u64) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let directory = scratch();
-    let (mut dice, mut promised) = (Dice(seed), Promised::default());
+    let (mut dice, mut promised) = (Dice(seed), ExpectedEntries::default());
     *vfs.disk() = Disk::new(seed);
     for _life in 0..LIVES {
         runtime.block_on(live(vfs, directory.path(), &mut promised, &mut dice));

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use acp_io_store::{Anchor, Recovered, Retention, Row, Snapshot, Store, StoreError};
+use acp_io_store::{Anchor, RecoveredState, Retention, Row, Snapshot, Store, StoreError};
 
 /// Simple hash chain that detects each change of a single byte.
 fn chain(before: &[u8; 32], bytes: &[u8]) -> [u8; 32] {
@@ -57,7 +57,7 @@ fn scratch() -> tempfile::TempDir {
     tempfile::tempdir_in(parent).expect("a directory")
 }
 
-fn open(directory: &Path) -> (Store, Recovered) {
+fn open(directory: &Path) -> (Store, RecoveredState) {
     Store::open(directory, chain).expect("the store opens")
 }
 
@@ -97,7 +97,7 @@ fn database(directory: &Path) -> PathBuf {
 async fn what_was_appended_is_there_after_a_crash() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, recovered) = open(directory.path());
-    assert_eq!(recovered, Recovered::default());
+    assert_eq!(recovered, RecoveredState::default());
     let mut last = recovered.last;
     for batch in [1, 7, 300] {
         let rows = rows(last, batch);

@@ -14,7 +14,7 @@ use std::{
 
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_int64, sqlite3_io_methods, sqlite3_vfs};
 
-use crate::disk::{Disk, Written};
+use crate::disk::{Disk, WriteOutcome};
 
 /// A registered file system. It exists until the process ends.
 #[derive(Debug)]
@@ -218,12 +218,13 @@ unsafe extern "C" fn write(
     unsafe {
         let (amount_here, offset_here) = (usize::try_from(amount), usize::try_from(offset));
         let content = std::slice::from_raw_parts(bytes.cast::<u8>(), amount_here.expect("not negative"));
-        let written = place(file)
-            .map_or(Written::Whole, |(mut disk, path)| disk.write(path, offset_here.expect("not negative"), content));
+        let written = place(file).map_or(WriteOutcome::Whole, |(mut disk, path)| {
+            disk.write(path, offset_here.expect("not negative"), content)
+        });
         match written {
-            Written::Whole => pass_write(file, bytes, amount, offset),
-            Written::Nothing(failed) => failed,
-            Written::Part(part) => {
+            WriteOutcome::Whole => pass_write(file, bytes, amount, offset),
+            WriteOutcome::Nothing(failed) => failed,
+            WriteOutcome::Part(part) => {
                 let result = pass_write(file, bytes, c_int::try_from(part).expect("less than all"), offset);
                 if result == ffi::SQLITE_OK { ffi::SQLITE_IOERR_WRITE } else { result }
             }

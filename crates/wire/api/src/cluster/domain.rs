@@ -37,7 +37,7 @@ pub struct Domain {
     /// How reliable its own failure detection is, from 0 (best) to 8 (worst).
     pub health: u8,
     /// Datagrams that it has rejected since it received keys, by reason.
-    pub refused: Vec<Refused>,
+    pub refused: Vec<RejectedDatagrams>,
     /// Relays of the domain, according to this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub relays: Vec<Name>,
@@ -64,7 +64,7 @@ pub struct DomainLink {
 /// Number of datagrams rejected for one reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Refused {
+pub struct RejectedDatagrams {
     /// The reason.
     pub reason: String,
     /// Their number.
@@ -76,7 +76,7 @@ pub struct Refused {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
-pub enum Way {
+pub enum DatagramRoute {
     /// By multicast.
     Multicast,
     /// By unicast.
@@ -100,7 +100,7 @@ pub struct DomainPeer {
     /// Address that datagrams are sent to.
     pub address: String,
     /// How datagrams are sent to it.
-    pub way: Way,
+    pub way: DatagramRoute,
     /// Duration of this state in milliseconds.
     pub way_for_ms: u64,
     /// Whether it reports that it receives this node's multicast.
@@ -142,13 +142,13 @@ pub struct RelayRequest {
     pub domain: String,
     /// Positions of the caller for each origin, at most 1,024.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub known: Vec<RelayKnown>,
+    pub known: Vec<RelayPosition>,
 }
 
 /// Position for one origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct RelayKnown {
+pub struct RelayPosition {
     /// The node.
     pub node: Uid,
     /// Incarnation of the node.

@@ -78,15 +78,15 @@ pub struct Outcome {
     /// The change, for example `lose n3`.
     pub change: String,
     /// Systems that would move to other nodes.
-    pub goes: Vec<Going>,
+    pub goes: Vec<PlannedMove>,
     /// Systems that no node can run, grouped by reason.
-    pub stays: Vec<Homeless>,
+    pub stays: Vec<UnplaceableSystems>,
 }
 
 /// A system that moves to another node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Going {
+pub struct PlannedMove {
     /// The system.
     pub system: Name,
     /// The node.
@@ -96,7 +96,7 @@ pub struct Going {
 /// Systems that no node can run, for the same reason.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Homeless {
+pub struct UnplaceableSystems {
     /// The systems.
     pub systems: Vec<Name>,
     /// The reason, as a sentence.
@@ -109,7 +109,7 @@ pub struct Homeless {
 /// A system that does not leave its node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Staying {
+pub struct RemainingSystem {
     /// The system.
     pub system: Name,
     /// The reason, as a sentence.
@@ -134,9 +134,9 @@ pub struct Drain {
     /// Whether it has tried to migrate all systems. The remaining ones are retried when something has changed.
     pub is_done: bool,
     /// Systems that are being migrated, or would be.
-    pub goes: Vec<Going>,
+    pub goes: Vec<PlannedMove>,
     /// Systems that cannot be migrated.
-    pub stays: Vec<Staying>,
+    pub stays: Vec<RemainingSystem>,
 }
 
 /// See [`super::GiveSystem`].

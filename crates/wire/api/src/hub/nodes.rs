@@ -4,7 +4,7 @@ use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use super::{Admitted, Newcomer};
+use super::{AdmissionReply, Newcomer};
 
 /// Whether a member is online.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -12,12 +12,12 @@ use super::{Admitted, Newcomer};
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum Verdict {
-    /// It has a connection to a controller.
+    /// The member has a connection to a controller.
     Online,
-    /// No controller hears it.
+    /// No controller has a connection to the member.
     #[default]
     Offline,
-    /// It is parked.
+    /// The member is parked.
     Parked,
 }
 
@@ -92,7 +92,7 @@ pub struct RequestJoinRequest {
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum JoinOutcome {
-    /// It waits for an operator.
+    /// The request waits for an operator.
     Waiting,
     /// Approved: the node is a member.
     Admitted,
@@ -116,13 +116,13 @@ pub struct JoinAnswer {
     pub request: Uid,
     /// Present with `admitted` and `already_joined`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub admitted: Option<Admitted>,
+    pub admitted: Option<AdmissionReply>,
 }
 
 /// A pending join request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct JoinAsked {
+pub struct PendingJoinRequest {
     /// Id of the request.
     pub request: Uid,
     /// The node's id.
@@ -144,14 +144,14 @@ pub struct JoinAsked {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ListRequestsReply {
     /// The requests, oldest first; at most 64.
-    pub requests: Vec<JoinAsked>,
+    pub requests: Vec<PendingJoinRequest>,
 }
 
 /// Data for a node that returns to its cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 pub struct RejoinReply {
     /// The current directory.
-    pub admitted: Admitted,
+    pub admitted: AdmissionReply,
 }
 
 /// A role: a named set of units that run on the nodes of the role.

@@ -53,7 +53,7 @@ pub struct ProposeRequest {
 
 /// Result of a proposed entry. `refused` is absent if it was applied.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct Proposed {
+pub struct ProposalResult {
     /// Index of the entry; 0: it was not committed, because it is malformed or the caller may not propose it.
     pub index: u64,
     /// Error code, for example `NotFound`.
@@ -68,7 +68,7 @@ pub struct Proposed {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 pub struct ProposeReply {
     /// One result per entry, in the same order.
-    pub outcomes: Vec<Proposed>,
+    pub outcomes: Vec<ProposalResult>,
 }
 
 /// See [`ReadIndex`](super::ReadIndex).

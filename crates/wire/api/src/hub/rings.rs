@@ -31,11 +31,11 @@ pub struct RingState {
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum RingStateKind {
-    /// It responds.
+    /// The member responds.
     Alive,
-    /// It does not respond, and still has time to refute the suspicion.
+    /// The member does not respond, and still has time to refute the suspicion.
     Suspect,
-    /// It has not refuted the suspicion in time.
+    /// The member has not refuted the suspicion in time.
     Down,
 }
 
@@ -44,7 +44,7 @@ pub enum RingStateKind {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Judgement {
     /// The state of the member.
-    pub standing: Standing,
+    pub standing: MemberLiveness,
     /// Duration of this state in milliseconds.
     pub for_ms: u64,
     /// The evidence, as a sentence.
@@ -56,21 +56,21 @@ pub struct Judgement {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
-pub enum Standing {
-    /// It has a session with the control plane.
+pub enum MemberLiveness {
+    /// The member has a session with the control plane.
     Online,
-    /// It has a session and responds, but the other nodes cannot reach it.
+    /// The member has a session and responds, but the other nodes cannot reach it.
     Isolated,
-    /// It has no session, but it is alive or its death is not proven.
+    /// The member has no session, but it is alive or its death is not proven.
     Unmanaged,
-    /// It has no session, no contact to other nodes, and does not respond.
+    /// The member has no session, no contact to other nodes, and does not respond.
     Down,
     /// The leader does not know, or this version does not know the state.
     #[serde(other)]
     Unknown,
 }
 
-impl Standing {
+impl MemberLiveness {
     /// The name in JSON and text.
     pub const fn word(self) -> &'static str {
         match self {

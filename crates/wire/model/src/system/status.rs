@@ -10,9 +10,9 @@ use zlink::introspect::Type;
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum PowerIntent {
-    /// It should run.
+    /// The system should run.
     On,
-    /// It should not run.
+    /// The system should not run.
     Off,
 }
 
@@ -36,7 +36,7 @@ pub enum SystemState {
     Stopping,
     /// Its disks are being deleted.
     Deleting,
-    /// It should run but cannot; the reason says why.
+    /// The system should run but cannot; the reason says why.
     Failed,
 }
 
@@ -60,7 +60,7 @@ pub enum ExitReason {
     OutOfMemory,
     /// QEMU has crashed.
     Crashed,
-    /// It could not start.
+    /// The system could not start.
     StartFailed,
 }
 

@@ -23,7 +23,7 @@ use super::{AGENT, HUB, is_root_here, root_key_of};
 use crate::{
     error,
     output::{ago, now_ms, to_value},
-    private_file::{self, Existing},
+    private_file::{self, IfExists},
     root_key,
     session::Session,
 };
@@ -44,13 +44,13 @@ pub(super) async fn make(session: &mut Session, file: &Path, force: bool) -> Res
     let backup = session.call::<Backup>(HUB, BackupRequest {}).await?;
     let text = serde_json::to_string(&backup)
         .map_err(|error| Failure::internal(format!("the backup cannot be written: {error}")))?;
-    let existing = if force { Existing::Replace } else { Existing::Keep };
+    let existing = if force { IfExists::Replace } else { IfExists::Keep };
     private_file::write(file, text.as_bytes(), existing).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => exists(file),
         _ => Failure::precondition(format!("cannot write {}: {error}", file.display())),
     })?;
     let bytes = ByteSize(text.len() as u64);
-    let sentence = format!("{} ({bytes}) holds {}", file.display(), holding(&backup));
+    let sentence = format!("{} ({bytes}) holds {}", file.display(), describe_contents(&backup));
     let fields = json!({
         "file": file, "bytes": bytes.0, "cluster": backup.cluster, "name": backup.name, "index": backup.index,
         "hash": backup.hash, "time_ms": backup.time_ms,
@@ -67,7 +67,7 @@ fn exists(file: &Path) -> Failure {
     Failure::new(Code::AlreadyExists, text)
 }
 
-fn holding(backup: &BackupReply) -> String {
+fn describe_contents(backup: &BackupReply) -> String {
     let cluster = if backup.name.is_empty() {
         format!("the objects of node log {}", backup.cluster)
     } else {
@@ -86,7 +86,7 @@ pub(super) async fn restore(
     let backup = read(file)?;
     let made = WallTime(backup.time_ms);
     let age = ago(now_ms().saturating_sub(backup.time_ms));
-    let held = format!("{} holds {}, made at {made}, {age}", file.display(), holding(&backup));
+    let held = format!("{} holds {}, made at {made}, {age}", file.display(), describe_contents(&backup));
     let name = backup.name.clone();
     let request = RestoreRequest { backup, plan: is_plan, address, root_key_hash: None };
     if is_plan {

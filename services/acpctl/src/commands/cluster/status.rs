@@ -42,7 +42,7 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
     };
     let database = ask_database(session).await;
     let upgrade = ask_upgrade(session, &database).await;
-    let seen = Seen { agent: &status, hub: hub.as_ref(), database: &database, upgrade: upgrade.as_ref() };
+    let seen = StatusReplies { agent: &status, hub: hub.as_ref(), database: &database, upgrade: upgrade.as_ref() };
     let problems = problems(seen, now_ms());
     if session.out.is_for_people() {
         let text = render(seen, &problems, now_ms());
@@ -53,14 +53,14 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
     Ok(if problems.is_empty() { crate::DONE } else { NOT_WELL })
 }
 
-type Answer = Result<HubStatus, Failure>;
+type HubStatusResult = Result<HubStatus, Failure>;
 type Database = Result<cluster::Status, Failure>;
 
 /// Collected answers. `hub` is `None` if the node is in no cluster.
 #[derive(Clone, Copy)]
-struct Seen<'a> {
+struct StatusReplies<'a> {
     agent: &'a AgentStatus,
-    hub: Option<&'a Answer>,
+    hub: Option<&'a HubStatusResult>,
     database: &'a Database,
     /// Plan of an upgrade, if the cluster's feature level is lower than the one of this program.
     upgrade: Option<&'a UpgradePlan>,
@@ -82,13 +82,13 @@ async fn ask_upgrade(session: &Session, database: &Database) -> Option<UpgradePl
     hub.call::<PlanUpgrade>(Empty {}).await.ok().filter(|plan| plan.level < plan.to)
 }
 
-async fn ask_hub(session: &Session) -> Answer {
+async fn ask_hub(session: &Session) -> HubStatusResult {
     let hub = session.service(HUB)?.deadline(session.timeout().unwrap_or(PATIENCE));
     hub.call::<hub::GetStatus>(Empty {}).await
 }
 
 /// Returns the problems: first those of the node, then of the hub, then of the database.
-fn problems(seen: Seen<'_>, now_ms: u64) -> Vec<String> {
+fn problems(seen: StatusReplies<'_>, now_ms: u64) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(hub) = seen.hub {
         of_node(seen.agent, now_ms, &mut problems);
@@ -104,7 +104,7 @@ fn problems(seen: Seen<'_>, now_ms: u64) -> Vec<String> {
 fn of_node(status: &AgentStatus, now_ms: u64, problems: &mut Vec<String>) {
     match status.hub_heard_ms {
         Some(ms) if ms <= HEARD_MS_MAX => {}
-        heard => problems.push(format!("the control plane is not heard: {}", last_word(heard))),
+        heard => problems.push(format!("the control plane is not heard: {}", last_contact(heard))),
     }
     if let Some(at_ms) = status.certificate_until_ms
         && at_ms.saturating_sub(now_ms) < CERTIFICATE_LEFT_MS
@@ -113,7 +113,7 @@ fn of_node(status: &AgentStatus, now_ms: u64, problems: &mut Vec<String>) {
     }
 }
 
-fn of_hub(hub: &Answer, problems: &mut Vec<String>) {
+fn of_hub(hub: &HubStatusResult, problems: &mut Vec<String>) {
     match hub {
         Err(failure) => problems.push(format!("the control plane does not answer: {failure}")),
         Ok(hub) => {
@@ -138,7 +138,7 @@ fn of_database(status: &cluster::Status, problems: &mut Vec<String>) {
     }
 }
 
-fn last_word(heard_ms: Option<u64>) -> String {
+fn last_contact(heard_ms: Option<u64>) -> String {
     heard_ms.map_or_else(|| "not since the agent started".to_owned(), |ms| format!("last {}", ago(ms)))
 }
 
@@ -147,13 +147,13 @@ pub(in crate::commands) fn standing(status: &AgentStatus) -> String {
     match &status.cluster {
         None => "none; to create one: acpctl cluster init; to join one: acpctl node join ADDRESS".to_owned(),
         Some(cluster) => {
-            let heard = status.hub_heard_ms.map_or_else(|| last_word(None), ago);
+            let heard = status.hub_heard_ms.map_or_else(|| last_contact(None), ago);
             format!("{} ({}), directory {}, hub heard {heard}", cluster.name, cluster.uid, status.revision)
         }
     }
 }
 
-fn render(seen: Seen<'_>, problems: &[String], now_ms: u64) -> String {
+fn render(seen: StatusReplies<'_>, problems: &[String], now_ms: u64) -> String {
     let status = seen.agent;
     let mut out = String::new();
     let mut line = |label: &str, text: String| writeln!(out, "{label:<13}{text}").expect("a string takes everything");
@@ -217,7 +217,7 @@ fn links(links: &[LinkStatus]) -> String {
     texts.collect::<Vec<_>>().join(", ")
 }
 
-fn as_value(seen: Seen<'_>, problems: &[String]) -> Result<Value, Failure> {
+fn as_value(seen: StatusReplies<'_>, problems: &[String]) -> Result<Value, Failure> {
     Ok(json!({
         "ok": problems.is_empty(),
         "problems": problems,
@@ -252,7 +252,7 @@ mod tests {
         }
     }
 
-    fn hub(nodes: u64, online: u64) -> Answer {
+    fn hub(nodes: u64, online: u64) -> HubStatusResult {
         let leader = Some("n1".parse().expect("a name"));
         Ok(HubStatus { cluster: None, revision: 7, nodes, online, degraded: String::new(), leader, voters: 3 })
     }
@@ -278,8 +278,8 @@ mod tests {
         }
     }
 
-    fn found(agent: &AgentStatus, hub: Option<&Answer>) -> Vec<String> {
-        problems(Seen { agent, hub, database: &Ok(database()), upgrade: None }, NOW)
+    fn found(agent: &AgentStatus, hub: Option<&HubStatusResult>) -> Vec<String> {
+        problems(StatusReplies { agent, hub, database: &Ok(database()), upgrade: None }, NOW)
     }
 
     #[test]
@@ -325,7 +325,7 @@ mod tests {
             ..database()
         };
         assert_eq!(
-            problems(Seen { agent: &well, hub: Some(&hub), database: &Ok(late), upgrade: None }, NOW),
+            problems(StatusReplies { agent: &well, hub: Some(&hub), database: &Ok(late), upgrade: None }, NOW),
             [
                 "nothing can be changed: 1 of 3 voters answers",
                 "this node's database does not go on: kind x",
@@ -333,7 +333,7 @@ mod tests {
             ]
         );
         let silent = Err(Failure::unavailable("no socket"));
-        let said = problems(Seen { agent: &well, hub: None, database: &silent, upgrade: None }, NOW);
+        let said = problems(StatusReplies { agent: &well, hub: None, database: &silent, upgrade: None }, NOW);
         assert_eq!(said, ["the cluster database does not answer: no socket"]);
     }
 
@@ -341,7 +341,8 @@ mod tests {
     fn a_node_on_its_own_has_no_problem() {
         let alone = AgentStatus { cluster: None, hub_heard_ms: None, certificate_until_ms: None, ..status(None, 0) };
         assert_eq!(found(&alone, None), Vec::<String>::new());
-        let text = render(Seen { agent: &alone, hub: None, database: &Ok(database()), upgrade: None }, &[], NOW);
+        let text =
+            render(StatusReplies { agent: &alone, hub: None, database: &Ok(database()), upgrade: None }, &[], NOW);
         assert!(text.starts_with("Cluster:     none; to create one: acpctl cluster init"), "{text}");
         assert!(
             text.contains("Log:         epoch 1-0a, index 42") && text.contains("Source:      hub@n2, heard 0.3 s ago"),
@@ -356,7 +357,11 @@ mod tests {
         let told = |clashes: &[&str]| {
             let clashes = clashes.iter().map(|clash| (*clash).to_owned()).collect();
             let plan = UpgradePlan { level: 1, to: 2, clashes, effects: Vec::new() };
-            render(Seen { agent: &alone, hub: None, database: &Ok(database()), upgrade: Some(&plan) }, &[], NOW)
+            render(
+                StatusReplies { agent: &alone, hub: None, database: &Ok(database()), upgrade: Some(&plan) },
+                &[],
+                NOW,
+            )
         };
         let text = told(&[]);
         let wanted = "Upgrade:     the programs of all nodes know feature level 2; raise it: acpctl cluster upgrade\n";

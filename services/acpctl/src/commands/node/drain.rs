@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{Failure, Name};
 use acp_client::{Connection, home::CLUSTER};
 use acp_wire_api::{
-    cluster::{Drain, GetDrain, GetDrainRequest, Staying},
+    cluster::{Drain, GetDrain, GetDrainRequest, RemainingSystem},
     hypervisor::ShutdownSystem,
 };
 use acp_wire_model::Kind;
@@ -33,13 +33,13 @@ const SILENCE_MAX: u32 = 3;
 
 /// Options of a drain.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct How {
+pub(super) struct DrainOptions {
     /// Whether to shut down systems that cannot be moved.
     pub(super) stop: bool,
     pub(super) wait: Wait,
 }
 
-pub(super) async fn run(session: &mut Session, nodes: &[Name], how: How) -> Result<u8, Failure> {
+pub(super) async fn run(session: &mut Session, nodes: &[Name], how: DrainOptions) -> Result<u8, Failure> {
     // Check first that all nodes are online, before anything is changed.
     for node in nodes {
         ask(session, node, false).await?;
@@ -65,7 +65,7 @@ async fn ask(session: &Session, node: &Name, plan: bool) -> Result<Drain, Failur
 }
 
 /// Waits until the node is empty, and reports the systems that remain.
-async fn conclude(session: &mut Session, node: &Name, version: u64, how: How) -> Result<u8, Failure> {
+async fn conclude(session: &mut Session, node: &Name, version: u64, how: DrainOptions) -> Result<u8, Failure> {
     if how.wait.no_wait {
         let text = format!("the systems of {node} are being moved; to see the progress: acpctl node drain {node}");
         session.out.done(&text, &json!({ "name": node }))?;
@@ -114,7 +114,7 @@ pub(super) async fn plan(session: &mut Session, node: &Name) -> Result<u8, Failu
     Ok(if plan.stays.is_empty() { crate::DONE } else { CANNOT })
 }
 
-fn sentences(stays: &[Staying]) -> Vec<String> {
+fn sentences(stays: &[RemainingSystem]) -> Vec<String> {
     stays.iter().map(|stay| format!("system {} stays: {}", stay.system, stay.why)).collect()
 }
 

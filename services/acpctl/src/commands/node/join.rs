@@ -5,11 +5,11 @@ use std::fmt::Write;
 use acp_base::Failure;
 use acp_wire_api::{
     Empty,
-    agent::{GetStatus, JoinCluster, JoinClusterRequest, Joined, PlanJoin, Rejoin, RequestJoinRequest},
+    agent::{GetStatus, JoinCluster, JoinClusterRequest, JoinReply, PlanJoin, Rejoin, RequestJoinRequest},
     hub::JoinPlan,
 };
 
-use super::{CANNOT, ask};
+use super::{CANNOT, join_request};
 use crate::{
     args::{JoinArgs, RejoinArgs},
     commands::cluster::{AGENT, entered, is_root_here, root_key_of, root_key_to_enter_with},
@@ -31,7 +31,7 @@ pub(super) async fn run(session: &mut Session, arguments: JoinArgs) -> Result<u8
         }
         let request =
             RequestJoinRequest { member, fingerprint, name, address, root_key_hash: None, wait_ms: wait.millis() };
-        return ask::run(session, request).await;
+        return join_request::run(session, request).await;
     };
     let before = session.call::<GetStatus>(AGENT, Empty {}).await?;
     let request = JoinClusterRequest { member, token, name, address, root_key_hash: None };
@@ -59,7 +59,7 @@ pub(super) async fn again(session: &mut Session, arguments: RejoinArgs) -> Resul
     entered(session, &before, &joined, &format!("{} again", is_member(&joined)))
 }
 
-pub(super) fn is_member(joined: &Joined) -> String {
+pub(super) fn is_member(joined: &JoinReply) -> String {
     format!("node {} at {} is a member of cluster {}", joined.node.name, joined.node.address, joined.cluster.name)
 }
 

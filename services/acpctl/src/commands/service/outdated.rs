@@ -7,7 +7,7 @@ use acp_client::{home::CLUSTER, units};
 use acp_io_client::until;
 use acp_wire_api::{
     Empty,
-    framework::{ListReplaced, Replaced, RestartFramework, RestartUnit, Role},
+    framework::{ListReplaced, OutdatedProcess, RestartFramework, RestartUnit, Role},
 };
 use acp_wire_model::unit::UnitState;
 use tokio::time::Instant;
@@ -39,12 +39,12 @@ pub(super) async fn list(session: &mut Session) -> Result<u8, Failure> {
     Ok(crate::DONE)
 }
 
-async fn replaced(session: &Session) -> Result<Vec<Replaced>, Failure> {
+async fn replaced(session: &Session) -> Result<Vec<OutdatedProcess>, Failure> {
     Ok(session.call::<ListReplaced>(FRAMEWORK, Empty {}).await?.processes)
 }
 
 /// Replaces the IDs in the names of the units with the names of their objects, if those are available.
-async fn named(session: &Session, mut processes: Vec<Replaced>) -> Vec<Replaced> {
+async fn named(session: &Session, mut processes: Vec<OutdatedProcess>) -> Vec<OutdatedProcess> {
     if let Ok(cluster) = session.service(CLUSTER) {
         let names: Vec<&str> = processes.iter().map(|process| process.unit.as_str()).collect();
         let names = units::in_words(cluster, &names.join("\n")).await;
@@ -79,7 +79,7 @@ pub(super) async fn restart(session: &mut Session) -> Result<u8, Failure> {
     Ok(crate::DONE)
 }
 
-fn is_framework(process: &Replaced) -> bool {
+fn is_framework(process: &OutdatedProcess) -> bool {
     process.unit == FRAMEWORK
 }
 

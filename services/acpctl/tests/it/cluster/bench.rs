@@ -60,9 +60,9 @@ const HUB: &[&str] = &[
 
 /// Requests that the simulated agent and hub received, in order, as JSON.
 #[derive(Clone, Default)]
-pub(super) struct Heard(Arc<Mutex<Vec<(&'static str, Value)>>>);
+pub(super) struct RequestLog(Arc<Mutex<Vec<(&'static str, Value)>>>);
 
-impl Heard {
+impl RequestLog {
     pub(super) fn note<M: Method>(&self, request: &M::Request) {
         let request = serde_json::to_value(request).expect("JSON");
         self.0.lock().expect("no panic").push((M::NAME, request));
@@ -84,7 +84,7 @@ pub(super) enum Cluster {
 
 pub(super) struct Bench {
     pub(super) node: Node,
-    pub(super) heard: Heard,
+    pub(super) heard: RequestLog,
     /// The objects in the cluster database.
     pub(super) objects: Objects,
 }
@@ -92,7 +92,7 @@ pub(super) struct Bench {
 impl Bench {
     pub(super) fn new(cluster: Cluster, takes_root_key: bool) -> Self {
         let mut node = Node::new();
-        let heard = Heard::default();
+        let heard = RequestLog::default();
         let root_key = node.folder().join("root.key");
         let objects = node.add_cluster(Vec::new());
         let agent = agent_router(&heard, cluster, takes_root_key, root_key);
@@ -178,14 +178,14 @@ fn status(cluster: Cluster, root_key: &Path) -> agent::AgentStatus {
     }
 }
 
-fn agent_router(heard: &Heard, cluster: Cluster, takes_root_key: bool, root_key: PathBuf) -> Router {
+fn agent_router(heard: &RequestLog, cluster: Cluster, takes_root_key: bool, root_key: PathBuf) -> Router {
     let mut router = Router::new();
     let mut routes = router.with(&root_key);
     routes.once::<agent::GetStatus, _>(move |path, _call| answer(status(cluster, &path)));
     let joined = move |hash: Option<&String>, root_key: &Path| {
         // The key must be stored before its hash is sent.
         assert_eq!(hash.is_some(), root_key.exists(), "the key is kept before its hash is told");
-        agent::Joined { cluster: lab(), node: member(1), root_key: takes_root_key && hash.is_some() }
+        agent::JoinReply { cluster: lab(), node: member(1), root_key: takes_root_key && hash.is_some() }
     };
     let mut routes = router.with(&(heard.clone(), root_key.clone()));
     routes.once::<agent::InitCluster, _>(move |(noted, path), call| {
@@ -230,9 +230,9 @@ fn agent_router(heard: &Heard, cluster: Cluster, takes_root_key: bool, root_key:
 }
 
 /// The simulated agent forwards no calls.
-async fn end(_io: acp_io_client::Upgraded) {}
+async fn end(_io: acp_io_client::UpgradedStream) {}
 
-fn hub_router(heard: &Heard) -> Router {
+fn hub_router(heard: &RequestLog) -> Router {
     let mut router = Router::new();
     control::add_to_hub(&mut router, heard);
     router.once::<hub::GetStatus, _, _>(|_call| {
@@ -247,7 +247,7 @@ fn hub_router(heard: &Heard) -> Router {
         let presence = |number, verdict: hub::Verdict, for_ms| {
             let online = verdict == hub::Verdict::Online;
             let evidence = "no session for 9000 ms; reported down by n1, n3 for 9000 ms; it does not answer".to_owned();
-            let down = hub::Judgement { standing: hub::Standing::Down, for_ms: 8_000, evidence };
+            let down = hub::Judgement { standing: hub::MemberLiveness::Down, for_ms: 8_000, evidence };
             let judged = (verdict == hub::Verdict::Offline).then_some(down);
             hub::NodePresence { node: member(number), online, verdict, judged, for_ms }
         };

@@ -12,13 +12,16 @@ use acp_wire_api::{
     hub::{self, JoinOutcome, QuorumStatus, VoterStatus},
 };
 
-use super::bench::{Heard, answer, lab, member, name};
+use super::bench::{RequestLog, answer, lab, member, name};
 
 /// Returns the join request of node `n4`.
 pub(super) const REQUEST: Uid = Uid::from_u128(0xa5);
 
-fn noted<M: Method>(router: &mut Router, heard: &Heard, reply: impl Fn(M::Request) -> M::Reply + Send + Sync + 'static)
-where
+fn noted<M: Method>(
+    router: &mut Router,
+    heard: &RequestLog,
+    reply: impl Fn(M::Request) -> M::Reply + Send + Sync + 'static,
+) where
     M::Request: Clone + Send + 'static,
 {
     let mut routes = router.with(heard);
@@ -28,7 +31,7 @@ where
     });
 }
 
-fn done<M: Method<Reply = Empty>>(router: &mut Router, heard: &Heard)
+fn done<M: Method<Reply = Empty>>(router: &mut Router, heard: &RequestLog)
 where
     M::Request: Clone + Send + 'static,
 {
@@ -70,7 +73,7 @@ pub(super) fn backup() -> hub::BackupReply {
 
 /// Sends the present nodes, and then the removal of one. Each watch after the first one has missed that another node
 /// has joined.
-fn watch_nodes(router: &mut Router, heard: &Heard) {
+fn watch_nodes(router: &mut Router, heard: &RequestLog) {
     let (heard, watches) = (heard.clone(), Arc::new(AtomicU32::new(0)));
     router.stream::<hub::WatchNodes, _, _>(move |call, sink| {
         heard.note::<hub::WatchNodes>(&call.request);
@@ -103,7 +106,7 @@ fn watch_nodes(router: &mut Router, heard: &Heard) {
     });
 }
 
-pub(super) fn add_to_hub(router: &mut Router, heard: &Heard) {
+pub(super) fn add_to_hub(router: &mut Router, heard: &RequestLog) {
     watch_nodes(router, heard);
     router.once::<hub::GetQuorum, _, _>(|_call| answer(quorum("n1", "")));
     noted::<hub::Transfer>(router, heard, |request| {
@@ -142,7 +145,7 @@ pub(super) fn add_to_hub(router: &mut Router, heard: &Heard) {
     done::<hub::Reject>(router, heard);
     done::<hub::SetRole>(router, heard);
     router.once::<hub::ListRequests, _, _>(|_call| {
-        let asked = |number: u128, request| hub::JoinAsked {
+        let asked = |number: u128, request| hub::PendingJoinRequest {
             request,
             node: Uid::from_u128(number),
             name: name(&format!("n{number}")),
@@ -160,7 +163,7 @@ pub(super) fn add_to_hub(router: &mut Router, heard: &Heard) {
     });
 }
 
-pub(super) fn add_to_agent(router: &mut Router, heard: &Heard) {
+pub(super) fn add_to_agent(router: &mut Router, heard: &RequestLog) {
     noted::<agent::Rejoin>(router, heard, |_request| joined());
     let mut routes = router.with(heard);
     routes.stream::<agent::RequestJoin, _>(|heard, call, sink| {
@@ -186,6 +189,6 @@ pub(super) fn add_to_agent(router: &mut Router, heard: &Heard) {
     });
 }
 
-fn joined() -> agent::Joined {
-    agent::Joined { cluster: lab(), node: member(1), root_key: true }
+fn joined() -> agent::JoinReply {
+    agent::JoinReply { cluster: lab(), node: member(1), root_key: true }
 }

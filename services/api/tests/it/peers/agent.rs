@@ -10,7 +10,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Uid};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Context, Router};
 use acp_wire_api::{
     Interface, agent,
@@ -53,7 +53,7 @@ impl Agent {
             let own = own;
             async move {
                 let (reply, far) = own.open(call.request).await?;
-                Ok((reply, move |near: Upgraded| splice(near, far)))
+                Ok((reply, move |near: UpgradedStream| splice(near, far)))
             }
         });
         drop(context.serve(router).expect("the socket is free"));
@@ -121,7 +121,7 @@ async fn act_for(stream: &mut UnixStream, principal: &Principal) {
     assert!(reply.get("error").is_none(), "{reply}");
 }
 
-async fn splice(mut near: Upgraded, mut far: UnixStream) {
+async fn splice(mut near: UpgradedStream, mut far: UnixStream) {
     // Close both sides, whichever ends first.
     drop(copy_bidirectional(&mut near, &mut far).await);
 }

@@ -6,7 +6,7 @@ use acp_base::Uid;
 use acp_io_daemon::Router;
 use acp_wire_api::{
     Empty, Method,
-    hub::{self, JoinAsked, ListRequestsReply, QuorumStatus, VoterStatus},
+    hub::{self, ListRequestsReply, PendingJoinRequest, QuorumStatus, VoterStatus},
 };
 use serde_json::json;
 
@@ -52,7 +52,7 @@ pub(super) fn add(router: &mut Router, state: &Shared) {
     note::<hub::Approve>(router, state);
     note::<hub::SetRole>(router, state);
     router.once::<hub::ListRequests, _, _>(|_call| {
-        let asked = JoinAsked {
+        let asked = PendingJoinRequest {
             request: Uid::from_u128(0xa5),
             node: Uid::from_u128(4),
             name: "n4".parse().expect("a name"),

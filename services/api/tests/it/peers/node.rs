@@ -11,7 +11,7 @@ use acp_wire_api::{
     cluster,
     cluster::{WatchChange, WatchEvent, WatchReply},
     framework, hub, hypervisor, jobs,
-    jobs::{JobReply, Started},
+    jobs::{JobReply, StartedJob},
 };
 use acp_wire_model::{
     Kind, Object,
@@ -245,12 +245,12 @@ impl Node {
         routes.once::<hypervisor::StartSystem, _>(|this, call| async move {
             this.state().asked.push(json!({ "start": call.request.name }));
             this.let_through().await?;
-            Ok(Started::new((call.request.name.as_str() == "web").then_some(JOB)))
+            Ok(StartedJob::new((call.request.name.as_str() == "web").then_some(JOB)))
         });
-        routes.once::<hypervisor::ResetSystem, _>(|_this, _call| std::future::ready(Ok(Started::default())));
+        routes.once::<hypervisor::ResetSystem, _>(|_this, _call| std::future::ready(Ok(StartedJob::default())));
         routes.once::<hypervisor::DeleteSystem, _>(|this, call| {
             this.state().asked.push(json!({ "delete": call.request.name, "force": call.request.force }));
-            std::future::ready(Ok(Started::new(JOB)))
+            std::future::ready(Ok(StartedJob::new(JOB)))
         });
         self.add_jobs(&mut router);
         drop(context.serve(router).expect("the socket is free"));

@@ -9,7 +9,7 @@ use std::{
 
 use acp_base::{Failure, Mutex, Uid};
 use acp_core_lease::{Fact, Renewal, Sessions, Timing};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Router, boot_now};
 use acp_wire_api::{
     agent::{Open, OpenReply, OpenRequest},
@@ -43,12 +43,15 @@ pub(crate) fn agent(directory: &Path) -> Router {
     router
 }
 
-async fn open(there: PathBuf, request: OpenRequest) -> Result<(OpenReply, impl FnOnce(Upgraded) -> Serving), Failure> {
+async fn open(
+    there: PathBuf,
+    request: OpenRequest,
+) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> Serving), Failure> {
     let is_there = request.node.is_some_and(|node| node.as_str() == target::NODE || node.as_str() == THERE.to_string());
     let socket = there.join(request.service).with_extension("sock");
     let node = if is_there { target::NODE } else { "test" };
     let reply = OpenReply { node: node.to_owned(), here: !is_there, hops: Vec::new() };
-    let serve = move |mut near: Upgraded| -> Serving {
+    let serve = move |mut near: UpgradedStream| -> Serving {
         Box::pin(async move {
             if is_there {
                 let mut far = UnixStream::connect(socket).await.expect("the other node has this service");

@@ -4,7 +4,7 @@ use acp_base::{ByteSize, Code, Failure};
 use acp_io_daemon::Router;
 use acp_wire_api::{
     Empty,
-    jobs::Started,
+    jobs::StartedJob,
     storage::{
         CreateVolume, DeleteSnapshot, DeleteVolume, EndMerge, ExpandVolume, FetchImage, FindMerge, FindMergeReply,
         FreezeVolume, KeepLayer, Layer, Merge, OpenImage, OpenVolume, OpenVolumeReply, VolumeReply,
@@ -32,7 +32,7 @@ pub(crate) fn router(world: &World) -> Router {
         world.called::<ExpandVolume>(&name).await?;
         Ok(VolumeReply { format: DiskFormat::Qcow2, size_bytes: call.request.size_bytes })
     });
-    router.once::<FetchImage, _, _>(|_call| std::future::ready(Ok(Started::default())));
+    router.once::<FetchImage, _, _>(|_call| std::future::ready(Ok(StartedJob::default())));
     let mut routes = router.with(world);
     routes.once::<DeleteVolume, _>(|world, call| async move {
         let name = format!("{}/{}", call.request.pool, call.request.volume);

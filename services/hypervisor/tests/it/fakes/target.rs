@@ -3,7 +3,7 @@
 use std::{future::Future, pin::Pin};
 
 use acp_base::{Failure, Uid};
-use acp_io_client::Upgraded;
+use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Router, Sink};
 use acp_wire_api::{
     Empty,
@@ -53,9 +53,9 @@ fn is_here(world: &World, system: Uid) -> bool {
     world.lock().objects.get(&system).is_some_and(|object| object.spec["node"] == NODE)
 }
 
-async fn carry(world: World, part: Part) -> Result<(Empty, impl FnOnce(Upgraded) -> Serving), Failure> {
+async fn carry(world: World, part: Part) -> Result<(Empty, impl FnOnce(UpgradedStream) -> Serving), Failure> {
     world.called::<CarryPart>("").await?;
-    let serve = move |mut stream: Upgraded| -> Serving {
+    let serve = move |mut stream: UpgradedStream| -> Serving {
         Box::pin(async move {
             let mut arrived = Vec::new();
             if stream.read_to_end(&mut arrived).await.is_ok() && part == Part::Settings {

@@ -20,7 +20,7 @@ fn a_recorded_earlier_life_neither_opens_nor_pushes_out_the_live_one() {
 #[test]
 fn of_two_copies_of_a_node_one_is_heard_and_the_other_is_counted() {
     let identity = Identity { cluster: CLUSTER, node: THERE };
-    let mut copies = [3, 4].map(|random| Sealer::of_life(identity, Life::of(1, random), &ring(1)).expect("a sealer"));
+    let mut copies = [3, 4].map(|random| Sealer::of_life(identity, RunId::of(1, random), &ring(1)).expect("a sealer"));
     let mut opener = opener();
     let mut heard = [0, 0];
     for _ in 0..5 {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     super::{
-        Input, Mode, Now, Output, SelfTest,
+        ClockReading, Input, Mode, Output, SelfTest,
         limits::{ECHOES_PER_TICK, MEMBERS_MAX, PROBE_TICKS},
     },
     world::{World, uid},
@@ -70,7 +70,7 @@ fn a_node_sends_the_same_however_many_there_are() {
 
 #[test]
 fn with_more_members_than_take_part_traffic_and_sizes_keep_their_bounds() {
-    let at = |millis| Now { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
+    let at = |millis| ClockReading { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
     let members: Vec<_> = (0..MEMBERS_MAX + 500).map(uid).collect();
     let mut test = SelfTest::new(uid(0), at(0).boot, Duration::ZERO);
     let mut out = Vec::new();
@@ -93,7 +93,7 @@ fn with_more_members_than_take_part_traffic_and_sizes_keep_their_bounds() {
 
 #[test]
 fn a_peer_that_asks_too_often_is_answered_now_and_then() {
-    let at = |millis| Now { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
+    let at = |millis| ClockReading { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
     let mut test = SelfTest::new(uid(0), at(0).boot, Duration::ZERO);
     let mut out = Vec::new();
     test.step(at(0), Input::Members(&[uid(1)]), &mut out);
@@ -119,7 +119,7 @@ fn who_is_a_member_no_more_is_forgotten_and_begins_anew() {
 
 #[test]
 fn who_is_heard_and_does_not_hear_is_asked_first() {
-    let at = |millis| Now { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
+    let at = |millis| ClockReading { boot: BootInstant::from_millis(millis), wall: WallTime(millis) };
     let members: Vec<_> = (0..60).map(uid).collect();
     let mut test = SelfTest::new(uid(0), at(0).boot, Duration::ZERO);
     let mut out = Vec::new();

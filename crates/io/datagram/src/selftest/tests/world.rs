@@ -16,11 +16,11 @@ pub(super) struct Change {
     pub(super) at: Millis,
     pub(super) way: (usize, usize),
     pub(super) mode: Mode,
-    pub(super) why: Why,
+    pub(super) why: ModeChangeReason,
 }
 
 /// A message on its way: path, sender, receiver and content.
-type Underway = (Path, usize, usize, Vec<u8>);
+type InFlightMessage = (Path, usize, usize, Vec<u8>);
 
 pub(super) struct World {
     pub(super) now: Millis,
@@ -35,7 +35,7 @@ pub(super) struct World {
     pub(super) offsets_millis: Vec<i64>,
     random: u64,
     number: u64,
-    underway: BTreeMap<(Millis, u64), Underway>,
+    underway: BTreeMap<(Millis, u64), InFlightMessage>,
     pub(super) changes: Vec<Change>,
     /// Number of sent datagrams, by node and path.
     pub(super) sent: BTreeMap<(usize, Path), u64>,
@@ -144,9 +144,9 @@ impl World {
         self.nodes[node].next_deadline().as_nanos().div_ceil(1_000_000)
     }
 
-    fn clocks(&self, node: usize) -> Now {
+    fn clocks(&self, node: usize) -> ClockReading {
         let wall = (WALL + self.now).saturating_add_signed(self.offsets_millis[node]);
-        Now { boot: BootInstant::from_millis(self.now), wall: WallTime(wall) }
+        ClockReading { boot: BootInstant::from_millis(self.now), wall: WallTime(wall) }
     }
 
     fn send(&mut self, path: Path, from: usize, to: usize, payload: &[u8]) {

@@ -1,0 +1,103 @@
+//! Usage of a node after placing a system, and reasons why a node is not suitable, as text.
+
+use std::fmt;
+
+use acp_base::{ByteSize, Name};
+use acp_wire_model::{Kind, entry::NodeStanding, machine_type::MachineType};
+
+/// Resources used by all systems of a node, including the one to be placed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Share {
+    /// Number of systems in the same anti-affinity group on the node.
+    pub together: usize,
+    /// Whether the processors would be emulated, which is many times slower.
+    pub is_emulated: bool,
+    /// Memory of all systems, whether they run or not.
+    pub memory: ByteSize,
+    /// Memory of the node for systems.
+    pub memory_most: ByteSize,
+    /// Processors of all systems.
+    pub cpus: u64,
+    /// Processors of the node.
+    pub cpus_most: u32,
+}
+
+impl Share {
+    /// Returns the usage of memory or processors, whichever is higher, in millionths.
+    pub fn fullness(&self) -> u64 {
+        let share = |part: u64, of: u64| u64::try_from(u128::from(part) * 1_000_000 / u128::from(of.max(1)));
+        let memory = share(self.memory.0, self.memory_most.0);
+        memory.unwrap_or(u64::MAX).max(share(self.cpus, self.cpus_most.into()).unwrap_or(u64::MAX))
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { together, is_emulated, memory, memory_most, cpus, cpus_most } = self;
+        let processors = if *cpus == 1 { "processor" } else { "processors" };
+        write!(
+            f,
+            "its systems would have {memory} of {memory_most} memory, and {cpus} {processors} on its {cpus_most}"
+        )?;
+        if *is_emulated {
+            f.write_str(", which are emulated")?;
+        }
+        match together {
+            0 => Ok(()),
+            1 => f.write_str(", and it has 1 system of the same --apart group"),
+            more => write!(f, ", and it has {more} systems of the same --apart group"),
+        }
+    }
+}
+
+/// Reason why a node is not suitable. Its text follows the name of the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RejectReason {
+    /// The node is not online.
+    Away(NodeStanding),
+    /// The node is parked. Contains its name for the command that ends this.
+    Parked(Name),
+    /// The node is drained. Contains its name for the command that ends this.
+    Drained(Name),
+    /// The disks of the system are on this other node, which is offline.
+    Disks(Name),
+    /// The node has not reported its resources.
+    Silent,
+    /// The node does not have an object that the system refers to.
+    Lacks(Kind, Name),
+    /// An object that the system refers to does not work on the node.
+    Broken(Kind, Name, String),
+    /// The node's QEMU does not support the machine type of the system.
+    Machine(MachineType),
+    /// The node has fewer processors than the system.
+    Processors {
+        /// Processors of the node.
+        has: u32,
+        /// Processors of the system.
+        wants: u32,
+    },
+    /// The running systems on the node leave too little memory.
+    Memory {
+        /// Free memory.
+        free: ByteSize,
+        /// Memory of the system, including its overhead.
+        takes: ByteSize,
+    },
+}
+
+impl fmt::Display for RejectReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Away(standing) => write!(f, "is {}", standing.word()),
+            Self::Parked(node) => write!(f, "is parked (acpctl node unpark {node})"),
+            Self::Drained(node) => write!(f, "is drained (acpctl node undrain {node})"),
+            Self::Disks(node) => write!(f, "does not have its disks, which are on {node}, and {node} is offline"),
+            Self::Silent => f.write_str("has not reported its resources: its hypervisor is starting or not running"),
+            Self::Lacks(kind, name) => write!(f, "has no {kind} {name}"),
+            Self::Broken(kind, name, why) => write!(f, "cannot use {kind} {name}: {why}"),
+            Self::Machine(machine) => write!(f, "has a QEMU version that does not support {machine}"),
+            Self::Processors { has, wants } => write!(f, "has {has} processors, but the system needs {wants}"),
+            Self::Memory { free, takes } => write!(f, "has {free} free for systems, but this system needs {takes}"),
+        }
+    }
+}

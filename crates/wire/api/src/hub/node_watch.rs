@@ -1,0 +1,191 @@
+//! Lists and watches of nodes with filters.
+
+use std::collections::BTreeMap;
+
+use acp_base::{Name, Uid};
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
+
+use super::{Judgement, Member, MemberLiveness, Verdict};
+
+/// Filter for nodes. All given conditions must match. See [`ListNodes`](super::ListNodes) and
+/// [`WatchNodes`](super::WatchNodes).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct NodeFilter {
+    /// Whether they are online.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub online: Option<bool>,
+    /// Whether they are controllers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub controller: Option<bool>,
+    /// Whether they are parked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parked: Option<bool>,
+    /// Name of an existing role that they have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<Name>,
+    /// A unit that their roles include. It must be a service of ACP, or part of a role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<Name>,
+}
+
+/// A member and its presence.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct NodePresence {
+    /// The member.
+    pub node: Member,
+    /// Whether it has a session.
+    pub online: bool,
+    /// The same, or that it is parked.
+    #[serde(default)]
+    pub verdict: Verdict,
+    /// Verdict of the leader with its reason; absent: the member is parked, or there is no leader with enough
+    /// information.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub judged: Option<Judgement>,
+    /// Duration of this state in milliseconds; absent: it was not seen since the hub started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub for_ms: Option<u64>,
+}
+
+/// See [`WatchNodes`](super::WatchNodes).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct WatchNodesReply {
+    /// Revision of the directory. It increases with every change of the members, but not when a node goes online or
+    /// offline.
+    pub revision: u64,
+    /// Whether this is the first reply, which contains all matching nodes.
+    #[serde(default)]
+    pub current: bool,
+    /// Changes in the order of the nodes' names. An empty list is sent at least every 2 seconds as a heartbeat.
+    pub events: Vec<NodeEvent>,
+    /// Age of the information about which members are online, in milliseconds; 0 from the leader.
+    #[serde(default)]
+    pub age_ms: u64,
+    /// Why nothing can be changed at the moment; empty if changes are possible.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub degraded: String,
+}
+
+/// A change of one node.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct NodeEvent {
+    /// Type of the change.
+    pub change: NodeChange,
+    /// The current state of the node; for a removed one, its last state.
+    pub node: NodePresence,
+}
+
+/// Type of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Type)]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum NodeChange {
+    /// The node is new in the list: it has joined, or it matches the filter now.
+    Came,
+    /// The node has left the list.
+    Went,
+    /// A controller hears the node again.
+    Online,
+    /// No controller hears the node any more.
+    Offline,
+    /// Its name, address, roles, role in the control plane, or verdict has changed.
+    Changed,
+}
+
+impl NodeEvent {
+    /// Returns the changes between two states, in the order of names. A longer duration of the same state is not a
+    /// change.
+    pub fn between(before: &BTreeMap<Uid, NodePresence>, now: &BTreeMap<Uid, NodePresence>) -> Vec<Self> {
+        let told = |change, node: &NodePresence| Self { change, node: node.clone() };
+        let went =
+            before.iter().filter(|(uid, _)| !now.contains_key(uid)).map(|(_, node)| told(NodeChange::Went, node));
+        let mut events: Vec<Self> = went.collect();
+        for (uid, node) in now {
+            let changes = before.get(uid).map_or_else(|| vec![NodeChange::Came], |known| changes(known, node));
+            events.extend(changes.into_iter().map(|change| told(change, node)));
+        }
+        events.sort_by(|a, b| (&a.node.node.name, a.change).cmp(&(&b.node.node.name, b.change)));
+        events
+    }
+}
+
+fn changes(before: &NodePresence, now: &NodePresence) -> Vec<NodeChange> {
+    let presence = match (before.online, now.online) {
+        (false, true) => Some(NodeChange::Online),
+        (true, false) => Some(NodeChange::Offline),
+        (true, true) | (false, false) => None,
+    };
+    let is_judged_anew = presence.is_none() && standing(before) != standing(now);
+    let other = (before.node != now.node || is_judged_anew).then_some(NodeChange::Changed);
+    presence.into_iter().chain(other).collect()
+}
+
+/// Returns the state to show. Without enough information, or in doubt whether a node is gone, it depends on its
+/// presence alone.
+fn standing(node: &NodePresence) -> MemberLiveness {
+    match node.judged.as_ref().map(|judged| judged.standing) {
+        None | Some(MemberLiveness::Online) if node.online => MemberLiveness::Online,
+        None | Some(MemberLiveness::Online) => MemberLiveness::Unknown,
+        Some(other) => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn seen(number: u128, online: bool) -> (Uid, NodePresence) {
+        let node = Member {
+            uid: Uid::from_u128(number),
+            name: format!("n{number}").parse().expect("a name"),
+            address: String::new(),
+            fingerprint: String::new(),
+            controller: false,
+            checkpoint_key: String::new(),
+            parked: false,
+            domain: None,
+            roles: Vec::new(),
+            joined_ms: 0,
+        };
+        let verdict = if online { Verdict::Online } else { Verdict::Offline };
+        (node.uid, NodePresence { node, online, verdict, judged: None, for_ms: Some(1) })
+    }
+
+    #[test]
+    fn each_difference_is_told_and_nothing_else() {
+        let before = BTreeMap::from([seen(1, true), seen(2, true), seen(3, false), seen(4, true)]);
+        let mut now = BTreeMap::from([seen(1, true), seen(3, true), seen(4, false), seen(5, false)]);
+        now.entry(Uid::from_u128(1)).and_modify(|node| node.for_ms = Some(99));
+        now.entry(Uid::from_u128(4)).and_modify(|node| node.node.parked = true);
+        let events = NodeEvent::between(&before, &now);
+        let told: Vec<_> = events.iter().map(|event| (event.node.node.name.as_str(), event.change)).collect();
+        let expected = [
+            ("n2", NodeChange::Went),
+            ("n3", NodeChange::Online),
+            ("n4", NodeChange::Offline),
+            ("n4", NodeChange::Changed),
+            ("n5", NodeChange::Came),
+        ];
+        assert_eq!(told, expected);
+        assert_eq!(NodeEvent::between(&now, &now), []);
+        let judged = |standing, for_ms| Some(Judgement { standing, for_ms, evidence: for_ms.to_string() });
+        let isolated = BTreeMap::from(
+            [seen(1, true)]
+                .map(|(uid, node)| (uid, NodePresence { judged: judged(MemberLiveness::Isolated, 1), ..node })),
+        );
+        let before = BTreeMap::from([seen(1, true)]);
+        assert_eq!(NodeEvent::between(&before, &isolated)[0].change, NodeChange::Changed);
+        let later = isolated
+            .clone()
+            .into_iter()
+            .map(|(uid, node)| (uid, NodePresence { judged: judged(MemberLiveness::Isolated, 2), ..node }));
+        assert_eq!(NodeEvent::between(&isolated, &later.collect()), [], "for how long is no change");
+        let learned = before
+            .clone()
+            .into_iter()
+            .map(|(uid, node)| (uid, NodePresence { judged: judged(MemberLiveness::Online, 1), ..node }));
+        assert_eq!(NodeEvent::between(&before, &learned.collect()), [], "nor that it is certain now");
+    }
+}

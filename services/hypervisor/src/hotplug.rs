@@ -1,0 +1,182 @@
+//! Hot-plug: changes the disks, network interfaces and the disc of a running guest to match its spec.
+//!
+//! `acp-core-system` computes the changes. The owner task decides when to make them, and remembers which have to wait
+//! for a restart.
+
+use std::{os::fd::OwnedFd, time::Duration};
+
+use acp_base::{ByteSize, Code, Failure, Name, Uid};
+use acp_core_system::change::{self, Change};
+use acp_io_client::{Client, ServiceClient};
+use acp_io_failpoint::point;
+use acp_wire_api::{
+    Empty,
+    vmm::{Apply, ApplyRequest, Hardware, Inspect, Step},
+};
+use acp_wire_model::system::{SlotNumber, SystemSpec};
+
+use crate::{
+    disks,
+    effects::VMM,
+    opening::{OpenDisk, OpenNic, open_disc, open_disk, open_nic},
+};
+
+/// Time limit for one change: longer than the machine monitor waits for a guest to release a device.
+const CHANGE_DEADLINE: Duration = Duration::from_secs(30);
+
+/// Maximum number of attempts if the machine monitor crashes during a change.
+const TRIES: u32 = 3;
+
+/// Result of hot-plugging.
+#[derive(Debug)]
+pub(crate) struct HotplugResult {
+    /// Whether the guest ends when it is reset, so that it restarts with the remaining changes.
+    pub(crate) ends_at_reset: bool,
+    /// Changes that were not made.
+    pub(crate) left: Vec<Change>,
+    /// Volumes that were expanded, with their new sizes.
+    pub(crate) grown: Vec<(String, ByteSize)>,
+    /// Failure of the first change that failed.
+    pub(crate) failure: Option<Failure>,
+}
+
+/// Running system whose devices are to change.
+#[derive(Debug)]
+pub(crate) struct Plug {
+    pub(crate) client: Client,
+    pub(crate) uid: Uid,
+    pub(crate) spec: SystemSpec,
+    /// Slots of the disks from which the guest has booted. They cannot change until the guest ends.
+    pub(crate) boot: Vec<SlotNumber>,
+    /// Whether the spec has other changes that need a restart.
+    pub(crate) has_to_start_anew: bool,
+}
+
+impl Plug {
+    /// Makes all changes that are possible now. If the machine monitor crashes, its successor reports what was changed,
+    /// and the rest is tried again.
+    pub(crate) async fn bring(&self) -> Result<HotplugResult, Failure> {
+        let mut plugged = self.try_all().await;
+        for _again in 1..TRIES {
+            let failure = plugged.as_ref().map_or_else(Some, |plugged| plugged.failure.as_ref());
+            if failure.is_none_or(|failure| failure.changed != acp_base::Change::Unknown) {
+                break;
+            }
+            plugged = self.try_all().await;
+        }
+        plugged
+    }
+
+    /// Makes all changes once. A failed change does not prevent the others.
+    async fn try_all(&self) -> Result<HotplugResult, Failure> {
+        let has = self.inspect().await?;
+        let (wanted, mut left, mut failure) = (change::changes(&self.spec, &has), Vec::new(), None);
+        if !wanted.is_empty() {
+            let can_be: Vec<Change> = wanted.iter().filter(|change| !self.is_of_boot_disk(change)).cloned().collect();
+            failure = self.make_all(&can_be, &has).await;
+            left = change::changes(&self.spec, &self.inspect().await?);
+        }
+        let ends_at_reset = self.has_to_start_anew || !left.is_empty();
+        self.apply(change::end_at_reset(ends_at_reset), Vec::new()).await?;
+        let grown = wanted.iter().filter(|change| !left.contains(change)).filter_map(|change| self.grown(change));
+        Ok(HotplugResult {
+            ends_at_reset,
+            grown: grown.collect(),
+            failure: failure.filter(|_failure| !left.is_empty()),
+            left,
+        })
+    }
+
+    /// Makes the given changes. Returns the first failure.
+    async fn make_all(&self, changes: &[Change], has: &Hardware) -> Option<Failure> {
+        let mut failed = None;
+        for change in changes {
+            let mut made = self.make(change, has).await;
+            let is_unsure = made.as_ref().is_err_and(|failure| failure.changed == acp_base::Change::Unknown);
+            // An interrupted change of the disc leaves the drive in a state that looks as if it contained a disc, so
+            // the change is repeated.
+            if is_unsure && *change == Change::ChangeDisc {
+                made = match self.inspect().await {
+                    Ok(has) => self.make(change, &has).await,
+                    Err(failure) => Err(failure),
+                };
+            }
+            if let Err(failure) = made {
+                tracing::info!(system = %self.uid, ?change, %failure, "cannot hot-plug a device");
+                failed.get_or_insert(failure);
+            }
+        }
+        failed
+    }
+
+    async fn make(&self, change: &Change, has: &Hardware) -> Result<(), Failure> {
+        match change {
+            Change::TakeDisk(slot) => self.apply(change::take_disk(*slot, has), Vec::new()).await?,
+            Change::TakeNic(slot) => self.apply(change::take_nic(*slot, has), Vec::new()).await?,
+            Change::PlugDisk(name) => {
+                let OpenDisk { disk, mut fds } =
+                    open_disk(&self.client, self.uid, (name, self.disk(name)?), false).await?;
+                // The layers are listed from the top down, and QEMU adds them from the bottom up.
+                fds.reverse();
+                self.apply(change::plug_disk(&disk), fds).await?;
+            }
+            Change::PlugNic(name) => {
+                let slot = self.spec.nics.0.get(name).and_then(|nic| nic.slot).ok_or_else(|| gone(name))?;
+                self.apply(change::forget_tap(slot.get()), Vec::new()).await?;
+                let OpenNic { nic, fd } = open_nic(&self.client, self.uid, name, slot.get(), None).await?;
+                self.apply(change::plug_nic(&nic), vec![fd]).await?;
+            }
+            Change::ChangeDisc => {
+                let disc = self.spec.cd.as_ref();
+                let fd = match disc {
+                    Some(image) => Some(open_disc(&self.client, image).await?),
+                    None => None,
+                };
+                self.apply(change::change_disc(disc, has), fd.into_iter().collect()).await?;
+            }
+            Change::GrowDisk(name) => {
+                let disk = self.disk(name)?;
+                let (slot, size) = disk.slot.zip(disk.size_bytes).ok_or_else(|| gone(name))?;
+                self.apply(change::grow_disk(slot.get(), size.bytes(), has), Vec::new()).await?;
+            }
+        }
+        Ok(point("hypervisor.plug.changed")?)
+    }
+
+    /// Returns whether the change removes or replaces a disk from which the guest has booted.
+    fn is_of_boot_disk(&self, change: &Change) -> bool {
+        let slot = match change {
+            Change::TakeDisk(slot) => SlotNumber::new(*slot),
+            Change::PlugDisk(name) => self.spec.disks.0.get(name).and_then(|disk| disk.slot),
+            _ => None,
+        };
+        slot.is_some_and(|slot| self.boot.contains(&slot))
+    }
+
+    /// Returns the volume that a change has expanded, with its new size.
+    fn grown(&self, change: &Change) -> Option<(String, ByteSize)> {
+        let Change::GrowDisk(name) = change else { return None };
+        let disk = self.spec.disks.0.get(name)?;
+        disks::key(disk).zip(disk.size_bytes)
+    }
+
+    fn disk(&self, name: &Name) -> Result<&acp_wire_model::system::DiskSpec, Failure> {
+        self.spec.disks.0.get(name).ok_or_else(|| gone(name))
+    }
+
+    async fn inspect(&self) -> Result<Hardware, Failure> {
+        self.vmm().call::<Inspect>(Empty {}).await
+    }
+
+    fn vmm(&self) -> ServiceClient {
+        self.client.instance(VMM, &self.uid.simple()).deadline(CHANGE_DEADLINE)
+    }
+
+    async fn apply(&self, steps: Vec<Step>, fds: Vec<OwnedFd>) -> Result<(), Failure> {
+        self.vmm().call_fds::<Apply>(ApplyRequest { steps }, fds).await.map(drop)
+    }
+}
+
+fn gone(part: &Name) -> Failure {
+    Failure::new(Code::Internal, format!("the part {part} of the spec is missing"))
+}

@@ -1,0 +1,121 @@
+//! Parts of a system that are received apart from its disks: the layers below them, the guest's memory, and the UEFI
+//! variables.
+
+use std::{fs, io, path::Path, sync::Arc};
+
+use acp_base::{Failure, Name};
+use acp_core_system::{Step, migrate};
+use acp_io_client::socket_pair;
+use acp_wire_api::vmm::{Apply, ApplyRequest};
+use acp_wire_model::snapshot::Label;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::UnixStream,
+    sync::oneshot,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{IncomingMigrations, incoming::IncomingMigration};
+use crate::{
+    effects::{Purpose, StepContext},
+    snapshots::DiskChains,
+};
+
+/// Maximum size of the UEFI variables. Debian's firmware uses half a MiB.
+const SETTINGS_BYTES_MAX: u64 = 8 << 20;
+
+/// Confirmation to the sender that the UEFI variables are stored.
+pub(crate) const SETTINGS_KEPT: &[u8] = b"kept";
+
+impl IncomingMigrations {
+    /// Replaces the QEMU that has received the layers below the disks by one that receives the guest.
+    pub(super) async fn expect_guest(self, arrival: &Arc<IncomingMigration>) -> Result<(), Failure> {
+        let (own, arrival) = (self.clone(), Arc::clone(arrival));
+        let (begun, has_begun) = oneshot::channel::<Result<(), Failure>>();
+        // Runs to completion even if the caller leaves: the received data must not be deleted while QEMU is starting.
+        self.spawn(async move {
+            let mut takes_frozen = arrival.takes_frozen.lock().await;
+            let work = async {
+                let record = arrival.known()?;
+                if !*takes_frozen {
+                    return Ok(());
+                }
+                let copier = StepContext::aside(&own.shared.context, &own.aside(&record), Purpose::Copy);
+                copier.perform(Step::RemoveUnits).await?;
+                own.begin_machine(&arrival, &record, Purpose::Receive).await?;
+                *takes_frozen = false;
+                Ok(())
+            };
+            // The caller may have ended the call.
+            drop(begun.send(work.await));
+        });
+        has_begun.await.map_err(|_dropped| Failure::unavailable("the hypervisor is ending"))?
+    }
+
+    /// Creates a snapshot of a disk from the data received so far.
+    pub(super) async fn freeze_disk(
+        &self,
+        arrival: &IncomingMigration,
+        disk: &Name,
+        label: &Label,
+    ) -> Result<(), Failure> {
+        let record = arrival.known()?;
+        let place = record.spec.disks.0.get(disk).and_then(|disk| disk.slot.zip(disk.place()));
+        let (slot, (pool, volume)) = place.ok_or_else(|| Failure::invalid(format!("disk: there is no {disk}")))?;
+        let stacks = DiskChains {
+            client: self.shared.context.client.clone(),
+            owner: self.shared.owner.clone(),
+            uid: record.uid,
+            name: record.name.clone(),
+            disks: vec![(slot.get(), pool.clone(), volume.clone())],
+            system: self.aside(&record),
+            is_running: true,
+            guest_end: CancellationToken::new(),
+            cancelled: CancellationToken::new(),
+            lease: None,
+        };
+        stacks.freeze_coming(label).await
+    }
+
+    /// Connects to the disks of the system's QEMU.
+    pub(super) async fn disk_stream(&self, arrival: &IncomingMigration) -> Result<UnixStream, Failure> {
+        let failed = |error| Failure::unavailable(format!("cannot open its disks on this node: {error}"));
+        UnixStream::connect(self.socket(arrival.uid)).await.map_err(failed)
+    }
+
+    /// Passes a new connection to QEMU, from which it loads the guest's memory. Returns the other end.
+    pub(super) async fn memory_stream(&self, arrival: &IncomingMigration) -> Result<UnixStream, Failure> {
+        let (near, far) = socket_pair()?;
+        let request = ApplyRequest { steps: migrate::receive_memory() };
+        self.vmm(arrival).call_fds::<Apply>(request, vec![far]).await?;
+        Ok(near)
+    }
+
+    /// Receives the UEFI variables of a system that is off. The sender gets a confirmation when they are stored.
+    pub(super) fn settings_stream(&self, arrival: &IncomingMigration) -> Result<UnixStream, Failure> {
+        let failed = |error| Failure::unavailable(format!("cannot send its firmware's settings: {error}"));
+        let (near, mut far) = UnixStream::pair().map_err(failed)?;
+        let (path, system) = (self.shared.store.variables(arrival.uid), arrival.uid);
+        self.spawn(async move {
+            let taken = async {
+                let mut settings = Vec::new();
+                (&mut far).take(SETTINGS_BYTES_MAX + 1).read_to_end(&mut settings).await?;
+                if settings.len() as u64 > SETTINGS_BYTES_MAX {
+                    return Err(io::Error::other(format!("they are larger than {SETTINGS_BYTES_MAX} bytes")));
+                }
+                keep(&path, &settings)?;
+                far.write_all(SETTINGS_KEPT).await
+            };
+            if let Err(error) = taken.await {
+                tracing::warn!(%system, %error, "cannot receive the UEFI variables of a system");
+            }
+        });
+        Ok(near)
+    }
+}
+
+/// Writes a file durably and atomically. The node that sent the settings deletes its copy afterwards.
+fn keep(path: &Path, settings: &[u8]) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    acp_io_record::replace(path, settings, 0o644)
+}

@@ -1,0 +1,125 @@
+//! Pauses guests whose disks grow in a full pool, and resumes them when there is space again. The guests never see a
+//! failed write.
+//!
+//! QEMU pauses a guest by itself before the guest sees a failed write; this module resumes it. A pause that a user has
+//! requested ends only with `resume`.
+
+use std::collections::BTreeMap;
+
+use acp_base::{Name, Uid};
+use acp_io_client::Mirror;
+use acp_wire_api::{
+    Empty, Method,
+    vmm::{Pause, Resume},
+};
+use acp_wire_model::{
+    Kind,
+    pool::{PoolState, PoolStatus},
+    system::SystemState,
+};
+use tokio::time::{Duration, Instant};
+
+use super::Owner;
+use crate::{effects::VMM, entry::Entry, persist::PauseReason};
+
+/// Time for which a requested pause may still take effect. Until then, the reason is kept even if there is space again,
+/// so that the guest is resumed.
+const PAUSE_LANDS_MAX: Duration = Duration::from_secs(60);
+
+impl Owner {
+    /// Compares the disks of all guests with the last status of the pools.
+    pub(super) fn check_pool_space(&mut self) {
+        let pools = self
+            .objects
+            .objects()
+            .filter(|object| object.kind == Kind::Pool)
+            .filter_map(|object| Some((object.uid.to_string().parse().ok()?, object.status_as::<PoolStatus>()?)));
+        let pools: BTreeMap<Name, PoolStatus> = pools.collect();
+        let at_work = self.entries.values().filter(|entry| entry.leaving().is_none());
+        let due: Vec<(Uid, Due)> = at_work.filter_map(|entry| Some((entry.uid, due(entry, &pools)?))).collect();
+        for (uid, due) in due {
+            match due {
+                // The reason is recorded first: a guest paused for an unknown reason would never be resumed.
+                Due::Pause(pool) => {
+                    self.set_pause_reason(uid, Some(PauseReason::Full(pool)));
+                    if let Some(entry) = self.entries.get_mut(&uid) {
+                        entry.full_since = Instant::now();
+                    }
+                    self.press::<Pause>(uid);
+                }
+                Due::Resume => self.press::<Resume>(uid),
+                Due::Forget => self.set_pause_reason(uid, None),
+            }
+        }
+    }
+
+    /// Records the reason why a guest is paused, or that it is not.
+    pub(super) fn set_pause_reason(&mut self, uid: Uid, still: Option<PauseReason>) {
+        let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.still != still) else { return };
+        entry.still = still;
+        self.save_now(uid);
+        self.publish_system(uid);
+    }
+
+    /// Sends a command to the machine monitor. A failed command is repeated at the next check.
+    fn press<M: Method<Request = Empty>>(&self, uid: Uid) {
+        let monitor = self.client.instance(VMM, &uid.simple());
+        self.context.spawn("space for disks", async move {
+            if let Err(failure) = monitor.call::<M>(Empty {}).await {
+                tracing::info!(%uid, method = M::NAME, %failure, "cannot pause or resume a guest yet");
+            }
+        });
+    }
+}
+
+/// Action that a guest needs.
+#[derive(Debug)]
+enum Due {
+    /// Pause it: one of its disks grows in this pool, which is full.
+    Pause(Name),
+    /// Resume it: there is space again.
+    Resume,
+    /// Forget the reason for the pause: the guest is running.
+    Forget,
+}
+
+fn due(entry: &Entry, pools: &BTreeMap<Name, PoolStatus>) -> Option<Due> {
+    let disks = entry.run().disks.0.values().filter_map(|disk| disk.place());
+    let disks: Vec<_> = disks.filter_map(|(pool, volume)| Some((pool, volume, pools.get(pool)?))).collect();
+    let has_room = disks.iter().all(|(_, _, status)| status.state == PoolState::Ready);
+    let was_full = matches!(entry.still, Some(PauseReason::Full(_)));
+    match entry.report.as_ref()?.state {
+        SystemState::Running if was_full && has_room => {
+            (entry.full_since.elapsed() > PAUSE_LANDS_MAX).then_some(Due::Forget)
+        }
+        SystemState::Running => {
+            let growing = disks.iter().find(|(_, volume, status)| status.growing.contains(volume));
+            growing.map(|(pool, ..)| Due::Pause((*pool).clone()))
+        }
+        SystemState::Paused if entry.is_stuck && entry.still.is_none() && !has_room => {
+            let full = disks.iter().find(|(_, _, status)| status.state == PoolState::Full);
+            full.map(|(pool, ..)| Due::Pause((*pool).clone()))
+        }
+        SystemState::Paused => {
+            let is_ours = was_full || (entry.is_stuck && entry.still.is_none());
+            (is_ours && has_room).then_some(Due::Resume)
+        }
+        _ => None,
+    }
+}
+
+/// Explains why a guest is paused; empty if a user has requested it. `objects` has the names of the pools.
+pub(super) fn reason(entry: &Entry, objects: &Mirror) -> String {
+    let lease = entry.lease.borrow().reason.clone();
+    match &entry.still {
+        _ if !lease.is_empty() => lease,
+        Some(PauseReason::Full(pool)) => {
+            let known = pool.as_str().parse().ok().and_then(|uid| objects.get(uid));
+            let name = known.map_or(pool.as_str(), |pool| &pool.name);
+            format!("its pool {name} is full: it continues automatically when there is free space")
+        }
+        Some(PauseReason::Asked) => String::new(),
+        None if entry.is_stuck => format!("{}: it continues automatically when the problem is solved", entry.said),
+        None => entry.report.as_ref().map(|report| report.reason.clone()).unwrap_or_default(),
+    }
+}

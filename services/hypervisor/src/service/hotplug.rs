@@ -1,0 +1,169 @@
+//! Decides when changes of the spec are hot-plugged into a running guest.
+//!
+//! **Invariant**: changes are hot-plugged only after the disks were created.
+
+use acp_base::{Code, Failure, Name, Uid};
+use acp_core_system::{change::Change, work::Work};
+use acp_wire_model::{
+    resource::Named,
+    system::{SlotNumber, SystemState},
+};
+use tokio::time::{Duration, Instant};
+
+use super::{Message, Owner, work::Cancel};
+use crate::{
+    effects::QEMU,
+    entry::Entry,
+    hotplug::{HotplugResult, Plug},
+};
+
+/// Pause before a change is repeated that the guest did not accept. It may have been booting.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// State of hot-plugging for a running guest.
+#[derive(Debug, Default)]
+pub(crate) struct HotplugState {
+    /// Whether the guest ends when it is reset, so that it restarts with the remaining changes.
+    ends_at_reset: bool,
+    /// Whether the guest may have devices that are not recorded.
+    is_unsure: bool,
+    /// Time at which the remaining changes are tried again.
+    retry_at: Option<Instant>,
+    /// Reason why a change failed; empty if only the guest has to respond.
+    trouble: String,
+}
+
+impl HotplugState {
+    /// Creates the state for a guest that was already running when this process started. A change may have been
+    /// interrupted.
+    pub(crate) fn unsure() -> Self {
+        Self { is_unsure: true, ..Self::default() }
+    }
+
+    /// Explains why a change failed; empty if there is no problem.
+    pub(crate) fn trouble(&self) -> &str {
+        &self.trouble
+    }
+}
+
+impl Owner {
+    /// Hot-plugs the pending changes of a running guest. Returns whether this is in progress, or will begin after other
+    /// operations. `is_wanted`: a user waits for it.
+    pub(super) fn plug(&mut self, uid: Uid, is_wanted: bool) -> bool {
+        let (client, inbox, guest_end) = (self.client.clone(), self.inbox.clone(), self.guest_end(uid));
+        // Changes of a container need a restart.
+        let Some(entry) = self.entries.get_mut(&uid).filter(|entry| !entry.spec.is_container()) else { return false };
+        if entry.is_active(Work::Plug) {
+            return true;
+        }
+        let runs = entry.report.as_ref().is_some_and(|report| report.state == SystemState::Running);
+        let is_otherwise = !entry.pending().is_empty() || entry.plugging.ends_at_reset || entry.plugging.is_unsure;
+        if !runs || !is_otherwise {
+            return false;
+        }
+        let may_begin = matches!(self.may_begin(uid, Work::Plug, is_wanted), Ok(true));
+        let Some(entry) = self.entries.get_mut(&uid) else { return false };
+        if !may_begin {
+            *entry.due.entry(Work::Plug).or_default() |= is_wanted;
+            return true;
+        }
+        entry.begin_work(Work::Plug, is_wanted, Cancel::Never);
+        entry.plugging.retry_at = None;
+        let (version, run) = (entry.version, entry.spawned.get(QEMU).copied());
+        let (boot, has_to_start_anew) = (entry.run().boot_slots(), !entry.fixed().is_empty());
+        let plug = Plug { client, uid, spec: entry.spec.clone(), boot, has_to_start_anew };
+        self.context.spawn("plug", async move {
+            let result = tokio::select! {
+                biased;
+                () = guest_end.cancelled() => Err(Failure::unavailable("its guest has ended")),
+                result = plug.bring() => result,
+            };
+            // The owner task may have ended.
+            drop(inbox.send(Message::Plugged { uid, run, version, result }).await);
+        });
+        true
+    }
+
+    pub(super) fn plugged(&mut self, uid: Uid, run: Option<Uid>, version: u64, result: Result<HotplugResult, Failure>) {
+        let Some(entry) = self.entries.get_mut(&uid) else { return };
+        entry.end_work(Work::Plug);
+        entry.plugging.trouble = String::new();
+        let is_current = entry.version == version;
+        let failure = match result {
+            // The result concerns an earlier QEMU.
+            _ if entry.guest_end.is_cancelled() || entry.spawned.get(QEMU).copied() != run => None,
+            Ok(plugged) => {
+                entry.plugging.is_unsure = !is_current;
+                if is_current {
+                    entry.record_changes(&plugged);
+                    self.save_now(uid);
+                }
+                plugged.failure
+            }
+            Err(failure) => Some(failure),
+        };
+        let Some(entry) = self.entries.get_mut(&uid) else { return };
+        if let Some(failure) = failure {
+            tracing::warn!(system = %entry.name, %failure, "cannot hot-plug all changes; trying again later");
+            entry.plugging.retry_at = Some(Instant::now() + RETRY_PAUSE);
+            if failure.code != Code::DeadlineExceeded {
+                entry.plugging.trouble = failure.message;
+            }
+        }
+        if is_current {
+            entry.observed = version;
+            self.publish_system(uid);
+        } else {
+            self.make_disks(uid);
+        }
+        self.begin_waiting(uid);
+    }
+
+    /// Tries again to make changes that have failed.
+    pub(super) fn plug_again(&mut self) {
+        let is_due = |entry: &&Entry| entry.plugging.retry_at.is_some_and(|at| at <= Instant::now());
+        let due: Vec<Uid> = self.entries.values().filter(is_due).map(|entry| entry.uid).collect();
+        for uid in due {
+            // No user waits for this. With `true`, it would cancel a merge each time, and the merge would never end.
+            self.plug(uid, false);
+        }
+    }
+}
+
+impl Entry {
+    /// Records the changes that were made in the spec of the current run.
+    fn record_changes(&mut self, plugged: &HotplugResult) {
+        self.plugging.ends_at_reset = plugged.ends_at_reset;
+        for (volume, size) in &plugged.grown {
+            self.made.entry(volume.clone()).and_modify(|known| *known = Some(*size));
+        }
+        let Some(started) = &mut self.started else { return };
+        let is_disk_there = |name: &Name| {
+            let missing = [Change::PlugDisk(name.clone()), Change::GrowDisk(name.clone())];
+            !missing.iter().any(|change| plugged.left.contains(change))
+        };
+        if !plugged.left.contains(&Change::ChangeDisc) {
+            started.cd.clone_from(&self.spec.cd);
+        }
+        let is_nic_there = |name: &Name| !plugged.left.contains(&Change::PlugNic(name.clone()));
+        let is_gone = |slot: Option<SlotNumber>, change: fn(u32) -> Change| {
+            slot.is_none_or(|slot| !plugged.left.contains(&change(slot.get())))
+        };
+        take_parts(&self.spec.disks, &mut started.disks, is_disk_there, |disk| is_gone(disk.slot, Change::TakeDisk));
+        take_parts(&self.spec.nics, &mut started.nics, is_nic_there, |nic| is_gone(nic.slot, Change::TakeNic));
+    }
+}
+
+/// Updates the recorded parts: adds those that were plugged in, and keeps removed ones that the guest has not released
+/// yet.
+fn take_parts<V: Clone>(
+    asked: &Named<V>,
+    has: &mut Named<V>,
+    is_there: impl Fn(&Name) -> bool,
+    is_gone: impl Fn(&V) -> bool,
+) {
+    has.0.retain(|name, part| asked.0.contains_key(name) || !is_gone(part));
+    for (name, part) in asked.0.iter().filter(|(name, _part)| is_there(name)) {
+        has.0.insert(name.clone(), part.clone());
+    }
+}

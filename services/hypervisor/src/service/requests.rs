@@ -1,0 +1,84 @@
+//! Requests of users: tasks, and commands to the machine monitor.
+
+use acp_base::{Code, Failure, Name, Uid};
+use acp_core_system::{Input, Task, work::Work};
+use acp_wire_api::jobs::StartedJob;
+use acp_wire_model::system::SystemState;
+
+use super::Owner;
+use crate::{entry::TaskJob, persist::PauseReason};
+
+impl Owner {
+    pub(super) fn begin(
+        &mut self,
+        uid: Uid,
+        task: Task,
+        by: String,
+        cancels: Option<Task>,
+    ) -> Result<StartedJob, Failure> {
+        if task == Task::Start {
+            self.refuse_early(uid)?;
+        }
+        let Some(entry) = self.entries.get_mut(&uid) else { return Ok(StartedJob::default()) };
+        if let Some(replaced) = cancels {
+            let why = format!("system {} was asked to {} meanwhile", entry.name, verb(task));
+            entry.finish(replaced, Err(Failure::new(Code::Cancelled, why)));
+        }
+        let name = entry.name.clone();
+        let job = self.begin_job(uid, &name, task, &by)?;
+        let id = job.id();
+        self.add_task(uid, TaskJob { task, job, by, listener: None });
+        if let Some(entry) = self.entries.get_mut(&uid) {
+            entry.start_began = (task == Task::Start).then(tokio::time::Instant::now);
+        }
+        if let Err(failure) = self.try_drive(uid, Input::Begin(task)) {
+            if let Some(entry) = self.entries.get_mut(&uid) {
+                entry.finish(task, Err(failure.clone()));
+            }
+            return Err(failure);
+        }
+        Ok(StartedJob::new(id))
+    }
+
+    /// Refuses a start without enough memory at once, without a job. This is possible as soon as the accelerator is
+    /// known.
+    fn refuse_early(&self, uid: Uid) -> Result<(), Failure> {
+        let decided = self.verdict.borrow().as_ref().map(|verdict| verdict.accelerator);
+        match (decided, self.entries.get(&uid)) {
+            (Some(accelerator), Some(entry)) if entry.limit.is_none() => self.has_memory_for(uid, accelerator),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn ask_button(&mut self, name: &Name, pauses: Option<bool>) -> Result<(Uid, bool), Failure> {
+        let entry = self.find(name).ok_or_else(|| self.unknown(name))?;
+        if entry.is_active(Work::Leave) {
+            return Err(entry.busy(Work::Leave));
+        }
+        entry.system.admit_button()?;
+        let uid = entry.uid;
+        let Some(pauses) = pauses else { return Ok((uid, true)) };
+        let still = pauses.then_some(PauseReason::Asked);
+        let runs = entry.report.as_ref().is_some_and(|report| report.state == SystemState::Running);
+        let is_change = entry.still != still || !(pauses || runs);
+        self.set_pause_reason(uid, still);
+        Ok((uid, is_change))
+    }
+
+    pub(super) fn unknown(&self, name: &Name) -> Failure {
+        if self.objects.is_whole() {
+            return Failure::not_found(format!(
+                "there is no system {:?} on node {}",
+                name.as_str(),
+                self.context.node()
+            ));
+        }
+        let why = "is not known to this node, and the cluster database does not answer; try again";
+        Failure::unavailable(format!("system {:?} {why}", name.as_str()))
+    }
+}
+
+/// Returns the verb for a task, as used in messages.
+fn verb(task: Task) -> &'static str {
+    task.verb().trim_start_matches("system-")
+}

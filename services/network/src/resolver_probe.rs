@@ -1,0 +1,100 @@
+//! Checks whether guests can use this node as a name server, by sending a query to the address that they would use.
+//!
+//! This tests which program actually answers there. A name server of the host may have taken the port first.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    time::Duration,
+};
+
+use acp_base::Uid;
+use acp_core_netplan::{DesiredNetwork, dhcp::Resolver};
+use acp_wire_model::{
+    host_name::HostName,
+    zone::{PROBE, RESOLVER},
+};
+use tokio::{net::UdpSocket, time::timeout};
+
+/// Time limit for an answer from this node.
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(300);
+
+/// Number of consecutive unanswered queries after which guests get other name servers. A resolver that is being
+/// replaced, or that loads many names, may miss one.
+const SILENT_MAX: u32 = 3;
+
+/// Results of the queries at the bridges.
+#[derive(Debug, Default)]
+pub(crate) struct Resolvers(BTreeMap<Uid, ProbeHistory>);
+
+#[derive(Debug, Default)]
+struct ProbeHistory {
+    has_answered: bool,
+    silent: u32,
+}
+
+impl Resolvers {
+    /// Sends a query for a name below `domain` to the bridge of this network.
+    pub(crate) async fn look(&mut self, network: &DesiredNetwork, domain: &HostName) -> Resolver {
+        let answers = timeout(ANSWER_TIME_MAX, ask(network.address.address(), domain)).await;
+        let heard = self.0.entry(network.uid).or_default();
+        heard.note(matches!(answers, Ok(Ok(true))));
+        match (heard.has_answered, heard.silent < SILENT_MAX) {
+            (true, _) => Resolver::Answers(domain.clone()),
+            (false, true) => Resolver::Starting,
+            (false, false) => Resolver::Absent,
+        }
+    }
+
+    pub(crate) fn forget(&mut self, network: Uid) {
+        self.0.remove(&network);
+    }
+}
+
+impl ProbeHistory {
+    fn note(&mut self, answers: bool) {
+        self.silent = if answers { 0 } else { self.silent.saturating_add(1) };
+        self.has_answered = answers || self.has_answered && self.silent < SILENT_MAX;
+    }
+}
+
+async fn ask(server: Ipv4Addr, domain: &HostName) -> io::Result<bool> {
+    let socket = UdpSocket::bind(SocketAddr::from((server, 0))).await?;
+    socket.connect((server, 53)).await?;
+    socket.send(&question(domain)).await?;
+    let mut answer = [0; 512];
+    let length = socket.recv(&mut answer).await?;
+    Ok(RESOLVER.parse().is_ok_and(|address: Ipv4Addr| answer[..length].ends_with(&address.octets())))
+}
+
+/// Builds a query for the address of the test name (RFC 1035, section 4).
+fn question(domain: &HostName) -> Vec<u8> {
+    // Query id, which is irrelevant for a single query; recursion desired; one question.
+    let mut message = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+    for label in std::iter::once(PROBE).chain(domain.as_str().split('.')) {
+        message.push(u8::try_from(label.len()).unwrap_or(0));
+        message.extend(label.as_bytes());
+    }
+    // Root label; type A, class IN.
+    message.extend([0, 0, 1, 0, 1]);
+    message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_missed_answer_changes_nothing_and_several_do() {
+        let mut heard = ProbeHistory::default();
+        let mut after = |answers: &[bool]| {
+            answers.iter().for_each(|answers| heard.note(*answers));
+            (heard.has_answered, heard.silent)
+        };
+        assert_eq!(after(&[false]), (false, 1));
+        assert_eq!(after(&[true, false, false]), (true, 2));
+        assert_eq!(after(&[false]), (false, 3));
+        assert_eq!(after(&[true]), (true, 0));
+    }
+}
