@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use acp_base::{Failure, sentence};
+use acp_base::{Change, Code, Failure, sentence};
 use acp_io_link::Class;
 use acp_wire_api::hub::{self, WatchDirectory, WatchDirectoryReply, WatchDirectoryRequest};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -112,7 +112,12 @@ impl Session {
                     continue;
                 }
             };
-            tracing::warn!(controller = %self.with.name, reason = %failure, "lost the connection to a controller");
+            // Repeated warnings count as bad health, so an end that the controller has announced is no warning.
+            if is_announced(&failure) {
+                tracing::info!(controller = %self.with.name, reason = %failure, "a controller has ended the session");
+            } else {
+                tracing::warn!(controller = %self.with.name, reason = %failure, "lost the connection to a controller");
+            }
             member.controllers.set_session_controller(None);
             member.controllers.failed(self.with.uid);
             // A link that is open but no longer works has to be replaced.
@@ -136,7 +141,7 @@ impl Session {
     /// Processes the next message of the controller.
     async fn process_next(&mut self, node: &Node, member: &Arc<Member>) -> Result<(), Failure> {
         let next = timeout_at(self.until, self.local_call.next::<WatchDirectory>());
-        let reply = next.await.map_err(|_late| silent(&self.with))??;
+        let reply = next.await.map_err(|_late| silent(&self.with).changed(Change::Unknown))??;
         let WatchDirectoryReply { directory, degraded } = reply;
         if let Some(directory) = directory {
             take(node, member, &self.with, directory).await?;
@@ -192,6 +197,12 @@ async fn take(node: &Node, member: &Arc<Member>, from: &hub::Member, directory: 
     }
     node.troubles.set("directory", trouble);
     Ok(())
+}
+
+/// Returns whether a controller has said that it is no longer available, for example because it stops. If it is silent
+/// or the connection breaks, the effect of the call is unknown.
+fn is_announced(failure: &Failure) -> bool {
+    failure.code == Code::Unavailable && failure.changed == Change::None
 }
 
 fn silent(with: &hub::Member) -> Failure {

@@ -404,6 +404,7 @@ impl Service {
         unit.stats.cpu_ms = u64::try_from(usage.cpu.as_millis()).unwrap_or(u64::MAX);
         unit.stats.memory_bytes = usage.memory_bytes;
         unit.stats.oom_kills = unit.group.oom_kills();
+        unit.stats.exhausted_task_limit = unit.group.exhausted_task_limit();
         unit.stats.log_bytes = logs::size(&self.site.log(&unit.name.to_string()), self.site.log_files);
         self.reporter.put(Kind::Service, unit.uid, Some(unit.name.to_string()), Facet::Stats, &unit.stats);
     }

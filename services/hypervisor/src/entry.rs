@@ -145,6 +145,8 @@ pub(crate) struct Entry {
     pub(crate) oom_times: Recurrence,
     /// Whether that happens repeatedly.
     pub(crate) lacks_memory: bool,
+    /// Limit of processes and threads, if a container has reached it.
+    pub(crate) exhausted_task_limit: Option<u64>,
 }
 
 /// State of a system's lease.
@@ -204,6 +206,7 @@ impl Entry {
             is_looping: false,
             restarts: 0,
             oom_kills: 0,
+            exhausted_task_limit: None,
             oom_times: Recurrence::default(),
             lacks_memory: false,
             lease: watch::Sender::default(),

@@ -18,7 +18,9 @@ use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest},
     hypervisor::MachineHost,
-    storage::{FreezeVolume, FreezeVolumeRequest, KeepLayer, KeepLayerRequest, VolumeRequest},
+    storage::{
+        FreezeVolume, FreezeVolumeRequest, KeepLayer, KeepLayerRequest, ListLayers, ListLayersRequest, VolumeRequest,
+    },
     vmm::{Inspect, SwitchDisks, SwitchDisksRequest},
 };
 use acp_wire_model::{
@@ -187,6 +189,11 @@ impl DiskChains {
 
     /// Returns whether a snapshot of this name exists.
     async fn has(&self, snapshot: &Name) -> Result<bool, Failure> {
+        // Another node may have taken it since this node last scanned the shared pool.
+        if self.system.spec.floating {
+            let layers = self.storage().call::<ListLayers>(ListLayersRequest { system: self.uid }).await?.layers;
+            return Ok(layers.iter().any(|layer| layer.label.snapshot.as_ref() == Some(snapshot)));
+        }
         let request =
             GetRequest { here: Some(true), ..GetRequest::named(Kind::Snapshot, format!("{}/{snapshot}", self.name)) };
         match self.client.service("cluster").call::<Get>(request).await {

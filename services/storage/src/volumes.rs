@@ -63,7 +63,7 @@ pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<StartedJo
     let pool = api.fresh_pool(&request.pool).await?;
     request.pool = api.pool_name(&request.pool);
     if pool.volume(&request.volume).is_none() {
-        return Err(no_volume(&request.pool, &request.volume));
+        return Err(no_volume(&api, &request.pool, &request.volume));
     }
     if pool.volume(&request.target).is_some() {
         let text = format!("volume {} already exists in pool {}: choose another name", request.target, request.pool);
@@ -93,7 +93,7 @@ pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<StartedJob,
     let found = api.fresh_pool(&pool).await?;
     let (pool, target_pool) = (api.pool_name(&pool), api.pool_name(&target_pool));
     if found.volume(&volume).is_none() {
-        return Err(no_volume(&pool, &volume));
+        return Err(no_volume(&api, &pool, &volume));
     }
     let here = api.node();
     let to = to.unwrap_or_else(|| here.clone());
@@ -132,7 +132,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteVolume>) -> Result<Empty, 
     let pool = api.fresh_pool(&request.pool).await?;
     request.pool = api.pool_name(&request.pool);
     if pool.volume(&request.volume).is_none() {
-        return if request.if_exists { Ok(Empty {}) } else { Err(no_volume(&request.pool, &request.volume)) };
+        return if request.if_exists { Ok(Empty {}) } else { Err(no_volume(&api, &request.pool, &request.volume)) };
     }
     let name = format!("{}/{}", request.pool, request.volume);
     if let Some(job) = api.jobs.running_on(Kind::Volume, &name) {
@@ -207,8 +207,12 @@ fn is_hypervisor(caller: &Caller) -> bool {
     caller.daemon() == Some("hypervisor")
 }
 
-fn no_volume(pool: &Name, volume: &Name) -> Failure {
-    Failure::not_found(format!("there is no volume {volume} in pool {pool}; to list all: acpctl volume list"))
+fn no_volume(api: &Api, pool: &Name, volume: &Name) -> Failure {
+    Failure::not_found(format!(
+        "there is no volume {volume} in pool {pool} on node {}; for a volume of another node, add --node NODE; to list all: \
+         acpctl volume list",
+        api.node()
+    ))
 }
 
 fn reply(info: &FileInfo) -> VolumeReply {

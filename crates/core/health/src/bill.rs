@@ -114,7 +114,9 @@ fn trouble(
         uid: finding.uid,
         node: finding.node.clone(),
         text: if episode.recurs {
-            format!("{} ({} times)", finding.text, episode.recurrence.count())
+            // A command at the end of the text must stay at its end, so that it can be copied.
+            let (text, command) = finding.text.split_at(finding.text.find(": acpctl ").unwrap_or(finding.text.len()));
+            format!("{text} ({} times){command}", episode.recurrence.count())
         } else {
             finding.text.clone()
         },

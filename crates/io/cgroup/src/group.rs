@@ -131,6 +131,13 @@ impl Group {
         place.and_then(|place| keyed(&place.folder.join(file(place)), "oom_kill")).unwrap_or(0)
     }
 
+    /// Returns the group's limit of processes and threads if at least 95 % of it are used. Zombies count, too.
+    pub fn exhausted_task_limit(&self) -> Option<u64> {
+        let place = self.places.iter().find(|place| place.has("pids"))?;
+        let (used, limit) = (number(&place.folder.join("pids.current"))?, number(&place.folder.join("pids.max"))?);
+        (used >= limit - limit / 20).then_some(limit)
+    }
+
     /// Returns the processes in the group.
     pub fn processes(&self) -> Vec<u32> {
         let all: BTreeSet<u32> = self.places.iter().flat_map(|place| processes_in(&place.folder)).collect();

@@ -125,4 +125,7 @@ pub struct UnitStats {
     /// Processes of it that the kernel has killed because its memory limit was reached.
     #[serde(default)]
     pub oom_kills: u64,
+    /// Its limit of processes and threads, if at least 95 % of them exist; absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exhausted_task_limit: Option<u64>,
 }

@@ -128,6 +128,9 @@ pub(super) fn flag(field: &'static Field<'static>, is_new: bool, limits: &Limits
         let keys: Vec<String> = part_fields(part.inner()).map(|key| flag_name(key)).collect();
         help.push_str(&format!(". KEY is one of {}", keys.join(", ")));
     }
+    if choices(bare(ty)).len() > CHOICES_IN_USAGE_MAX {
+        help.push_str(&format!(". One of {}", choices(bare(ty)).join(", ")));
+    }
     let bounds = limits.bounds.get(&id).cloned();
     let words = bounds.as_ref().map(|(least, most)| [least, most].map(|bound| as_given(&id, bound)));
     if let Some([least, most]) = &words {
@@ -159,13 +162,16 @@ pub(super) fn part_fields<'a>(part: &'a Type<'a>) -> impl Iterator<Item = &'a Fi
     fields.filter(|field| is_given(field))
 }
 
+/// Maximum number of values that are shown beside their option. More would leave no space for the help text.
+const CHOICES_IN_USAGE_MAX: usize = 6;
+
 fn value_name(name: &str, ty: &Type<'_>) -> String {
     match bare(ty) {
         Type::Int if name.ends_with("_bytes") => "SIZE".to_owned(),
         Type::Int if name.ends_with("_s") || name.ends_with("_ms") => "TIME".to_owned(),
         Type::Int | Type::Float => "N".to_owned(),
         Type::Bool => "yes|no".to_owned(),
-        Type::Enum(_) => choices(bare(ty)).join("|"),
+        Type::Enum(_) if choices(bare(ty)).len() <= CHOICES_IN_USAGE_MAX => choices(bare(ty)).join("|"),
         Type::Array(_) => "A,B,...".to_owned(),
         Type::Map(_) if name == TAGS => "TAG[=VALUE]".to_owned(),
         Type::Map(part) if bare(part.inner()).as_object().is_none() => "NAME=VALUE".to_owned(),

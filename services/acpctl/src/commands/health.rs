@@ -90,7 +90,8 @@ fn render(score: &Score, now_ms: u64) -> String {
             let since = since(trouble, now_ms);
             let with = trouble.with.iter().map(affected).collect::<Vec<_>>();
             let with = if with.is_empty() { String::new() } else { format!("; {} with it", with.join(", ")) };
-            text.push_str(&format!("{points:>4} {mark} {}: {}{with}, {since}\n", place(line, alike), trouble.text));
+            // Nothing follows the text, because it can end with a command.
+            text.push_str(&format!("{points:>4} {mark} {} ({since}{with}): {}\n", place(line, alike), trouble.text));
             if let Some(cause) = &trouble.cause {
                 text.push_str(&format!("       {} (event {})\n", cause.text, cause.index));
             }
@@ -193,10 +194,10 @@ mod tests {
     fn the_bill_says_what_why_and_what_to_type() {
         let expected = "\
 83 of 100. 1 node and 1 pool need somebody. 1 thing can wait.
- -10 x node n3: it is down: no session; 41 systems with it, 1m ago
+ -10 x node n3 (1m ago; 41 systems with it): it is down: no session
          acpctl node park n3
-  -5 x pool iso, nas on n1, n2: 10.0.0.5 does not answer, 1m ago
-  -2 ! node n7: its clock is 61 ms ahead, 1m ago, off and on for 1m20s
+  -5 x pool iso, nas on n1, n2 (1m ago): 10.0.0.5 does not answer
+  -2 ! node n7 (1m ago, off and on for 1m20s): its clock is 61 ms ahead
          on the host n7: chronyc makestep
 ";
         assert_eq!(render(&score(), 100_000), expected);

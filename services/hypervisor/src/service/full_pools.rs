@@ -114,12 +114,31 @@ pub(super) fn reason(entry: &Entry, objects: &Mirror) -> String {
     match &entry.still {
         _ if !lease.is_empty() => lease,
         Some(PauseReason::Full(pool)) => {
-            let known = pool.as_str().parse().ok().and_then(|uid| objects.get(uid));
-            let name = known.map_or(pool.as_str(), |pool| &pool.name);
-            format!("its pool {name} is full: it continues automatically when there is free space")
+            format!(
+                "its pool {} is full: it continues automatically when there is free space",
+                pool_name(pool, objects)
+            )
         }
         Some(PauseReason::Asked) => String::new(),
-        None if entry.is_stuck => format!("{}: it continues automatically when the problem is solved", entry.said),
+        None if entry.is_stuck => {
+            let error = named_disk_error(entry, objects).unwrap_or_else(|| entry.said.clone());
+            format!("{error}: it continues automatically when the problem is solved")
+        }
         None => entry.report.as_ref().map(|report| report.reason.clone()).unwrap_or_default(),
     }
+}
+
+/// Returns the name of a pool that is given by its ID or its name.
+fn pool_name<'a>(pool: &'a Name, objects: &'a Mirror) -> &'a str {
+    let known = pool.as_str().parse().ok().and_then(|uid| objects.get(uid));
+    known.map_or(pool.as_str(), |pool| &pool.name)
+}
+
+/// Returns QEMU's I/O error with the names of the disk and its pool. QEMU only knows the node, such as `disk2.-1`.
+fn named_disk_error(entry: &Entry, objects: &Mirror) -> Option<String> {
+    let (node, error) = entry.said.strip_prefix("disk disk")?.split_once(": ")?;
+    let slot: u32 = node.split('.').next()?.parse().ok()?;
+    let (name, disk) =
+        entry.run().disks.0.iter().find(|(_name, disk)| disk.slot.is_some_and(|its| its.get() == slot))?;
+    Some(format!("disk {name} in pool {}: {error}", pool_name(disk.pool.as_ref()?, objects)))
 }

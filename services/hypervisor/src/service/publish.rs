@@ -72,6 +72,16 @@ impl Owner {
                 looping_container(entry)
             }
             false if report.state == SystemState::Running && entry.lacks_memory => short_of_memory(entry),
+            false
+                if report.state == SystemState::Running
+                    && let Some(limit) = entry.exhausted_task_limit =>
+            {
+                format!(
+                    "it has reached its limit of {limit} processes and threads, including zombies, and cannot start more; to end \
+                 them: acpctl system reset {}",
+                    entry.name
+                )
+            }
             false if report.state == SystemState::Running && report.reason.is_empty() && entry.is_looping => {
                 let (name, memory) = (&entry.name, entry.run().memory_bytes);
                 format!(
@@ -176,8 +186,8 @@ impl Owner {
         })
     }
 
-    /// Publishes the measurements of a system. Returns its ID if the status has to be published, because the kernel has
-    /// killed more of its processes for lack of memory, or no longer does.
+    /// Publishes the measurements of a system. Returns its ID if the status has to be published, because the system has
+    /// reached its limit of memory or processes, or no longer has.
     fn measure(&mut self, unit: &Unit) -> Option<Uid> {
         let now_ms = boot_now().as_nanos() / 1_000_000;
         let name = |entry: &Entry| unit_name(machine_template(&entry.spec), entry.uid);
@@ -196,7 +206,9 @@ impl Owner {
         // A new run begins with 0.
         let lacks_memory = entry.oom_kills > 0 && entry.oom_times.is_on(boot_now());
         let had_enough = !std::mem::replace(&mut entry.lacks_memory, lacks_memory);
-        (before != entry.oom_kills || had_enough == lacks_memory).then_some(entry.uid)
+        let limit = unit.stats.exhausted_task_limit.filter(|_| entry.spec.is_container());
+        let is_limit_new = std::mem::replace(&mut entry.exhausted_task_limit, limit) != limit;
+        (before != entry.oom_kills || had_enough == lacks_memory || is_limit_new).then_some(entry.uid)
     }
 
     /// Measures the host.

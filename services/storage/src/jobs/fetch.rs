@@ -154,13 +154,15 @@ fn nobody_has(api: &Api, name: &Name, spec: &ImageSpec) -> Failure {
         ),
         others => {
             let others = others.join(", ");
-            format!(
-                "{here} cannot fetch image {name}: {others} has it, but does not answer; retrying. If you have the \
-                 same file: acpctl --node {here} image import {name} FILE"
-            )
+            let advice = import_advice(&here, name);
+            format!("{here} cannot fetch image {name}: {others} has it, but does not answer; retrying; {advice}")
         }
     };
     Failure::unavailable(text)
+}
+
+fn import_advice(node: &Name, image: &Name) -> String {
+    format!("if you have the same file: acpctl --node {node} image import {image} FILE")
 }
 
 /// Lists the other nodes that report a copy of the image, beginning with a random one.
@@ -233,8 +235,9 @@ impl ImageTransfer<'_> {
             }
             let trouble_max = if origin(&self.detail.source).is_some() { DOWNLOAD_AFTER } else { TROUBLE_MAX };
             if begun.elapsed() >= if is_busy { TURN_MAX } else { trouble_max } {
-                let nobody = || Failure::unavailable("no reachable node has a copy");
-                return Err(why.unwrap_or_else(nobody));
+                let failure = why.unwrap_or_else(|| Failure::unavailable("no reachable node has a copy"));
+                let message = format!("{}; {}", failure.message, import_advice(&self.api.node(), name));
+                return Err(Failure { message, ..failure });
             }
             self.job.step(
                 if is_busy { "waiting for other transfers" } else { "looking for a node that has the image" },

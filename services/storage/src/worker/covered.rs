@@ -13,7 +13,7 @@ use std::{
     ops::Range,
     os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _},
     sync::MutexGuard,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use acp_core_storeplan::{HEAD_BYTES, PoolFile, Tables, above_layer, covered};
@@ -44,6 +44,9 @@ const READ_MAX: Duration = Duration::from_secs(5);
 /// Pause before a failed merge is tried again.
 const PUT_OFF: Duration = Duration::from_secs(600);
 
+/// Minimum interval between two searches if the files above a layer were written but have not grown. A discard does that.
+const SEARCH_AGAIN: Duration = Duration::from_secs(30);
+
 /// Minimum amount of unused data. Less is not worth syncing the disk of a running guest.
 const FREED_BYTES_MIN: u64 = 1 << 20;
 
@@ -66,12 +69,28 @@ pub(super) struct Layers {
     labelled: BTreeSet<PoolFile>,
     /// Time at which each layer was first seen.
     since: BTreeMap<PoolFile, Instant>,
-    /// Space of each layer and the files above it at the last search. A layer is searched again only after a change.
-    looked: BTreeMap<PoolFile, u64>,
+    /// Last search in each layer. A layer is searched again only after a change.
+    looked: BTreeMap<PoolFile, Search>,
     /// Unused data below running guests. It can be freed when no earlier read can still be in progress.
     waiting: BTreeMap<PoolFile, (Instant, Candidate)>,
     /// Time of the last failed merge into each layer.
     failed: BTreeMap<PoolFile, Instant>,
+}
+
+/// State of a layer and the files above it at the time of a search.
+#[derive(Clone, Copy, Debug)]
+struct Search {
+    at: Instant,
+    allocated_bytes: u64,
+    /// Time of the last write to a file above the layer.
+    modified: Option<SystemTime>,
+}
+
+impl Search {
+    fn is_due_after(&self, last: &Self) -> bool {
+        self.allocated_bytes != last.allocated_bytes
+            || self.modified != last.modified && self.at.duration_since(last.at) >= SEARCH_AGAIN
+    }
 }
 
 /// A layer that may contain unused data, and the files through which it is read.
@@ -162,8 +181,13 @@ impl Layers {
                 found.push(Candidate { found: suspect.found.filter(|_| is_same), layer: layer.clone(), above });
                 continue;
             }
-            let taken = above.iter().chain([layer]).map(|place| inventory.allocated_of(place)).sum();
-            if !above.is_empty() && self.looked.insert(layer.clone(), taken) != Some(taken) {
+            let search = Search {
+                at: Instant::now(),
+                allocated_bytes: above.iter().chain([layer]).map(|place| inventory.allocated_of(place)).sum(),
+                modified: above.iter().filter_map(|place| inventory.modified_of(place)).max(),
+            };
+            if !above.is_empty() && self.looked.get(layer).is_none_or(|last| search.is_due_after(last)) {
+                self.looked.insert(layer.clone(), search);
                 found.push(Candidate { layer: layer.clone(), above, found: None });
             }
         }

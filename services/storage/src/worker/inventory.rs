@@ -44,6 +44,7 @@ pub(super) struct Inventory {
 struct Sizes {
     file_bytes: u64,
     allocated_bytes: u64,
+    modified: Option<SystemTime>,
     identity: String,
 }
 
@@ -133,6 +134,11 @@ impl Inventory {
     /// Returns the allocated space of a file, in bytes.
     pub(super) fn allocated_of(&self, place: &PoolFile) -> u64 {
         self.sizes.get(place).map_or(0, |sizes| sizes.allocated_bytes)
+    }
+
+    /// Returns the time of the last write to a file.
+    pub(super) fn modified_of(&self, place: &PoolFile) -> Option<SystemTime> {
+        self.sizes.get(place)?.modified
     }
 
     /// Returns the length of a file, including holes.
@@ -246,6 +252,7 @@ fn look(file: &File, format: DiskFormat) -> (FileProperties, Sizes) {
     let sizes = Sizes {
         file_bytes: metadata.len(),
         allocated_bytes: metadata.blocks() * BLOCK_BYTES,
+        modified: metadata.modified().ok(),
         identity: format!("{:x}-{:x}", metadata.ino(), birth.as_nanos()),
     };
     let facts = match format {

@@ -87,7 +87,7 @@ fn unit(name: &str, template: &str) -> Unit {
         name: name.to_owned(),
         uid: new_uid(),
         status,
-        stats: UnitStats { cpu_ms: 10, memory_bytes: 20, log_bytes: 30, oom_kills: 0 },
+        stats: UnitStats { cpu_ms: 10, memory_bytes: 20, log_bytes: 30, ..UnitStats::default() },
     }
 }
 
