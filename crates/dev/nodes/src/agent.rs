@@ -19,7 +19,7 @@ use tokio::{io::copy_bidirectional, net::UnixStream};
 
 use crate::{Script, name};
 
-type Carried = Pin<Box<dyn Future<Output = ()> + Send>>;
+type CopyTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Returns the interfaces of the agent.
 pub(crate) fn interfaces() -> Vec<Interface> {
@@ -77,7 +77,7 @@ async fn open(
     script: Arc<Mutex<Script>>,
     folder: PathBuf,
     request: OpenRequest,
-) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> Carried), Failure> {
+) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> CopyTask), Failure> {
     let (cut, carried, node) = {
         let mut script = script.lock();
         script.opens.push(request.clone());
@@ -92,7 +92,7 @@ async fn open(
     let hop =
         |node: &str, service: &str| Hop { node: node.into(), service: service.into(), how: "link".into(), took_us: 5 };
     let hops = if here { Vec::new() } else { vec![hop("n1", "agent"), hop(&node, &request.service)] };
-    let carry = move |mut near: UpgradedStream| -> Carried {
+    let carry = move |mut near: UpgradedStream| -> CopyTask {
         Box::pin(async move {
             let Some(mut far) = far else { return };
             tokio::select! {

@@ -1,31 +1,25 @@
 //! Fake cluster service of a single node, with the real database: specs and slots follow the same rules as in a cluster.
 //!
-//! Permissions, other nodes and the replication of the log are not simulated; they have their own tests.
+//! Permissions and the replication of the log are not simulated; they have their own tests. Other nodes exist only as
+//! objects and slots. Wherever a method takes the name of an object, it also accepts the ID.
 
-use std::{path::Path, sync::Arc};
+mod routes;
+
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use acp_base::{EpochId, Failure, Mutex, Uid, WallTime};
-use acp_core_cdb::{Changes, Database, Event, Key, Outcome, Publication, SlotReport, View, WatchFilter, encode};
-use acp_io_daemon::{Context, Router, Sink, boot_now, new_uid};
-use acp_wire_api::{
-    Method,
-    cluster::{
-        Get, GetReply, GetRequest, GetStatus, List, ListReply, Publish, PublishReply, PublishRequest, Report, Status,
-        Watch, WatchChange, WatchEvent, WatchReply, WatchRequest,
-    },
-};
+use acp_core_cdb::{Database, Key, Outcome, Publication, RemoteSlot, RemoteValue, SlotId, SlotReport, State, encode};
+use acp_io_daemon::{Context, boot_now, new_uid};
+use acp_wire_api::cluster::Report;
 use acp_wire_model::{
-    Kind,
-    entry::{Action, Entry},
+    Kind, Object,
+    entry::{Action, Entry, FEATURE_LEVEL},
     object::Facet,
 };
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 
-use crate::{name, stop};
-
-/// ID of the node.
-const NODE: Uid = Uid::from_u128(1);
+use crate::{hook::Hook, name, stop};
 
 /// ID of the cluster.
 const CLUSTER: Uid = Uid::from_u128(2);
@@ -34,36 +28,41 @@ const CLUSTER: Uid = Uid::from_u128(2);
 #[derive(Clone, Debug)]
 pub struct ClusterStandIn {
     database: Arc<Mutex<Database>>,
+    extras: Arc<Mutex<Extras>>,
     /// Notified after each change.
     changed: watch::Sender<()>,
+    hook: Hook,
     context: Context,
 }
 
+/// State that is not part of the database.
+#[derive(Debug, Default)]
+struct Extras {
+    reports: BTreeMap<(Uid, Facet), Report>,
+    notes: Vec<String>,
+    injected: Vec<Object>,
+    /// Copy of the database from the time when the node was cut off.
+    stale: Option<Database>,
+    /// Number of the last publication of another reporter.
+    sequence: u64,
+}
+
 impl ClusterStandIn {
-    /// Starts the service. All slots belong to the service `reporter`, which is tested.
+    /// ID of the node.
+    pub const NODE: Uid = Uid::from_u128(1);
+
+    /// Starts the service. All publications belong to the service `reporter`, which is tested.
     ///
     /// # Panics
     /// If its socket cannot be created.
     pub fn start(directory: &Path, reporter: &'static str) -> Self {
-        let mut interface = acp_wire_api::cluster::interface();
-        let played = [Get::NAME, GetStatus::NAME, List::NAME, Publish::NAME, Watch::NAME];
-        interface.methods.retain(|method| played.contains(&method.name));
-        let context = Context::for_test("cluster", directory, vec![interface]);
-        let cluster = Self { database: Arc::default(), changed: watch::Sender::default(), context };
-        let genesis = Action::Genesis { cluster: CLUSTER, node: NODE, node_name: name("test") };
+        let context = crate::context("cluster", directory, reporter);
+        let (database, extras, changed, hook) = Default::default();
+        let cluster = Self { database, extras, changed, hook, context };
+        let genesis = Action::Genesis { cluster: CLUSTER, node: Self::NODE, node_name: name("test") };
         cluster.order(genesis).expect("a new log");
-        let mut router = Router::new();
-        let mut routes = router.with(&cluster);
-        routes.once::<Get, _>(|own, call| std::future::ready(own.get(call.request)));
-        routes.once::<GetStatus, _>(|own, _call| std::future::ready(Ok(own.status())));
-        routes.stream::<List, _>(|own, call, _sink| {
-            let kinds: Vec<Kind> = call.request.kind.into_iter().collect();
-            let objects = own.database.lock().list(&kinds).iter().map(|view| view.to_object(boot_now())).collect();
-            std::future::ready(Ok(ListReply { objects, index: 1 }))
-        });
-        routes.stream::<Watch, _>(|own, call, sink| own.watch(call.request, sink));
-        routes.once::<Publish, _>(|own, call| std::future::ready(own.publish(reporter, call.request)));
-        cluster.context.serve(router).expect("a free socket");
+        cluster.order(Action::FeatureLevel { level: FEATURE_LEVEL }).expect("a new log");
+        cluster.context.serve(cluster.router(reporter)).expect("a free socket");
         cluster
     }
 
@@ -72,13 +71,27 @@ impl ClusterStandIn {
         stop(&self.context).await;
     }
 
+    /// Runs `hook` before each read of one object and before each write, with a label such as `Get system` or `Update`.
+    /// If the hook fails, the call fails.
+    pub fn intercept<F>(&self, hook: impl Fn(String) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        self.hook.set(hook);
+    }
+
+    /// Returns a receiver that is notified after each change.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
     /// Adds an entry to the log.
     ///
     /// # Errors
     /// The entry is rejected.
     pub fn order(&self, action: Action) -> Result<(), Failure> {
         let mut database = self.database.lock();
-        let (index, epoch) = (database.state().index() + 1, EpochId { number: 1, id: NODE });
+        let (index, epoch) = (database.state().index() + 1, EpochId { number: 1, id: Self::NODE });
         let (actor, request) = ("test".to_owned(), String::new());
         let entry = Entry { index, epoch, time: WallTime(index), actor, request, action };
         let outcome = database.apply(&encode(&entry));
@@ -91,23 +104,50 @@ impl ClusterStandIn {
         }
     }
 
-    /// Declares an object, or replaces the spec of the object with this name.
+    /// Declares an object, or replaces the spec of the object with this name. Returns the object.
     ///
     /// # Panics
     /// If the spec is invalid.
-    pub fn declare(&self, kind: Kind, called: &str, spec: Value) {
-        let present = self.database.lock().get(kind, &Key::Name(called.to_owned())).ok().and_then(|view| view.record);
-        let action = match present {
-            Some(record) => {
-                // A merge patch removes a field only if it is null.
-                let fields = record.value.as_object().into_iter().flat_map(Map::keys);
-                let mut patch: Map<String, Value> = fields.map(|field| (field.clone(), Value::Null)).collect();
-                patch.extend(spec.as_object().cloned().unwrap_or_default());
-                Action::Update { kind, uid: record.uid, patch: patch.into(), if_version: None }
-            }
-            None => Action::Create { kind, name: name(called), uid: new_uid(), spec },
+    pub fn declare(&self, kind: Kind, called: &str, spec: Value) -> Object {
+        self.declare_as(new_uid(), kind, called, spec)
+    }
+
+    /// Like [`Self::declare`], with the ID that a new object gets.
+    ///
+    /// # Panics
+    /// If the spec is invalid.
+    pub fn declare_as(&self, uid: Uid, kind: Kind, called: &str, spec: Value) -> Object {
+        let action = match self.find(kind, called) {
+            Some(old) => Action::Update { kind, uid: old.uid, patch: patch(&old.spec, spec), if_version: None },
+            None => Action::Create { kind, name: name(called), uid, spec },
         };
         self.order(action).expect("a valid spec");
+        self.object(kind, called)
+    }
+
+    /// Changes the spec of an object. Returns the new version.
+    ///
+    /// # Panics
+    /// If the object does not exist, or if the spec is invalid.
+    pub fn change(&self, kind: Kind, called: &str, change: impl FnOnce(&mut Value)) -> u64 {
+        let mut spec = self.object(kind, called).spec;
+        change(&mut spec);
+        self.declare(kind, called, spec).version
+    }
+
+    /// Renames an object or a node.
+    ///
+    /// # Panics
+    /// If it does not exist, or if the name is taken.
+    pub fn rename(&self, kind: Kind, called: &str, to: &str) {
+        let uid = self.object(kind, called).uid;
+        let action = match kind {
+            Kind::Node => Action::Membership { command: json!({ "type": "rename", "node": uid, "to": to }) },
+            _ => Action::Rename { kind, uid, name: name(to) },
+        };
+        self.order(action).expect("a free name");
+        let node = self.node();
+        self.database.lock().rename_reporters(&node);
     }
 
     /// Deletes a declared object.
@@ -115,15 +155,32 @@ impl ClusterStandIn {
     /// # Panics
     /// If it does not exist, or if another object needs it.
     pub fn delete(&self, kind: Kind, called: &str) {
-        let found = self.database.lock().get(kind, &Key::Name(called.to_owned())).map(|view| view.uid);
-        self.order(Action::Delete { kind, uid: found.expect("it is declared") }).expect("it is not needed");
+        self.order(Action::Delete { kind, uid: self.object(kind, called).uid }).expect("it is not needed");
+    }
+
+    /// Returns an object, if it exists.
+    pub fn find(&self, kind: Kind, called: &str) -> Option<Object> {
+        let view = self.database.lock().get(kind, &Key::Name(called.to_owned()));
+        view.ok().map(|view| view.to_object(boot_now()))
+    }
+
+    /// Returns an object.
+    ///
+    /// # Panics
+    /// If it does not exist.
+    pub fn object(&self, kind: Kind, called: &str) -> Object {
+        self.find(kind, called).unwrap_or_else(|| panic!("there is no {kind} {called}"))
+    }
+
+    /// Returns the names of all objects of a kind.
+    pub fn names(&self, kind: Kind) -> Vec<String> {
+        self.database.lock().list(&[kind]).iter().map(|view| view.name.to_string()).collect()
     }
 
     /// Returns the value of an object's slot, or null if it has none.
     pub fn slot(&self, kind: Kind, called: &str, facet: Facet) -> Value {
-        let slots =
-            self.database.lock().get(kind, &Key::Name(called.to_owned())).map(|view| view.slots).unwrap_or_default();
-        slots.iter().find(|slot| slot.facet == facet).map(|slot| slot.data.to_value()).unwrap_or_default()
+        let slots = self.find(kind, called).map(|object| object.slots).unwrap_or_default();
+        slots.into_iter().find(|slot| slot.facet == facet).map(|slot| slot.data).unwrap_or_default()
     }
 
     /// Returns the values of all slots.
@@ -132,74 +189,82 @@ impl ClusterStandIn {
         views.iter().flat_map(|view| &view.slots).map(|slot| slot.data.to_value()).collect()
     }
 
-    fn get(&self, request: GetRequest) -> Result<GetReply, Failure> {
-        let called = request.name.unwrap_or_default();
-        let key = request.uid.or_else(|| called.parse().ok()).map_or(Key::Name(called), Key::Uid);
-        let database = self.database.lock();
-        let view = database.get(request.kind, &key)?;
-        let view = if request.uids { view.with_uids(database.state()) } else { view };
-        Ok(GetReply::new(view.to_object(boot_now()), 1))
+    /// Returns the reports that the tested service has published and not withdrawn. Unlike slots, they outlive their
+    /// objects, so a test can check that the service withdraws them.
+    pub fn reports(&self) -> BTreeMap<(Uid, Facet), Report> {
+        self.extras.lock().reports.clone()
     }
 
-    fn status(&self) -> Status {
-        Status {
-            cluster: CLUSTER,
-            node_uid: NODE,
-            node: name("test"),
-            epoch: String::new(),
-            index: self.database.lock().state().index(),
-            hash: String::new(),
-            objects: 0,
-            slots: 0,
-            watches: 0,
-            store_bytes: 0,
-            stalled: String::new(),
-            source: String::new(),
-            heard_ms: None,
-            degraded: String::new(),
-            feature_level: 0,
-            anchor: 0,
+    /// Returns the value of one of the [`Self::reports`].
+    pub fn report(&self, uid: Uid, facet: Facet) -> Option<Value> {
+        self.extras.lock().reports.get(&(uid, facet))?.data.clone()
+    }
+
+    /// Clears the [`Self::reports`].
+    pub fn forget_reports(&self) {
+        self.extras.lock().reports.clear();
+    }
+
+    /// Returns the notes in the log, each as `USER: OBJECT TEXT`.
+    pub fn notes(&self) -> Vec<String> {
+        self.extras.lock().notes.clone()
+    }
+
+    /// Publishes a slot of another reporter, such as `storage@other`. The name is used for reported kinds only.
+    ///
+    /// # Panics
+    /// If the reporter's node is not declared, or if the slot is invalid.
+    pub fn publish_as(&self, reporter: &str, (kind, called, uid): (Kind, &str, Uid), facet: Facet, data: Value) {
+        let origin = self.object(Kind::Node, reporter.rsplit('@').next().unwrap_or_default()).uid;
+        let name = (!kind.is_declared()).then(|| called.to_owned());
+        let mut extras = self.extras.lock();
+        extras.sequence += 1;
+        let (incarnation, sequence, now) = (1, extras.sequence, boot_now());
+        drop(extras);
+        if origin == Self::NODE {
+            let reports = vec![SlotReport { kind, uid, name, facet, data: Some(data) }];
+            let publication = Publication { incarnation, sequence, reports, replace: false };
+            self.database.lock().publish(now, reporter, publication).expect("a valid slot");
+        } else {
+            let slot = SlotId { kind, uid, reporter: reporter.into(), facet };
+            let value = Some(RemoteValue { incarnation, sequence, name, said: now, data });
+            self.database.lock().hear(RemoteSlot { origin, slot, value }).expect("a valid slot");
         }
-    }
-
-    fn publish(&self, reporter: &str, request: PublishRequest) -> Result<PublishReply, Failure> {
-        let PublishRequest { incarnation, sequence, reports, replace } = request;
-        let report = |Report { kind, uid, name, facet, data }| SlotReport { kind, uid, name, facet, data };
-        let reports = reports.into_iter().map(report).collect();
-        let publication = Publication { incarnation, sequence, reports, replace };
-        let unknown = self.database.lock().publish(boot_now(), &format!("{reporter}@test"), publication)?;
         self.changed.send_replace(());
-        Ok(PublishReply { unknown })
     }
 
-    /// Sends the state, then each change.
-    async fn watch(self, request: WatchRequest, sink: Sink<Watch>) -> Result<WatchReply, Failure> {
-        let mut changed = self.changed.subscribe();
-        let WatchRequest { kinds, without_stats, here, on_node, uids, .. } = request;
-        let filter = WatchFilter { kinds, without_stats, here, on_node: on_node.then_some(NODE), uids };
-        let event = |change, view: &View| WatchEvent { change, object: Some(view.to_object(boot_now())) };
-        let (views, mut position) = self.database.lock().watch_state(&filter);
-        let mut events: Vec<WatchEvent> = views.iter().map(|view| event(WatchChange::Put, view)).collect();
-        events.push(WatchEvent { change: WatchChange::Synced, object: None });
-        loop {
-            if !events.is_empty() {
-                sink.send(WatchReply { events, cursor: String::new(), node: Some(name("test")) }).await?;
-            }
-            let next = self.database.lock().changes(position, &filter);
-            let Changes::Next { events: news, position: reached } = next else {
-                return Err(Failure::unavailable("the watch is too far behind"));
-            };
-            events = news
-                .iter()
-                .map(|news| match news {
-                    Event::Put(view) => event(WatchChange::Put, view),
-                    Event::Delete(view) => event(WatchChange::Delete, view),
-                })
-                .collect();
-            if reached == position {
-                changed.changed().await.map_err(|_ended| Failure::unavailable("the test is over"))?;
-            }
-            position = reached;
+    /// Sends an object to all watches without storing it, for states that the database rejects or filters out.
+    pub fn inject(&self, object: Object) {
+        self.extras.lock().injected.push(object);
+        self.changed.send_replace(());
+    }
+
+    /// Cuts the node off: lists lack later changes, unless the caller waits for a log entry.
+    pub fn cut_off(&self) {
+        let database = self.database.lock().clone();
+        self.extras.lock().stale = Some(database);
+    }
+
+    /// Returns the state of the log, for [`Self::restore`].
+    pub fn save(&self) -> State {
+        self.database.lock().state().clone()
+    }
+
+    /// Replaces the state of the log, as if the node had joined another one. All watches start again.
+    pub fn restore(&self, state: State) {
+        self.database.lock().replace(state);
+        self.changed.send_replace(());
+    }
+}
+
+/// Returns the merge patch that turns one value into another. A patch removes a field only if it is null.
+fn patch(old: &Value, new: Value) -> Value {
+    match (old, new) {
+        (Value::Object(before), Value::Object(after)) => {
+            let mut fields: Map<String, Value> = before.keys().map(|key| (key.clone(), Value::Null)).collect();
+            fields.extend(after.into_iter().map(|(key, value)| (key.clone(), patch(&old[&key], value))));
+            fields.into()
         }
+        (_, new) => new,
     }
 }

@@ -1,13 +1,12 @@
 //! Tests of hot-plug, and of changes that need a restart.
 
-use acp_base::{ByteSize, Change, Failure, Uid};
+use acp_base::{ByteSize, Change, Failure};
 use acp_wire_api::hypervisor::{
     DeleteSystem, DeleteSystemRequest, PauseSystem, RevertSystem, RevertSystemRequest, StartSystem, StopSystem,
     SystemRequest, TakeSnapshot, TakeSnapshotRequest,
 };
 use acp_wire_model::{
-    Kind, Object,
-    object::{Facet, Slot},
+    Kind,
     system::{ExitReason, SystemState},
 };
 use serde_json::json;
@@ -24,7 +23,7 @@ async fn disks_and_interfaces_are_hot_plugged() {
         spec["disks"]["root"]["size_bytes"] = json!(128 << 20);
         spec["nics"]["lan"] = json!({"slot": 2, "network": "default", "mac": "52:54:00:00:00:02"});
     });
-    let status = node.wait_for_status(uid, |status| status.observed == 2).await;
+    let status = node.wait_for_spec(uid).await;
     assert_eq!((status.pending, status.trouble.as_str()), (Vec::new(), ""));
     // Without the PCI bridges of the disks and interfaces.
     let is_part = |id: &String| id.starts_with("disk") && id != "disks" || id.starts_with("nic") && id != "nics";
@@ -37,11 +36,11 @@ async fn disks_and_interfaces_are_hot_plugged() {
 
     node.world.fail("Apply device_del", Failure::new(acp_base::Code::DeadlineExceeded, "the guest does not let go"));
     node.change(uid, |spec| drop(spec["disks"].as_object_mut().expect("disks").remove("data")));
-    let status = node.wait_for_status(uid, |status| status.observed == 3).await;
+    let status = node.wait_for_spec(uid).await;
     assert_eq!(status.pending, ["disk data"], "it is gone with the next start");
     node.world.mend();
     node.change(uid, |spec| drop(spec["nics"].as_object_mut().expect("interfaces").remove("lan")));
-    node.wait_for_status(uid, |status| status.observed == 4 && status.pending.is_empty()).await;
+    node.wait_for_spec_and(uid, |status| status.pending.is_empty()).await;
     assert_eq!(ids(), ["disk1", "nic1"]);
 
     let deletion = DeleteSystemRequest { force: true, ..deletion() };
@@ -56,7 +55,7 @@ async fn a_reset_applies_changes_that_need_a_restart() {
     let uid = node.create().await;
     node.act::<StartSystem>().await.expect("it starts");
     node.change(uid, |spec| spec["memory_bytes"] = json!(512 << 20));
-    let status = node.wait_for_status(uid, |status| status.observed == 2).await;
+    let status = node.wait_for_spec(uid).await;
     assert_eq!((status.pending, status.memory_now_bytes), (vec!["memory".to_owned()], Some(ByteSize::mib(256))));
     node.world.reset_guest(&uid.simple());
     let status = node.wait_for_status(uid, |status| {
@@ -75,11 +74,8 @@ async fn a_renamed_system_keeps_its_id_and_data() {
     let node = Node::start().await;
     let uid = node.create().await;
     node.act::<StartSystem>().await.expect("it starts");
-    node.world.change(|state| {
-        let system = state.objects.get_mut(&uid).expect("it is declared");
-        (system.name, system.version) = ("web".to_owned(), 2);
-    });
-    let status = node.wait_for_status(uid, |status| status.observed == 2).await;
+    node.world.cluster.rename(Kind::System, "demo", "web");
+    let status = node.wait_for_spec(uid).await;
     assert_eq!((status.state, status.pending), (SystemState::Running, Vec::new()));
     let request = SystemRequest { name: uid.to_string().parse().expect("an ID is a valid name") };
     node.call::<PauseSystem>(request).await.expect("it is found");
@@ -94,11 +90,8 @@ async fn a_partially_reverted_system_does_not_start() {
     node.change(uid, |spec| {
         spec["disks"]["data"] = json!({"slot": 2, "pool": "default", "volume": "demo-data", "size_bytes": 1 << 20});
     });
-    node.wait_for_status(uid, |status| status.observed == 2).await;
-    node.world.change(|state| {
-        let (uid, kind, name) = (Uid::from_u128(9), Kind::Snapshot, "demo/then".to_owned());
-        state.objects.insert(uid, Object { kind, name, uid, version: 1, spec: json!({}), slots: Vec::new() });
-    });
+    node.wait_for_spec(uid).await;
+    node.add_snapshot(uid, "then", &["demo-root", "demo-data"], None);
     let revert = || {
         let snapshot = "then".parse().expect("a name");
         node.call::<RevertSystem>(RevertSystemRequest {
@@ -147,16 +140,16 @@ async fn a_snapshot_fails_at_once_when_its_guest_ends() {
 async fn a_detached_disk_can_be_attached_again_unchanged() {
     let node = Node::start().await;
     let uid = node.create().await;
-    let root = node.world.lock().objects[&uid].spec["disks"]["root"].clone();
+    let root = node.system(uid).spec["disks"]["root"].clone();
     node.act::<StartSystem>().await.expect("it starts");
     // This is the same as removing the disk while the system is off, just before it starts.
     node.change(uid, |spec| drop(spec["disks"].as_object_mut().expect("disks").remove("root")));
-    let status = node.wait_for_status(uid, |status| status.observed == 2).await;
+    let status = node.wait_for_spec(uid).await;
     assert_eq!(status.pending, ["disk root"], "its guest keeps what it runs from until it ends");
     assert!(!node.world.was_called("Apply device_del"));
     node.act::<StopSystem>().await.expect("it stops");
     node.change(uid, |spec| spec["disks"]["root"] = root);
-    let status = node.wait_for_status(uid, |status| status.observed == 3).await;
+    let status = node.wait_for_spec(uid).await;
     assert_eq!(status.trouble, "");
     node.act::<StartSystem>().await.expect("it starts from the disk that it had");
     node.act::<StopSystem>().await.expect("it stops");
@@ -172,8 +165,8 @@ async fn a_revert_of_a_running_system_restores_the_disks_of_the_snapshot() {
     node.change(uid, |spec| {
         spec["disks"]["new"] = json!({"slot": 2, "pool": "default", "volume": "demo-new", "size_bytes": 1 << 20});
     });
-    node.wait_for_status(uid, |status| status.observed == 2).await;
-    add_snapshot(&node, uid, &["default/demo-root", "default/demo-old"]);
+    node.wait_for_spec(uid).await;
+    node.add_snapshot(uid, "then", &["demo-root", "demo-old"], None);
     node.act::<StartSystem>().await.expect("it starts");
     let revert = |restart| node.call::<RevertSystem>(back_to_then(restart));
     let refused = revert(false).await.expect_err("it runs");
@@ -192,7 +185,7 @@ async fn a_revert_of_a_running_system_restores_the_disks_of_the_snapshot() {
 async fn a_system_restarts_after_a_revert_that_a_crash_interrupted() {
     let mut node = Node::start().await;
     let uid = node.create().await;
-    add_snapshot(&node, uid, &["default/demo-root"]);
+    node.add_snapshot(uid, "then", &["demo-root"], None);
     node.act::<StartSystem>().await.expect("it starts");
     node.world.hold("FreezeVolume");
     tokio::select! {
@@ -208,19 +201,6 @@ async fn a_system_restarts_after_a_revert_that_a_crash_interrupted() {
     node.die().await;
     node.revive().await;
     node.wait_for_state(uid, SystemState::Stopped).await;
-}
-
-/// Adds a snapshot `then` of these volumes.
-fn add_snapshot(node: &Node, system: Uid, volumes: &[&str]) {
-    let data = json!({
-        "system": "demo", "snapshot": "then", "taken_ms": 1, "volumes": volumes, "places": volumes,
-        "system_uid": system, "allocated_bytes": 0,
-    });
-    let reporter = "storage@test".into();
-    let slot = Slot { reporter, facet: Facet::Status, incarnation: 1, sequence: 1, age_ms: 0, data };
-    let (uid, kind, name) = (Uid::from_u128(9), Kind::Snapshot, "demo/then".to_owned());
-    let snapshot = Object { kind, name, uid, version: 1, spec: json!({}), slots: vec![slot] };
-    node.world.change(|state| state.objects.insert(uid, snapshot));
 }
 
 fn back_to_then(restart: bool) -> RevertSystemRequest {
@@ -243,12 +223,12 @@ async fn changes_are_applied_even_if_the_monitor_restarts() {
     node.change(uid, |spec| {
         spec["nics"]["lan"] = json!({"slot": 2, "network": "default", "mac": "52:54:00:00:00:02"});
     });
-    let status = node.wait_for_status(uid, |status| status.observed == 2).await;
+    let status = node.wait_for_spec(uid).await;
     assert!(status.pending.is_empty(), "{status:?}");
     // The file of the disc is there already, and the drive is empty.
     node.world.fail_once("Apply blockdev-insert-medium", lost());
-    node.change(uid, |spec| spec["cd"] = json!("base"));
-    let status = node.wait_for_status(uid, |status| status.observed == 3).await;
+    node.change(uid, |spec| spec["cd"] = json!("disc"));
+    let status = node.wait_for_spec(uid).await;
     assert!(status.pending.is_empty(), "{status:?}");
     assert_eq!(node.world.count("Apply blockdev-insert-medium"), 2);
 }

@@ -3,19 +3,18 @@
 //!
 //! All fakes share a [`World`]. It can make a method fail, delay its reply, and return the order of the calls.
 
-mod cluster;
-mod framework;
 mod hardware;
 mod hub;
 mod network;
 mod storage;
 pub(crate) mod target;
+mod units;
 mod vmm;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::{Arc, MutexGuard},
+    sync::{Arc, MutexGuard, OnceLock},
     time::Duration,
 };
 
@@ -23,18 +22,29 @@ pub(crate) use hub::{HERE, THERE};
 
 use acp_base::{Failure, Mutex, Uid};
 use acp_core_lease::Fact;
-use acp_io_daemon::{Context, Identities, Router};
+use acp_dev_nodes::{ClusterStandIn, FrameworkStandIn};
+use acp_io_daemon::{Context, Identities, Router, new_uid};
 use acp_wire_api::{
     Method,
-    framework::Unit,
     vmm::{ExtendLeaseRequest, MachineStatus},
 };
-use acp_wire_model::Object;
+use acp_wire_model::Kind;
+use serde_json::json;
 use tokio::sync::watch;
+
+/// ID of the pool `default`.
+pub(crate) const POOL: Uid = Uid::from_u128(11);
+/// ID of the network `default`.
+pub(crate) const NETWORK: Uid = Uid::from_u128(12);
+/// ID of the image `base`.
+pub(crate) const IMAGE: Uid = Uid::from_u128(13);
 
 /// Shared state of all fakes.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
+    pub(crate) cluster: ClusterStandIn,
+    /// Set once at the start, because the hooks of the framework need the world.
+    framework: Arc<OnceLock<FrameworkStandIn>>,
     state: Arc<Mutex<State>>,
     /// Number of changes of the state. Watches check for news when it increases.
     changed: watch::Sender<u64>,
@@ -43,24 +53,13 @@ pub(crate) struct World {
 
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    pub(crate) objects: BTreeMap<Uid, Object>,
-    pub(crate) index: u64,
-    /// Versions of the specs with which systems have left their previous nodes.
-    pub(crate) left: BTreeMap<Uid, u64>,
-    pub(crate) statuses: BTreeMap<Uid, serde_json::Value>,
-    pub(crate) stats: BTreeMap<Uid, serde_json::Value>,
     pub(crate) volumes: BTreeSet<String>,
     /// Systems to which the volumes belong or have belonged last.
     pub(crate) owners: BTreeMap<String, Option<Uid>>,
-    pub(crate) units: BTreeMap<String, Unit>,
     pub(crate) machines: BTreeMap<String, watch::Sender<MachineStatus>>,
-    pub(crate) hardware: BTreeMap<String, hardware::Plugged>,
+    pub(crate) hardware: BTreeMap<String, hardware::Devices>,
     /// Whether guests power off when they receive a powerdown.
     pub(crate) guests_listen: bool,
-    /// Whether the framework is shutting down.
-    pub(crate) is_ending: bool,
-    /// Audit log entries, with their users.
-    pub(crate) notes: Vec<String>,
     /// Reading ends of the pipes that serve as taps. They reach the end of file when all copies of the descriptor are
     /// closed.
     pub(crate) taps: Vec<std::io::PipeReader>,
@@ -85,12 +84,15 @@ pub(crate) struct State {
 
 impl World {
     /// Starts all fakes, with sockets in `directory`.
-    pub(crate) fn start(directory: &Path) -> Self {
-        let world = Self { state: Arc::default(), changed: watch::Sender::new(0), contexts: Arc::default() };
-        world.seed();
+    pub(crate) fn start(directory: &Path, is_pool_shared: bool) -> Self {
+        let cluster = ClusterStandIn::start(directory, "hypervisor");
+        let (framework, state, changed, contexts) = Default::default();
+        let world = Self { cluster, framework, state, changed, contexts };
+        world.seed(is_pool_shared);
+        let own = world.clone();
+        world.cluster.intercept(move |label| own.clone().record(label));
         std::fs::create_dir_all(directory.join("vmm")).expect("a writable directory");
-        world.serve("cluster", directory, cluster::router(&world));
-        world.serve("framework", directory, framework::router(&world, directory));
+        world.framework.get_or_init(|| units::start(&world, directory));
         world.serve("storage", directory, storage::router(&world));
         world.serve("network", directory, network::router(&world));
         world.serve("hub", directory, hub::router(&world));
@@ -98,14 +100,6 @@ impl World {
         std::fs::create_dir_all(directory.join(target::NODE)).expect("a writable directory");
         world.serve("hypervisor", &directory.join(target::NODE), target::router(&world));
         world
-    }
-
-    /// Stops one fake. Connections to its socket are refused after that.
-    pub(crate) async fn stop(&self, noun: &'static str) {
-        let context = self.contexts.lock().remove(noun);
-        let context = context.expect("it was started");
-        context.drain.cancel();
-        assert!(context.tasks.join(crate::LIMIT).await, "{noun} does not end");
     }
 
     fn serve(&self, noun: &'static str, directory: &Path, router: Router) {
@@ -160,10 +154,15 @@ impl World {
         self.lock().calls.iter().filter(|call| call.starts_with(label)).count()
     }
 
-    /// Records a call, waits while its reply is delayed, and returns the failure that was set for it.
+    /// Calls [`Self::record`] with the label of a method.
     pub(crate) async fn called<M: Method>(&self, detail: &str) -> Result<(), Failure> {
         let method = M::NAME.rsplit('.').next().unwrap_or_default();
         let label = if detail.is_empty() { method.to_owned() } else { format!("{method} {detail}") };
+        self.clone().record(label).await
+    }
+
+    /// Records a call, waits while its reply is delayed, and returns the failure that was set for it.
+    async fn record(self, label: String) -> Result<(), Failure> {
         let mut changes = self.changed.subscribe();
         self.change(|state| state.calls.push(label.clone()));
         while self.lock().held.iter().any(|held| label.starts_with(held.as_str())) {
@@ -176,23 +175,18 @@ impl World {
         failure.map_or(Ok(()), Err)
     }
 
-    fn seed(&self) {
-        self.change(|state| {
-            let mut add = |number: u128, kind, name: &str, spec: serde_json::Value| {
-                let uid = Uid::from_u128(number);
-                let object = Object { kind, name: name.to_owned(), uid, version: 1, spec, slots: Vec::new() };
-                state.objects.insert(uid, object);
-            };
-            let pool = serde_json::json!({"driver": "directory"});
-            add(1, acp_wire_model::Kind::Pool, "default", pool);
-            add(2, acp_wire_model::Kind::Network, "default", serde_json::json!({"address": "10.77.0.1/24"}));
-            let image = serde_json::json!({
-                "pool": "default", "format": "qcow2", "size_bytes": 1000,
+    fn seed(&self, is_pool_shared: bool) {
+        let pool = json!({"driver": "directory", "source": "/srv/pool", "shared": is_pool_shared});
+        self.cluster.declare_as(POOL, Kind::Pool, "default", pool);
+        self.cluster.declare_as(NETWORK, Kind::Network, "default", json!({"address": "10.77.0.1/24"}));
+        for (uid, name, format) in [(IMAGE, "base", "qcow2"), (new_uid(), "disc", "iso"), (new_uid(), "app", "oci")] {
+            let image = json!({
+                "pool": "default", "format": format, "size_bytes": 1000,
                 "virtual_size_bytes": 64 << 20, "sha256": "0".repeat(64),
             });
-            add(3, acp_wire_model::Kind::Image, "base", image);
-            add(THERE.as_u128(), acp_wire_model::Kind::Node, target::NODE, serde_json::json!({}));
-        });
+            self.cluster.declare_as(uid, Kind::Image, name, image);
+        }
+        self.cluster.declare_as(THERE, Kind::Node, target::NODE, json!({}));
     }
 }
 

@@ -16,7 +16,9 @@ pub(crate) async fn floating(node: &Node) -> Uid {
     let mut spec = spec();
     spec["floating"] = true.into();
     let uid = node.declare(name(), spec);
-    node.wait_for_status(uid, |status| status.observed >= 2).await;
+    // The hypervisor adds the volume to the spec.
+    let first = node.system(uid).version;
+    node.wait_for_status(uid, |status| status.observed > first).await;
     uid
 }
 
@@ -36,7 +38,7 @@ fn position(calls: &[String], label: &str) -> usize {
 
 #[tokio::test]
 async fn a_start_passes_the_lease_to_the_monitor_before_the_guest_runs() {
-    let node = Node::start().await;
+    let node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
     assert!(!node.world.was_called("RenewSession"), "nothing is claimed for what does not run");
     node.act::<StartSystem>().await.expect("it starts");
@@ -57,7 +59,7 @@ async fn a_start_passes_the_lease_to_the_monitor_before_the_guest_runs() {
 
 #[tokio::test]
 async fn a_start_reports_that_it_waits_for_the_lease_of_another_node() {
-    let node = Node::start().await;
+    let node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
     set(&node, uid, Some(THERE), 4);
     let job = node.begin::<StartSystem>().await.expect("it begins").job.expect("a job");
@@ -72,7 +74,7 @@ async fn a_start_reports_that_it_waits_for_the_lease_of_another_node() {
 
 #[tokio::test]
 async fn a_stop_ends_the_wait_for_a_lease() {
-    let node = Node::start().await;
+    let node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
     set(&node, uid, Some(THERE), 4);
     let start = node.begin::<StartSystem>().await.expect("it begins").job.expect("a job");
@@ -86,7 +88,7 @@ async fn a_stop_ends_the_wait_for_a_lease() {
 
 #[tokio::test]
 async fn a_guest_that_lost_its_lease_restarts_under_a_new_term() {
-    let node = Node::start().await;
+    let node = Node::with_shared_pool().await;
     node.world.change(|state| state.ttl = Some(Duration::from_secs(3)));
     let uid = floating(&node).await;
     node.act::<StartSystem>().await.expect("it starts");
@@ -105,7 +107,7 @@ async fn a_guest_that_lost_its_lease_restarts_under_a_new_term() {
 
 #[tokio::test]
 async fn a_lease_of_another_node_pauses_the_guest_immediately() {
-    let node = Node::start().await;
+    let node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
     node.act::<StartSystem>().await.expect("it starts");
     set(&node, uid, Some(THERE), 9);
@@ -122,7 +124,7 @@ async fn a_lease_of_another_node_pauses_the_guest_immediately() {
 
 #[tokio::test]
 async fn a_restarted_hypervisor_renews_the_leases_of_running_guests() {
-    let mut node = Node::start().await;
+    let mut node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
     node.act::<StartSystem>().await.expect("it starts");
     let before = node.world.lock().extended.len();
@@ -138,7 +140,7 @@ async fn a_restarted_hypervisor_renews_the_leases_of_running_guests() {
 
 #[tokio::test]
 async fn a_migrating_guest_keeps_its_lease_when_the_hypervisor_restarts() {
-    let mut node = Node::start().await;
+    let mut node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
     node.act::<StartSystem>().await.expect("it starts");
     node.world.hold("Get system");
@@ -163,7 +165,7 @@ async fn a_migrating_guest_keeps_its_lease_when_the_hypervisor_restarts() {
 
 #[tokio::test]
 async fn a_system_of_a_lost_node_starts_from_its_existing_disk() {
-    let node = Node::start().await;
+    let node = Node::with_shared_pool().await;
     node.world.change(|state| state.volumes.insert("default/demo-root".to_owned()));
     let mut spec = spec();
     (spec["floating"], spec["power"], spec["made"]) = (true.into(), "on".into(), vec!["default/demo-root"].into());
@@ -179,10 +181,10 @@ async fn a_system_of_a_lost_node_starts_from_its_existing_disk() {
 
 #[tokio::test]
 async fn the_log_determines_and_records_the_power_state() {
-    let node = Node::start().await;
+    let node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
-    let power = |node: &Node| node.world.lock().objects[&uid].spec["power"].clone();
-    assert_eq!(node.world.lock().objects[&uid].spec["made"], serde_json::json!(["default/demo-root"]));
+    let power = |node: &Node| node.system(uid).spec["power"].clone();
+    assert_eq!(node.system(uid).spec["made"], serde_json::json!(["default/demo-root"]));
     node.act::<StartSystem>().await.expect("it starts");
     assert_eq!(power(&node), "on", "before whoever asked was answered");
     node.change(uid, |spec| spec["power"] = "off".into());
@@ -193,14 +195,14 @@ async fn the_log_determines_and_records_the_power_state() {
 
 #[tokio::test]
 async fn a_running_guest_gets_its_lease_before_it_becomes_floating() {
-    let node = Node::start().await;
+    let node = Node::with_shared_pool().await;
     let uid = node.create().await;
     node.act::<StartSystem>().await.expect("it starts");
     assert!(!node.world.was_called("RenewSession"), "it is pinned");
     node.world.hold("RenewSession");
     node.change(uid, |spec| spec["floating"] = true.into());
     node.wait("its lease is asked for", |node| node.world.was_called("RenewSession")).await;
-    let power = |node: &Node| node.world.lock().objects[&uid].spec["power"].clone();
+    let power = |node: &Node| node.system(uid).spec["power"].clone();
     assert_ne!(power(&node), "on", "another node would start it");
     node.world.release();
     node.wait("the log knows that it runs", |node| power(node) == "on").await;

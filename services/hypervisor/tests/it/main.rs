@@ -20,7 +20,9 @@ use acp_wire_api::hypervisor::{
     StopSystem,
 };
 use acp_wire_model::{
+    Kind,
     job::JobState,
+    object::Facet,
     system::{ExitReason, PowerIntent, SystemState},
 };
 
@@ -47,7 +49,7 @@ async fn a_system_is_created_started_stopped_and_deleted() {
     assert!(qemu.arguments.windows(2).any(|pair| pair == ["-name", "demo"]), "{:?}", qemu.arguments);
     assert!(node.begin::<StartSystem>().await.expect("no error").job.is_none(), "it runs already");
     node.begin::<ResetSystem>().await.expect("a running system can be reset");
-    node.wait("it is measured", |node| node.world.lock().stats.contains_key(&uid)).await;
+    node.wait("it is measured", |node| node.has_report(uid, Facet::Stats)).await;
 
     let refused = node.call::<DeleteSystem>(deletion()).await.expect_err("it runs");
     assert_eq!(refused.code, Code::FailedPrecondition);
@@ -56,15 +58,15 @@ async fn a_system_is_created_started_stopped_and_deleted() {
     node.act::<StopSystem>().await.expect("it stops");
     let status = node.wait_for_state(uid, SystemState::Stopped).await;
     assert_eq!((status.intent, status.exit), (PowerIntent::Off, Some(ExitReason::Stopped)));
-    node.wait("its measurement is taken back", |node| !node.world.lock().stats.contains_key(&uid)).await;
-    assert!(node.world.was_called("Quit") && node.world.lock().units.is_empty());
+    node.wait("its measurement is taken back", |node| !node.has_report(uid, Facet::Stats)).await;
+    assert!(node.world.was_called("Quit") && node.world.framework().units().is_empty());
     assert!(node.begin::<ResetSystem>().await.is_err());
 
     node.run_job::<DeleteSystem>(deletion()).await.expect("it is deleted");
     assert!(node.world.lock().volumes.is_empty(), "its disk is gone");
     assert!(node.world.was_called(&format!("EraseUnit qemu@{instance}")), "and what it has said");
-    assert!(!node.world.lock().objects.contains_key(&uid), "its declaration is gone");
-    node.wait("its slot is taken back", |node| !node.world.lock().statuses.contains_key(&uid)).await;
+    assert!(node.world.cluster.names(Kind::System).is_empty(), "its declaration is gone");
+    node.wait("its slot is taken back", |node| !node.has_report(uid, Facet::Status)).await;
     let gone = node.begin::<StartSystem>().await.expect_err("it is gone");
     assert_eq!(gone.code, Code::NotFound);
     assert!(!node.has_record(&instance));
@@ -88,7 +90,7 @@ async fn a_failed_step_undoes_the_previous_ones_and_is_reported() {
         let status = node.wait_for_status(uid, |status| status.reason == reason && status.job.is_none()).await;
         assert_eq!(status.state, SystemState::Stopped, "{label}");
         assert_eq!((status.intent, status.exit), (PowerIntent::Off, Some(ExitReason::StartFailed)), "{label}");
-        assert!(node.world.lock().units.is_empty(), "{label}: units are left");
+        assert!(node.world.framework().units().is_empty(), "{label}: units are left");
         node.wait("descriptors are closed", |node| node.world.taps_are_closed()).await;
         node.world.mend();
     }
@@ -107,7 +109,7 @@ async fn failed_disk_creations_are_reported_and_retried() {
     node.world.mend();
     node.act::<StartSystem>().await.expect("there is room now");
     let status = node.wait_for_state(uid, SystemState::Running).await;
-    assert_eq!((status.trouble.as_str(), status.observed), ("", 1));
+    assert_eq!((status.trouble.as_str(), status.observed), ("", node.system(uid).version));
 }
 
 #[tokio::test]
@@ -115,7 +117,7 @@ async fn a_foreign_volume_is_neither_used_nor_deleted() {
     let node = Node::start().await;
     node.world.change(|state| state.volumes.insert("default/demo-root".to_owned()));
     let uid = node.declare(name(), node::spec());
-    let status = node.wait_for_status(uid, |status| status.observed == 1).await;
+    let status = node.wait_for_spec(uid).await;
     assert!(status.trouble.starts_with("disk root: volume default/demo-root exists already"), "{}", status.trouble);
     node.run_job::<DeleteSystem>(deletion()).await.expect("it is deleted");
     assert!(node.world.lock().volumes.contains("default/demo-root"), "it was there before");
@@ -189,7 +191,7 @@ async fn an_interrupted_start_is_completed() {
         node.revive().await;
         node.wait_for_job(job).await.unwrap_or_else(|failure| panic!("interrupted in {held}: {failure}"));
         node.wait_for_state(uid, SystemState::Running).await;
-        assert_eq!(node.world.lock().units.len(), 2, "one QEMU and one monitor");
+        assert_eq!(node.world.framework().units().len(), 2, "one QEMU and one monitor");
     }
 }
 
@@ -238,13 +240,13 @@ async fn cancelling_the_job_of_a_start_undoes_it() {
     assert_eq!(node.wait_for_job(start).await.expect_err("cancelled").code, Code::Cancelled);
     assert_eq!(node.job(start).await.state, JobState::Cancelled);
     node.wait_for_state(uid, SystemState::Stopped).await;
-    assert!(node.world.lock().units.is_empty());
+    assert!(node.world.framework().units().is_empty());
 }
 
 #[tokio::test]
 async fn an_interrupted_deletion_is_completed() {
     let mut node = Node::start().await;
-    let uid = node.create().await;
+    node.create().await;
     node.world.hold("DeleteVolume");
     let job = node.call::<DeleteSystem>(deletion()).await.expect("it begins").job.expect("a job");
     node.wait("its disk is being deleted", |node| node.world.was_called("DeleteVolume")).await;
@@ -252,7 +254,7 @@ async fn an_interrupted_deletion_is_completed() {
     node.world.release();
     node.revive().await;
     node.wait_for_job(job).await.expect("it goes on");
-    assert!(node.world.lock().volumes.is_empty() && !node.world.lock().objects.contains_key(&uid));
+    assert!(node.world.lock().volumes.is_empty() && node.world.cluster.names(Kind::System).is_empty());
 }
 
 #[tokio::test]
@@ -285,7 +287,7 @@ async fn a_deletion_continues_when_a_busy_disk_is_released() {
     let mut spec = node::spec();
     spec["disks"]["data"] = json!({"slot": 2, "pool": "default", "volume": "demo-data", "size_bytes": 1 << 20});
     let uid = node.declare(name(), spec);
-    node.wait_for_status(uid, |status| status.observed == 1 && status.state == SystemState::Stopped).await;
+    node.wait_for_spec_and(uid, |status| status.state == SystemState::Stopped).await;
     // As an earlier attempt has left it.
     node.world.change(|state| state.volumes.remove("default/demo-data"));
     node.world.fail("DeleteVolume default/demo-root", Failure::precondition("it is the base of default/copy"));
@@ -330,7 +332,7 @@ async fn a_guest_that_powered_off_while_unobserved_stays_off() {
         }
         let status = node.wait_for_state(uid, SystemState::Stopped).await;
         assert_eq!((status.intent, status.exit), (PowerIntent::Off, Some(ExitReason::GuestPoweroff)));
-        node.wait("its units are removed", |node| node.world.lock().units.is_empty()).await;
+        node.wait("its units are removed", |node| node.world.framework().units().is_empty()).await;
     }
 }
 
@@ -378,10 +380,10 @@ async fn an_existing_system_starts_while_the_cluster_database_is_away() {
     let mut node = Node::start().await;
     let uid = node.create().await;
     node.die().await;
-    node.world.stop("cluster").await;
+    node.world.cluster.stop().await;
     node.revive().await;
     node.act::<StartSystem>().await.expect("its spec is known here");
-    assert!(node.world.lock().units.contains_key(&format!("qemu@{}", uid.simple())));
+    assert!(node.world.framework().units().contains_key(&format!("qemu@{}", uid.simple())));
     node.act::<StopSystem>().await.expect("it stops as well");
     assert!(!node.world.was_called("RenewSession"), "a pinned system asks nobody");
 }
@@ -393,5 +395,5 @@ async fn the_node_reports_its_capabilities() {
     let reply = node.call::<GetNode>(acp_wire_api::Empty {}).await.expect("an answer");
     assert_eq!(reply.status.accelerator, "tcg");
     assert!(reply.status.cpus > 0 && reply.stats.memory_available_bytes > 0, "{reply:?}");
-    node.wait("it is published", |node| node.world.lock().statuses.contains_key(&acp_base::Uid::from_u128(101))).await;
+    node.wait("it is published", |node| node.has_report(fakes::HERE, Facet::Status)).await;
 }

@@ -2,7 +2,7 @@
 
 use acp_base::{Code, Failure, Uid};
 use acp_wire_api::hypervisor::{StartSystem, TakeSnapshot, TakeSnapshotRequest};
-use acp_wire_model::{Kind, Object, Slot, object::Facet};
+use acp_wire_model::{Kind, object::Facet};
 use serde_json::json;
 
 use crate::node::{Node, name};
@@ -15,19 +15,10 @@ async fn merging() -> (Node, Uid) {
     node.act::<StartSystem>().await.expect("it starts");
     node.world.hold("Apply block-commit");
     node.world.fail("Apply block-commit", Failure::new(Code::FailedPrecondition, "Operation canceled"));
-    node.world.change(|state| {
-        let data = json!({
-            "system": "demo", "snapshot": "daily-20200101000000", "taken_ms": 1, "volumes": ["default/demo-root"],
-            "places": ["default/demo-root"], "system_uid": uid, "allocated_bytes": 0, "schedule": Uid::from_u128(21),
-        });
-        let (kind, name, uid) = (Kind::Snapshot, "demo/daily-20200101000000".to_owned(), Uid::from_u128(20));
-        let (reporter, facet) = ("storage@test".to_owned(), Facet::Status);
-        let slots = vec![Slot { reporter, facet, incarnation: 1, sequence: 1, age_ms: 0, data }];
-        state.objects.insert(uid, Object { kind, name, uid, version: 0, spec: json!({}), slots });
-        let (kind, name, uid) = (Kind::Schedule, "daily".to_owned(), Uid::from_u128(21));
-        let spec = json!({"systems": "*", "keep": 1});
-        state.objects.insert(uid, Object { kind, name, uid, version: 1, spec, slots: Vec::new() });
-    });
+    let volume = (Kind::Volume, "default/demo-root", Uid::from_u128(20));
+    node.world.cluster.publish_as("storage@test", volume, Facet::Status, json!({}));
+    let schedule = node.world.cluster.declare(Kind::Schedule, "daily", json!({"systems": "*", "keep": 1}));
+    node.add_snapshot(uid, "daily-20200101000000", &["demo-root"], Some(schedule.uid));
     node.wait("layers are merged", |node| node.world.was_called("Apply block-commit")).await;
     (node, uid)
 }
@@ -47,7 +38,7 @@ async fn a_disk_is_created_during_a_merge_and_plugged_in_instead_of_it() {
     node.wait("the disk is created", |node| node.world.lock().volumes.contains("default/demo-data")).await;
     assert!(!node.world.was_called("EndMerge"), "the merge goes on");
     cancel(&node).await;
-    let status = node.wait_for_status(uid, |status| status.observed == 2).await;
+    let status = node.wait_for_spec(uid).await;
     assert_eq!((status.pending, status.trouble.as_str()), (Vec::new(), ""));
 }
 

@@ -5,11 +5,10 @@ use std::fs;
 use acp_base::{Failure, Uid};
 use acp_wire_api::hypervisor::{MoveSystem, MoveSystemRequest, StartSystem};
 use acp_wire_model::system::SystemState;
-use serde_json::json;
 
 use crate::{
-    fakes::target,
-    node::{Node, name, spec},
+    fakes::{HERE, THERE, target},
+    node::{Node, name, other_spec},
 };
 
 /// Begins the migration, and returns its job.
@@ -35,8 +34,8 @@ async fn a_migrated_guest_leaves_nothing_on_its_source_node() {
     node.world.release();
     node.wait_for_job(job).await.expect("it gets there");
     assert!(!node.record(uid).exists() && node.world.was_called("KeepSystem"));
-    let state = node.world.lock();
-    assert!(state.volumes.is_empty() && state.units.is_empty(), "{:?} {:?}", state.volumes, state.units);
+    let (volumes, units) = (node.world.lock().volumes.clone(), node.world.framework().units());
+    assert!(volumes.is_empty() && units.is_empty(), "{volumes:?} {units:?}");
 }
 
 #[tokio::test]
@@ -77,11 +76,11 @@ async fn a_guest_ends_if_the_log_has_assigned_its_system_to_another_node() {
     let (uid, job) = leaving(&node).await;
     // The migration does not end before the hypervisor has heard of the change.
     node.world.hold("Apply migrate_cancel");
-    node.change(uid, |spec| spec["node"] = target::NODE.into());
-    let mut other = spec();
-    other["disks"]["root"]["volume"] = json!("other-root");
-    let other = node.declare("other".parse().expect("a name"), other);
-    node.wait_for_status(other, |status| status.observed == 1).await;
+    // The entry that moves the system is for a later version than the migration.
+    node.assign(uid, HERE, HERE);
+    node.assign(uid, HERE, THERE);
+    let other = node.declare("other".parse().expect("a name"), other_spec("other"));
+    node.wait_for_spec(other).await;
     node.world.release();
     node.wait_for_job(job).await.expect_err("nobody has all of it");
     node.wait("nothing of it to run here", |node| !node.record(uid).exists()).await;

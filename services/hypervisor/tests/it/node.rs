@@ -6,7 +6,7 @@ use acp_base::{Failure, Name, Uid};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_hypervisor::{AcceleratorChoice, Config, Hypervisor};
 use acp_io_client::Client;
-use acp_io_daemon::{Context, Daemon, NodeFile};
+use acp_io_daemon::{Context, Daemon, NodeFile, new_uid};
 use acp_wire_api::{
     Empty, Method,
     hypervisor::{DeleteSystemRequest, GetNode, SystemRequest},
@@ -14,7 +14,9 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
+    entry::Action,
     job::{Job, JobState},
+    object::Facet,
     system::{SystemState, SystemStatus},
 };
 
@@ -22,7 +24,7 @@ use serde_json::{Value, json};
 
 use crate::{
     LIMIT,
-    fakes::{HERE, World},
+    fakes::{HERE, IMAGE, NETWORK, POOL, World},
 };
 
 /// Test node.
@@ -52,16 +54,33 @@ pub(crate) fn deletion() -> DeleteSystemRequest {
 pub(crate) fn spec() -> Value {
     json!({
         "node": "test", "cpus": 1, "memory_bytes": 256 << 20,
-        "disks": {"root": {"slot": 1, "pool": "default", "volume": "demo-root", "size_bytes": 64 << 20, "image": "base"}},
-        "nics": {"default": {"slot": 1, "network": "default", "mac": "52:54:00:00:00:01"}},
+        "disks": {"root": {"slot": 1, "pool": POOL, "volume": "demo-root", "size_bytes": 64 << 20, "image": IMAGE}},
+        "nics": {"default": {"slot": 1, "network": NETWORK, "mac": "52:54:00:00:00:01"}},
     })
+}
+
+/// Returns the spec of a further system, with its own volume and MAC address.
+pub(crate) fn other_spec(called: &str) -> Value {
+    let mut spec = spec();
+    spec["disks"]["root"]["volume"] = json!(format!("{called}-root"));
+    spec["nics"]["default"]["mac"] = Value::Null;
+    spec
 }
 
 impl Node {
     /// Starts a node without any systems.
     pub(crate) async fn start() -> Self {
+        Self::with_pool(false).await
+    }
+
+    /// Starts a node that can run floating systems.
+    pub(crate) async fn with_shared_pool() -> Self {
+        Self::with_pool(true).await
+    }
+
+    async fn with_pool(is_shared: bool) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let world = World::start(directory.path());
+        let world = World::start(directory.path(), is_shared);
         let client = Client::new(directory.path());
         let mut node = Self { world, client, shutdown_ms: 10_000, directory, context: None };
         node.revive().await;
@@ -116,25 +135,45 @@ impl Node {
 
     /// Declares a system.
     pub(crate) fn declare(&self, name: Name, spec: Value) -> Uid {
-        let uid = acp_io_daemon::new_uid();
-        let object = Object { kind: Kind::System, name: name.to_string(), uid, version: 1, spec, slots: Vec::new() };
-        self.world.change(|state| drop(state.objects.insert(uid, object)));
-        uid
+        self.world.cluster.declare(Kind::System, name.as_str(), spec).uid
+    }
+
+    /// Returns the declaration of a system.
+    pub(crate) fn system(&self, uid: Uid) -> Object {
+        self.world.cluster.object(Kind::System, &uid.to_string())
     }
 
     /// Changes the spec of a system.
     pub(crate) fn change(&self, uid: Uid, change: impl FnOnce(&mut Value)) {
-        self.world.change(|state| {
-            let object = state.objects.get_mut(&uid).expect("it is declared");
-            change(&mut object.spec);
-            object.version += 1;
+        self.world.cluster.change(Kind::System, &uid.to_string(), change);
+    }
+
+    /// Adds a `Move` entry to the log. If both nodes are the same, only the version of the spec changes.
+    pub(crate) fn assign(&self, system: Uid, from: Uid, to: Uid) {
+        let (version, why) = (self.system(system).version, "a test".to_owned());
+        self.world.cluster.order(Action::Move { system, from, to, version, term: None, why }).expect("it can move");
+    }
+
+    /// Reports a snapshot of a system with these volumes of the pool `default`.
+    pub(crate) fn add_snapshot(&self, system: Uid, snapshot: &str, volumes: &[&str], schedule: Option<Uid>) {
+        let places = |pool: &str| volumes.iter().map(|volume| format!("{pool}/{volume}")).collect::<Vec<_>>();
+        let data = json!({
+            "system": "demo", "snapshot": snapshot, "taken_ms": 1, "volumes": places("default"),
+            "places": places(&POOL.to_string()), "system_uid": system, "allocated_bytes": 0, "schedule": schedule,
         });
+        let object = (Kind::Snapshot, &*format!("demo/{snapshot}"), new_uid());
+        self.world.cluster.publish_as("storage@test", object, Facet::Status, data);
+    }
+
+    /// Returns whether the hypervisor has published a slot and not withdrawn it.
+    pub(crate) fn has_report(&self, uid: Uid, facet: Facet) -> bool {
+        self.world.cluster.report(uid, facet).is_some()
     }
 
     /// Declares a system and waits until its disk is created.
     pub(crate) async fn create(&self) -> Uid {
         let uid = self.declare(name(), spec());
-        self.wait_for_status(uid, |status| status.observed == 1 && status.state == SystemState::Stopped).await;
+        self.wait_for_spec_and(uid, |status| status.state == SystemState::Stopped).await;
         uid
     }
 
@@ -207,10 +246,21 @@ impl Node {
         self.wait_for_status(uid, |status| status.state == state && status.job.is_none()).await
     }
 
+    /// Waits until the hypervisor has applied the current spec of the system.
+    pub(crate) async fn wait_for_spec(&self, uid: Uid) -> SystemStatus {
+        self.wait_for_spec_and(uid, |_status| true).await
+    }
+
+    /// Does the same, and waits until the status also meets a condition.
+    pub(crate) async fn wait_for_spec_and(&self, uid: Uid, wanted: impl Fn(&SystemStatus) -> bool) -> SystemStatus {
+        let version = self.system(uid).version;
+        self.wait_for_status(uid, |status| status.observed == version && wanted(status)).await
+    }
+
     /// Waits until the published status of the system meets a condition.
     pub(crate) async fn wait_for_status(&self, uid: Uid, wanted: impl Fn(&SystemStatus) -> bool) -> SystemStatus {
         let status = || -> Option<SystemStatus> {
-            let value = self.world.lock().statuses.get(&uid).cloned()?;
+            let value = self.world.cluster.report(uid, Facet::Status)?;
             Some(serde_json::from_value(value).expect("a status reads as one"))
         };
         self.wait_until("what is published of the system", || status().is_some_and(|status| wanted(&status))).await;
@@ -228,7 +278,9 @@ impl Node {
     }
 
     pub(crate) async fn wait_until(&self, what: &str, condition: impl Fn() -> bool) {
-        let look = async || condition().then_some(()).ok_or_else(|| format!("{:#?}", self.world.lock()));
+        let look = async || {
+            condition().then_some(()).ok_or_else(|| format!("{:#?}", (self.world.lock(), self.world.cluster.slots())))
+        };
         wait_for_async(what, LIMIT, look).await.expect("it comes true");
     }
 }

@@ -4,10 +4,11 @@ use acp_wire_api::{
     Empty,
     hypervisor::{DeleteSystem, GetNode, StartSystem, StopSystem},
 };
-use acp_wire_model::{Object, system::SystemState};
+use acp_wire_model::{Kind, system::SystemState};
 use serde_json::json;
 
 use crate::{
+    fakes::{HERE, THERE},
     leases::floating,
     node::{Node, deletion, name},
 };
@@ -16,15 +17,11 @@ use crate::{
 const QUESTIONS: usize = 10;
 
 /// Removes a system from the cluster database while the hypervisor is stopped, as if the node had joined another log.
-async fn lose(node: &mut Node) -> Object {
+async fn lose(node: &mut Node) {
     node.die().await;
-    let object = node.world.change(|state| {
-        let uid = *state.objects.iter().find(|(_uid, object)| object.name == "demo").expect("it is declared").0;
-        state.objects.remove(&uid).expect("it is declared")
-    });
+    node.world.cluster.delete(Kind::System, "demo");
     node.revive().await;
     node.wait("it is said", |node| node.reason().contains("missing in the cluster database")).await;
-    object
 }
 
 #[tokio::test]
@@ -49,9 +46,10 @@ async fn an_orphan_is_recognised_after_its_node_was_renamed() {
     let mut node = Node::start().await;
     let uid = node.create().await;
     node.act::<StartSystem>().await.expect("it starts");
-    let mut object = lose(&mut node).await;
-    object.spec["node"] = "renamed".into();
-    node.world.change(|state| drop(state.objects.insert(uid, object)));
+    let log = node.world.cluster.save();
+    lose(&mut node).await;
+    node.world.cluster.restore(log);
+    node.world.cluster.rename(Kind::Node, "test", "renamed");
     node.wait("it is known again", |node| node.reason().is_empty()).await;
     node.wait_for_state(uid, SystemState::Running).await;
     assert!(!node.world.was_called("RemoveUnit"));
@@ -61,11 +59,11 @@ async fn an_orphan_is_recognised_after_its_node_was_renamed() {
 #[tokio::test]
 async fn container_data_is_deleted_only_on_request() {
     let node = Node::start().await;
-    let disks = json!({"root": {"slot": 1, "pool": "default", "image": "base"}});
+    let disks = json!({"root": {"slot": 1, "pool": "default", "image": "app"}});
     let spec = json!({"type": "container", "node": "test", "cpus": 1, "memory_bytes": 64 << 20, "disks": disks});
     let uid = node.declare(name(), spec);
     node.wait_for_state(uid, SystemState::Stopped).await;
-    node.world.change(|state| drop(state.objects.remove(&uid)));
+    node.world.cluster.delete(Kind::System, "demo");
     node.wait("it is forgotten", |node| node.world.was_called("EraseUnit vmm@")).await;
     assert!(!node.world.was_called("EraseUnit container@"), "its unit has its files");
 }
@@ -88,17 +86,17 @@ async fn a_system_that_was_migrated_during_adoption_is_ended() {
     let uid = node.create().await;
     node.act::<StartSystem>().await.expect("it starts");
     node.die().await;
-    node.change(uid, |spec| spec["node"] = "there".into());
+    node.assign(uid, HERE, THERE);
     revive_before_the_framework(&mut node).await;
-    node.wait("it to end", |node| node.world.lock().units.is_empty() && !node.record(uid).exists()).await;
+    node.wait("it to end", |node| node.world.framework().units().is_empty() && !node.record(uid).exists()).await;
 }
 
 #[tokio::test]
 async fn a_floating_system_that_was_deleted_on_another_node_is_no_orphan() {
-    let mut node = Node::start().await;
+    let mut node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
     node.die().await;
-    node.world.change(|state| drop(state.objects.remove(&uid)));
+    node.world.cluster.delete(Kind::System, "demo");
     revive_before_the_framework(&mut node).await;
     node.wait("it to be forgotten", |node| !node.record(uid).exists()).await;
     assert_eq!(node.reason(), "");

@@ -5,15 +5,14 @@ use acp_wire_api::hypervisor::{PauseSystem, ResumeSystem, StartSystem, StopSyste
 use acp_wire_model::system::{ExitReason, PowerIntent, SystemState};
 use serde_json::json;
 
-use crate::node::{Node, name, spec};
+use crate::node::{Node, name, other_spec};
 
 /// Starts a system with this name and start order.
 async fn running(node: &Node, called: &str, order: u32) -> Uid {
-    let mut wanted = spec();
-    wanted["disks"]["root"]["volume"] = json!(format!("{called}-root"));
+    let mut wanted = other_spec(called);
     wanted["start_order"] = json!(order);
     let uid = node.declare(called.parse().expect("a name"), wanted);
-    node.wait_for_status(uid, |status| status.observed == 1).await;
+    node.wait_for_spec(uid).await;
     node.act_on::<StartSystem>(called).await.expect("it starts");
     uid
 }
@@ -22,7 +21,8 @@ async fn running(node: &Node, called: &str, order: u32) -> Uid {
 async fn guests_stop_and_start_with_their_node_in_order() {
     let mut node = Node::start().await;
     let (web, database) = (running(&node, "web", 60).await, running(&node, "database", 10).await);
-    node.world.change(|state| (state.guests_listen, state.is_ending) = (true, true));
+    node.world.change(|state| state.guests_listen = true);
+    node.world.framework().set_ending(true);
     for uid in [web, database] {
         let status = node.wait_for_state(uid, SystemState::Stopped).await;
         assert_eq!((status.intent, status.exit), (PowerIntent::On, Some(ExitReason::NodeStopped)));
@@ -36,10 +36,8 @@ async fn guests_stop_and_start_with_their_node_in_order() {
     assert!(refused.message.contains("its node is being stopped"), "{refused}");
 
     node.die().await;
-    let before = node.world.change(|state| {
-        state.is_ending = false;
-        state.spawned.len()
-    });
+    node.world.framework().set_ending(false);
+    let before = node.world.lock().spawned.len();
     node.revive().await;
     for uid in [web, database] {
         node.wait_for_state(uid, SystemState::Running).await;
@@ -57,7 +55,7 @@ async fn a_guest_that_ignores_the_shutdown_ends_with_its_node() {
     node.revive().await;
     let uid = node.create().await;
     node.act::<StartSystem>().await.expect("it starts");
-    node.world.change(|state| state.is_ending = true);
+    node.world.framework().set_ending(true);
     let status = node.wait_for_state(uid, SystemState::Stopped).await;
     assert_eq!((status.intent, status.exit), (PowerIntent::On, Some(ExitReason::NodeStopped)));
     assert!(node.world.was_called("Powerdown") && node.world.was_called("Quit"));
@@ -78,5 +76,5 @@ async fn the_log_records_who_started_or_stopped_a_system_and_its_exit() {
     let me = node.actor();
     let by_me = ["started", "paused", "resumed", "stopped", "started"].map(|text| format!("{me}: {} {text}", name()));
     let all = [&by_me[..], &[format!(": {} the guest powered off", name())]].concat();
-    node.wait("the log is told", |node| node.world.lock().notes == all).await;
+    node.wait("the log is told", |node| node.world.cluster.notes() == all).await;
 }

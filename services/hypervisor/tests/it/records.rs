@@ -1,20 +1,23 @@
 //! Tests of interrupted operations, which a new process continues or undoes from the record of the system.
 
 use acp_base::{Code, Uid};
-use acp_io_daemon::new_uid;
 use acp_wire_api::hypervisor::StartSystem;
 use acp_wire_model::{Kind, Object, system::SystemState};
 use serde_json::{Value, json};
 
-use crate::node::{Node, name, spec};
+use crate::{
+    fakes::{HERE, POOL, THERE},
+    node::{Node, other_spec, spec},
+};
 
 const VOLUME: &str = "default/demo-root";
 
-/// Writes the record of a system that comes to this node, for a `Move` of version 4.
-fn write_arrival(node: &Node, spec: &Value, power: &str, progress: &str) -> Uid {
-    let (uid, mut spec) = (new_uid(), spec.clone());
+/// Declares a system on the other node, and writes the record that this node keeps while the system comes here.
+fn write_arrival(node: &Node, mut spec: Value, power: &str, progress: &str) -> Uid {
     spec["node"] = "there".into();
-    let (made, comes) = (json!({ VOLUME: null }), json!({ "version": 4, "progress": progress }));
+    let Object { uid, version, .. } = node.world.cluster.declare(Kind::System, "comer", spec.clone());
+    let volume = format!("{POOL}/{}", spec["disks"]["root"]["volume"].as_str().expect("a name"));
+    let (made, comes) = (json!({ volume: null }), json!({ "version": version, "progress": progress }));
     let record = json!({ "uid": uid, "name": "comer", "spec": spec, "power": power, "made": made, "comes": comes });
     std::fs::write(node.record(uid), record.to_string()).expect("written");
     uid
@@ -25,13 +28,9 @@ async fn memory_is_reserved_for_an_incoming_guest() {
     let mut node = Node::start().await;
     node.create().await;
     node.die().await;
-    let mut large = spec();
+    let mut large = other_spec("comer");
     large["memory_bytes"] = json!(4_u64 << 40);
-    let uid = write_arrival(&node, &large, "on", "whole");
-    large["node"] = "there".into();
-    let (kind, name, version) = (Kind::System, "comer".to_owned(), 4);
-    let object = Object { kind, name, uid, version, spec: large, slots: Vec::new() };
-    node.world.change(|state| drop(state.objects.insert(uid, object)));
+    write_arrival(&node, large, "on", "whole");
     node.revive().await;
     node.wait_for_accelerator().await;
     let failure = node.begin::<StartSystem>().await.expect_err("all memory is reserved");
@@ -41,31 +40,25 @@ async fn memory_is_reserved_for_an_incoming_guest() {
 #[tokio::test]
 async fn received_data_is_used_or_deleted_according_to_the_log() {
     let cases = [
-        ("partial", Some("there"), false),
-        ("whole", Some("there"), false),
+        ("partial", Some(THERE), false),
+        ("whole", Some(THERE), false),
         // The system was deleted, or its node is lost. Then this is the only copy of its disk.
         ("whole", None, true),
-        ("whole", Some("test"), true),
-        ("taken", Some("test"), true),
+        ("whole", Some(HERE), true),
+        ("taken", Some(HERE), true),
     ];
     for (progress, home, has_disk) in cases {
         let mut node = Node::start().await;
         node.die().await;
-        let mut spec = spec();
-        let uid = write_arrival(&node, &spec, "off", progress);
-        node.world.change(|state| {
-            state.volumes.insert(VOLUME.to_owned());
-            state.left.insert(uid, 4);
-            if let Some(home) = home {
-                spec["node"] = home.into();
-                let object =
-                    Object { kind: Kind::System, name: name().to_string(), uid, version: 5, spec, slots: Vec::new() };
-                state.objects.insert(uid, object);
-            }
-        });
+        let uid = write_arrival(&node, spec(), "off", progress);
+        node.world.change(|state| state.volumes.insert(VOLUME.to_owned()));
+        match home {
+            Some(home) => node.assign(uid, THERE, home),
+            None => node.world.cluster.delete(Kind::System, "comer"),
+        }
         node.revive().await;
         let what = format!("{progress}, and the system is on {home:?}");
-        if home == Some("test") {
+        if home == Some(HERE) {
             node.wait_for_state(uid, SystemState::Stopped).await;
             node.wait(&what, |node| node.read_record(uid)["comes"].is_null()).await;
         } else {

@@ -8,8 +8,7 @@ use std::{
 
 use acp_core_netplan::bridge_link;
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_daemon::new_uid;
-use acp_wire_model::{Kind, Object};
+use acp_wire_model::Kind;
 use nix::{
     net::if_::if_nametoindex,
     sched::{CloneFlags, setns},
@@ -127,15 +126,14 @@ async fn served(node: &Node) -> Guest {
 fn declare_other(node: &Node, name: &str, address: &str) {
     let nics = json!({ "lan": { "slot": 1, "network": "lan", "mac": OTHER_MAC, "address": address } });
     let spec = json!({ "node": "test", "cpus": 1, "memory_bytes": 67_108_864, "nics": nics });
-    let (kind, name, uid) = (Kind::System, name.to_owned(), new_uid());
-    node.cluster.put(Object { kind, name, uid, version: 2, spec, slots: Vec::new() });
+    node.cluster.declare(Kind::System, name, spec);
 }
 
 #[test]
 fn a_guest_gets_what_its_spec_says() {
     on_node(|node| async move {
         let guest = served(&node).await;
-        declare(&node, "test");
+        declare(&node);
         let lease = guest.wait_lease(Option::is_some).await;
         assert_eq!(lease.as_deref(), Some("10.77.0.9/24 10.77.0.1 9.9.9.9 demo"));
     });
@@ -169,7 +167,7 @@ fn a_guest_gets_its_ipv6_address_and_hears_of_its_router() {
         node.framework.run_programs();
         let spec = json!({ "address": "10.77.0.1/24", "address6": "fd00:77::1/64" });
         node.create_with("lan", spec).await.expect("it comes up");
-        declare(&node, "test");
+        declare(&node);
         let guest = Guest::attached_to(&bridge_link(node.uid("lan")), MAC).await;
         let own: Ipv6Addr = "fd00:77::5054:ff:fe00:9".parse().expect("an address");
         let offered = || offered6(&guest.namespace(), [0x52, 0x54, 0, 0, 0, 9]);
@@ -185,10 +183,10 @@ fn a_guest_gets_its_ipv6_address_and_hears_of_its_router() {
 fn a_guest_that_is_no_longer_declared_gets_nothing() {
     on_node(|node| async move {
         let guest = served(&node).await;
-        declare(&node, "test");
+        declare(&node);
         guest.wait_lease(Option::is_some).await;
         node.framework.age_units();
-        node.cluster.remove(node.cluster.find(Kind::System, "demo").expect("it is declared").uid);
+        node.cluster.delete(Kind::System, "demo");
         guest.wait_lease(Option::is_none).await;
     });
 }
@@ -197,12 +195,12 @@ fn a_guest_that_is_no_longer_declared_gets_nothing() {
 fn an_address_goes_to_its_next_owner_at_once() {
     on_node(|node| async move {
         let guest = served(&node).await;
-        declare(&node, "test");
+        declare(&node);
         guest.wait_lease(Option::is_some).await;
         node.framework.age_units();
         let unit = || node.framework.unit(node.uid("lan")).map(|unit| unit.uid);
         let first = unit();
-        node.cluster.remove(node.cluster.find(Kind::System, "demo").expect("it is declared").uid);
+        node.cluster.delete(Kind::System, "demo");
         let look = async || seen(unit(), |now| now.is_some() && *now != first);
         wait_for_async("another DHCP server", LIMIT, look).await.expect("it is started");
         declare_other(&node, "heir", "10.77.0.9");
@@ -216,7 +214,7 @@ fn an_address_goes_to_its_next_owner_at_once() {
 fn guests_from_one_image_keep_their_leases() {
     on_node(|node| async move {
         let guest = served(&node).await;
-        declare(&node, "test");
+        declare(&node);
         declare_other(&node, "twin", "10.77.0.10");
         let twin = Guest::attached_to(&bridge_link(node.uid("lan")), OTHER_MAC).await;
         let (client, _twins) = (guest.keep_lease().await, twin.keep_lease().await);

@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 
 use crate::harness::{LIMIT, Node, on_node, run};
 
-const FIREWALL: Uid = Uid::from_u128(0xf1);
 /// TCP port on which each guest answers.
 const PORT: &str = "80";
 
@@ -94,18 +93,13 @@ fn declare(node: &Node, uid: Uid, last: u8, network: &str, firewall: Option<&str
     let (mac, address) = (format!("52:54:00:00:00:{last:02x}"), format!("10.{subnet}.0.{last}"));
     let nic = json!({ "slot": 1, "network": network, "mac": mac, "address": address, "firewall": firewall });
     let spec = json!({ "node": "test", "nics": { network: nic } });
-    let name = format!("guest{last}");
-    // Each change of a spec needs a new version to be noticed.
-    let version = node.cluster.find(Kind::System, &name).map_or(1, |before| before.version + 1);
-    node.cluster.put(Object { kind: Kind::System, name, uid, version, spec, slots: Vec::new() });
+    node.cluster.declare_as(uid, Kind::System, &format!("guest{last}"), spec);
 }
 
 /// Declares the rules and waits until they are active.
-async fn rules(node: &Node, version: u64, rules: Value) -> FirewallStatus {
-    let spec = json!({ "rules": rules });
-    let name = "web".to_owned();
-    node.cluster.put(Object { kind: Kind::Firewall, name, uid: FIREWALL, version, spec, slots: Vec::new() });
-    let status = || node.cluster.slot::<FirewallStatus>(FIREWALL, Facet::Status);
+async fn rules(node: &Node, rules: Value) -> FirewallStatus {
+    let Object { uid, version, .. } = node.cluster.declare(Kind::Firewall, "web", json!({ "rules": rules }));
+    let status = || node.report::<FirewallStatus>(uid, Facet::Status);
     let is_done = |status: &Option<FirewallStatus>| status.as_ref().is_some_and(|status| status.observed == version);
     wait_for_async("the rules", LIMIT, async || seen(status(), is_done)).await.expect("they hold").expect("it is said")
 }
@@ -121,7 +115,7 @@ fn rules_hold_in_both_directions_and_families() {
             .await
             .expect("it comes up");
         }
-        let status = rules(&node, 1, json!({})).await;
+        let status = rules(&node, json!({})).await;
         let inside = Guest::start(&node, 9, "dmz", Some("web")).await;
         let neighbour = Guest::start(&node, 8, "dmz", None).await;
         let outside = Guest::start(&node, 7, "lan", None).await;
@@ -137,22 +131,13 @@ fn rules_hold_in_both_directions_and_families() {
 
         rules(
             &node,
-            2,
             json!({ "http": { "protocol": "tcp", "port": 80 }, "site": { "action": "drop", "peer": "fd00::/16" } }),
         )
         .await;
         assert_eq!(enters().await, [true, false], "the rule with a peer says more");
-        rules(&node, 3, json!({ "friends": { "peer": "friends" }, "no": { "direction": "out", "action": "drop", "peer": "10.77.0.0/24" } })).await;
+        node.cluster.declare(Kind::Firewall, "friends", json!({}));
+        rules(&node, json!({ "friends": { "peer": "friends" }, "no": { "direction": "out", "action": "drop", "peer": "10.77.0.0/24" } })).await;
         assert_eq!((enters().await, leaves().await), ([false; 2], [false, true]));
-        let friends = Object {
-            kind: Kind::Firewall,
-            name: "friends".to_owned(),
-            uid: Uid::from_u128(0xf2),
-            version: 1,
-            spec: json!({}),
-            slots: Vec::new(),
-        };
-        node.cluster.put(friends);
         declare(&node, Uid::from_u128(0x107), 7, "lan", Some("friends"));
         let look = async || if enters().await == [true; 2] { Ok(()) } else { Err("it is shut out") };
         wait_for_async("a friend to be let in", LIMIT, look).await.expect("it is one now");
@@ -163,7 +148,7 @@ fn rules_hold_in_both_directions_and_families() {
 fn a_guest_whose_firewall_cannot_be_set_gets_no_link() {
     on_node(|mut node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
-        rules(&node, 1, json!({})).await;
+        rules(&node, json!({})).await;
         node.stop().await;
         let nft = node.directory.path().join("nft");
         std::fs::write(&nft, "#!/bin/sh\n[ -e \"$0.mended\" ] || [ \"$*\" != '-j -f -' ] || exit 1\nexec nft \"$@\"\n")

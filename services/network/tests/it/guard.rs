@@ -5,7 +5,7 @@ use std::{net::Ipv6Addr, os::fd::OwnedFd};
 use acp_base::Uid;
 use acp_core_netplan::{Mac, bridge_mac};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_wire_model::{Kind, Object, prefix::Prefix};
+use acp_wire_model::{Kind, prefix::Prefix};
 use serde_json::json;
 
 use crate::harness::{LIMIT, Node, on_node, run};
@@ -25,8 +25,7 @@ const HEADER_LEN: usize = 10;
 fn declare(node: &Node, uid: Uid, name: &str, last: u8, is_trusted: bool) {
     let nic = |slot: u8, last: u8| json!({ "slot": slot, "network": "lan", "mac": format!("52:54:00:00:00:{last:02x}"), "address": format!("10.77.0.{last}"), "trusted": is_trusted });
     let spec = json!({ "node": "test", "nics": { "lan": nic(1, last), "second": nic(2, last + SECOND) } });
-    let version = 1 + u64::from(is_trusted);
-    node.cluster.put(Object { kind: Kind::System, name: name.to_owned(), uid, version, spec, slots: Vec::new() });
+    node.cluster.declare_as(uid, Kind::System, name, spec);
 }
 
 /// Returns a broadcast frame.

@@ -11,9 +11,10 @@ use std::{
 
 use acp_base::{Failure, Uid};
 use acp_core_netplan::bridge_link;
+use acp_dev_nodes::ClusterStandIn;
 use acp_dev_wait::{seen, wait_for_async};
 use acp_io_client::Client;
-use acp_io_daemon::{Context, Daemon, NodeFile, new_uid};
+use acp_io_daemon::{Context, Daemon, NodeFile, Tasks};
 use acp_io_netlink::{Link, Netlink};
 use acp_network::{Config, Network};
 use acp_wire_api::network as api;
@@ -24,9 +25,10 @@ use acp_wire_model::{
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use nix::sched::{CloneFlags, unshare};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::peers::{FakeCluster, FakeFramework, HERE};
+use crate::peers::{Framework, HERE};
 
 /// Time limit for every condition on a busy machine. Most are fulfilled within milliseconds.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
@@ -35,10 +37,11 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 pub(crate) struct Node {
     pub(crate) directory: tempfile::TempDir,
     pub(crate) client: Client,
-    pub(crate) cluster: FakeCluster,
-    pub(crate) framework: FakeFramework,
+    pub(crate) cluster: ClusterStandIn,
+    pub(crate) framework: Framework,
     pub(crate) netlink: Netlink,
     metrics: PrometheusHandle,
+    tasks: Tasks,
     daemon: Option<Context>,
 }
 
@@ -70,11 +73,12 @@ impl Node {
         // dnsmasq runs as another user and reads files in this directory.
         std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).expect("our own directory");
         let client = Client::new(directory.path());
-        let cluster = FakeCluster::start(directory.path());
-        let framework = FakeFramework::start(directory.path());
+        let cluster = ClusterStandIn::start(directory.path(), Network::NOUN);
+        let framework = Framework::start(directory.path());
         let (netlink, driver) = Netlink::open().expect("a netlink socket");
-        cluster.tasks().spawn("test-netlink", driver.run());
-        Self { directory, client, cluster, framework, netlink, metrics, daemon: None }
+        let tasks = Tasks::default();
+        tasks.spawn("test-netlink", driver.run());
+        Self { directory, client, cluster, framework, netlink, metrics, tasks, daemon: None }
     }
 
     /// Starts the daemon.
@@ -87,7 +91,7 @@ impl Node {
         let nft = nft.map_or_else(|| "nft".to_owned(), |own| own.display().to_string());
         let config = Config { nft, reconcile_interval_ms: 500, name_servers: Some(vec![[9, 9, 9, 9].into()]) };
         let running = context.clone();
-        self.cluster.tasks().spawn("test-daemon", async move {
+        self.tasks.spawn("test-daemon", async move {
             Network::run(config, running).await.expect("the daemon ends only when it is told to");
         });
         self.daemon = Some(context);
@@ -107,9 +111,7 @@ impl Node {
 
     /// Does the same with a complete spec.
     pub(crate) async fn create_with(&self, name: &str, spec: Value) -> Result<(), String> {
-        let uid = new_uid();
-        let version = 7;
-        self.cluster.put(Object { kind: Kind::Network, name: name.into(), uid, version, spec, slots: vec![] });
+        let Object { uid, version, .. } = self.cluster.declare(Kind::Network, name, spec);
         let is_done = |status: &NetworkStatus| status.observed == version;
         let look = async || seen(self.status(uid), |status| status.as_ref().is_some_and(is_done));
         let status = wait_for_async("the network to be done", LIMIT, look).await.expect("it says so");
@@ -120,7 +122,7 @@ impl Node {
     /// Deletes a network and waits until everything of it is gone.
     pub(crate) async fn delete(&self, name: &str) {
         let uid = self.uid(name);
-        self.cluster.remove(uid);
+        self.cluster.delete(Kind::Network, name);
         let left = async || (self.framework.unit(uid), self.link(&bridge_link(uid)).await, self.status(uid));
         let gone = async || seen(left().await, |left| *left == (None, None, None));
         wait_for_async("the end of the network", LIMIT, gone).await.expect("it goes");
@@ -148,12 +150,17 @@ impl Node {
         self.links().await.into_iter().find(|link| link.name == name)
     }
 
+    /// Returns a report that the daemon has published and not withdrawn.
+    pub(crate) fn report<T: DeserializeOwned>(&self, uid: Uid, facet: Facet) -> Option<T> {
+        Some(serde_json::from_value(self.cluster.report(uid, facet)?).expect("slots are of their type"))
+    }
+
     pub(crate) fn status(&self, network: Uid) -> Option<NetworkStatus> {
-        self.cluster.slot(network, Facet::Status)
+        self.report(network, Facet::Status)
     }
 
     pub(crate) fn stats(&self, uid: Uid) -> Option<NetworkStats> {
-        self.cluster.slot(uid, Facet::Stats)
+        self.report(uid, Facet::Stats)
     }
 
     /// Waits until a network is up.
@@ -165,7 +172,7 @@ impl Node {
 
     /// Returns the id of a declared network.
     pub(crate) fn uid(&self, name: &str) -> Uid {
-        self.cluster.find(Kind::Network, name).expect("it is declared").uid
+        self.cluster.object(Kind::Network, name).uid
     }
 }
 

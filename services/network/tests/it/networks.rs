@@ -7,7 +7,7 @@ use acp_core_netplan::{Alias, bridge_link};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_io_netlink::{Kind as LinkKind, Link};
 use acp_wire_model::{
-    Kind, Object,
+    Kind,
     network::{NetworkState, NetworkStats, NetworkStatus},
     unit::UnitState,
 };
@@ -19,12 +19,6 @@ use crate::{
 };
 
 const UID: Uid = Uid::from_u128(0x42);
-
-/// Declares a network without waiting for it.
-fn declare(node: &Node, uid: Uid, name: &str, address: &str) {
-    let spec = json!({ "address": address });
-    node.cluster.put(Object { kind: Kind::Network, name: name.to_owned(), uid, version: 1, spec, slots: Vec::new() });
-}
 
 /// Waits until a link exists and fulfils a condition.
 async fn wait_link(node: &Node, name: &str, is_wanted: impl Fn(&Link) -> bool) {
@@ -75,7 +69,7 @@ fn a_second_life_changes_nothing() {
         let before = node.links().await.into_iter().map(|link| (link.index, link.name, link.alias)).collect::<Vec<_>>();
         let changes = node.changes();
         assert!(changes.len() >= 2, "{changes:?}");
-        node.cluster.forget_slots();
+        node.cluster.forget_reports();
         node.start();
         node.wait_up(uid).await;
         let after = node.links().await.into_iter().map(|link| (link.index, link.name, link.alias)).collect::<Vec<_>>();
@@ -115,7 +109,7 @@ fn a_foreign_link_of_our_name_is_reported_and_left_alone() {
         let name = bridge_link(UID);
         ip(&["link", "add", &name, "type", "bridge"]);
         let before = node.link(&name).await;
-        declare(&node, UID, "lan", "10.77.0.1/24");
+        node.cluster.declare_as(UID, Kind::Network, "lan", json!({ "address": "10.77.0.1/24" }));
         let status = wait_status(&node, UID, Option::is_some).await.expect("it is reported");
         assert_eq!(status.state, NetworkState::Degraded);
         assert!(status.reason.contains(&format!("ip link delete {name}")), "{}", status.reason);
@@ -174,10 +168,8 @@ fn a_changed_network_is_done_when_it_is_as_its_spec_says() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         let uid = node.uid("lan");
-        let mut changed = node.cluster.find(Kind::Network, "lan").expect("declared");
-        (changed.version, changed.spec) = (9, json!({ "address": "10.79.0.1/24" }));
-        node.cluster.put(changed);
-        wait_status(&node, uid, |status| status.as_ref().is_some_and(|status| status.observed == 9)).await;
+        let version = node.cluster.declare(Kind::Network, "lan", json!({ "address": "10.79.0.1/24" })).version;
+        wait_status(&node, uid, |status| status.as_ref().is_some_and(|status| status.observed == version)).await;
         let bridge = node.link(&bridge_link(uid)).await.expect("its bridge is there");
         assert_eq!(bridge.addresses, [(Ipv4Addr::new(10, 79, 0, 1), 24)]);
         let unit = node.framework.unit(uid).expect("it has a DHCP server");
@@ -221,7 +213,7 @@ fn units_and_bridges_of_networks_that_ended_unseen_are_removed() {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         let uid = node.uid("lan");
         node.stop().await;
-        node.cluster.remove(uid);
+        node.cluster.delete(Kind::Network, "lan");
         node.start();
         let left = async || (node.framework.unit(uid), node.link(&bridge_link(uid)).await);
         let gone = async || seen(left().await, |left| *left == (None, None));

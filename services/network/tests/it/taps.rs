@@ -7,20 +7,23 @@ use acp_io_netlink::{Kind as LinkKind, Link};
 use acp_wire_model::{
     Kind, Object,
     network::{NetworkStats, TapStatus},
+    object::Facet,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::harness::{LIMIT, Node, on_node};
 
 const SYSTEM: Uid = Uid::from_u128(0x77);
 const MAC: &str = "52:54:00:00:00:09";
 
-/// Declares a system with one network interface.
-pub(crate) fn declare(node: &Node, pinned_to: &str) {
+/// Returns the spec of a system with one network interface.
+fn spec(pinned_to: &str) -> Value {
     let nics = json!({ "lan": { "slot": 1, "network": "lan", "mac": MAC, "address": "10.77.0.9" } });
-    let spec = json!({ "node": pinned_to, "cpus": 1, "memory_bytes": 67_108_864, "nics": nics });
-    let name = "demo".to_owned();
-    node.cluster.put(Object { kind: Kind::System, name, uid: SYSTEM, version: 1, spec, slots: Vec::new() });
+    json!({ "node": pinned_to, "cpus": 1, "memory_bytes": 67_108_864, "nics": nics })
+}
+
+pub(crate) fn declare(node: &Node) {
+    node.cluster.declare_as(SYSTEM, Kind::System, "demo", spec("test"));
 }
 
 async fn network(node: &Node) -> u32 {
@@ -38,7 +41,7 @@ async fn wait_tap(node: &Node) -> Vec<TapStatus> {
 fn a_tap_is_attached_counted_and_gone_with_its_descriptor() {
     on_node(|node| async move {
         let bridge = network(&node).await;
-        declare(&node, "test");
+        declare(&node);
         let (reply, tap) = node.open_tap(SYSTEM, "lan").await.expect("a tap");
         assert_eq!((Some(&reply.link), reply.mac.as_str(), reply.mtu), (tap_link(SYSTEM, 0).as_ref(), MAC, 1500));
         let link = node.link(&reply.link).await.expect("it is there");
@@ -64,7 +67,7 @@ fn a_tap_is_attached_counted_and_gone_with_its_descriptor() {
 fn a_tap_held_by_a_process_on_its_way_out_is_waited_for() {
     on_node(|node| async move {
         network(&node).await;
-        declare(&node, "test");
+        declare(&node);
         let (_reply, first) = node.open_tap(SYSTEM, "lan").await.expect("a tap");
         let release = async {
             assert_eq!(wait_tap(&node).await.len(), 1);
@@ -79,7 +82,7 @@ fn a_tap_held_by_a_process_on_its_way_out_is_waited_for() {
 fn a_system_that_is_heard_of_only_now_gets_its_tap() {
     on_node(|node| async move {
         network(&node).await;
-        let (opened, ()) = tokio::join!(node.open_tap(SYSTEM, "lan"), async { declare(&node, "test") });
+        let (opened, ()) = tokio::join!(node.open_tap(SYSTEM, "lan"), async { declare(&node) });
         let (reply, _tap) = opened.expect("it is waited for");
         assert!(node.link(&reply.link).await.is_some_and(|link| link.master.is_some()));
     });
@@ -89,7 +92,7 @@ fn a_system_that_is_heard_of_only_now_gets_its_tap() {
 fn taps_survive_a_restart_and_follow_a_bridge_that_was_made_anew() {
     on_node(|mut node| async move {
         network(&node).await;
-        declare(&node, "test");
+        declare(&node);
         let (reply, _tap) = node.open_tap(SYSTEM, "lan").await.expect("a tap");
         let before = node.link(&reply.link).await.expect("it is there");
         node.stop().await;
@@ -107,22 +110,15 @@ fn taps_survive_a_restart_and_follow_a_bridge_that_was_made_anew() {
 
 /// Reports the state of the declared system.
 fn report(node: &Node, state: &str) {
-    let nics = json!({ "lan": { "slot": 1, "network": "lan", "mac": MAC, "address": "10.77.0.9" } });
-    let spec = json!({ "node": "test", "cpus": 1, "memory_bytes": 67_108_864, "nics": nics });
     let data = json!({ "state": state, "intent": "on", "node": "test", "since_ms": 1 });
-    let facet = acp_wire_model::object::Facet::Status;
-    let reporter = "hypervisor@test".to_owned();
-    let slot = acp_wire_model::object::Slot { reporter, facet, incarnation: 1, sequence: 1, age_ms: 0, data };
-    let object =
-        Object { kind: Kind::System, name: "demo".to_owned(), uid: SYSTEM, version: 1, spec, slots: vec![slot] };
-    node.cluster.put(object);
+    node.cluster.publish_as("hypervisor@test", (Kind::System, "demo", SYSTEM), Facet::Status, data);
 }
 
 #[test]
 fn a_tap_that_somebody_removed_is_told_while_its_system_runs() {
     on_node(|node| async move {
         network(&node).await;
-        declare(&node, "test");
+        declare(&node);
         let (reply, tap) = node.open_tap(SYSTEM, "lan").await.expect("a tap");
         report(&node, "running");
         wait_tap(&node).await;
@@ -141,13 +137,18 @@ fn what_the_specs_do_not_name_gets_no_tap() {
     on_node(|node| async move {
         let unknown = node.open_tap(SYSTEM, "lan").await.expect_err("there is no such system");
         assert_eq!(unknown.code, Code::NotFound);
-        declare(&node, "test");
+        // The database rejects a system without its network, and sends no systems of other nodes.
+        let inject = |pinned_to: &str| {
+            let (kind, name, spec) = (Kind::System, "demo".to_owned(), spec(pinned_to));
+            node.cluster.inject(Object { kind, name, uid: SYSTEM, version: 1, spec, slots: Vec::new() });
+        };
+        inject("test");
         let lost = node.open_tap(SYSTEM, "lan").await.expect_err("there is no such network");
         assert!(lost.message.contains("the network of interface lan"), "{lost}");
         network(&node).await;
         let beyond = node.open_tap(SYSTEM, "dmz").await.expect_err("it has one NIC");
         assert!(beyond.message.contains("has no network interface dmz"), "{beyond}");
-        declare(&node, "elsewhere");
+        inject("elsewhere");
         // The daemon receives the declaration a moment later.
         let code = async || node.open_tap(SYSTEM, "lan").await.err().map(|failure| failure.code);
         let is_refused = |code: &Option<Code>| *code == Some(Code::FailedPrecondition);
@@ -162,7 +163,7 @@ fn what_the_specs_do_not_name_gets_no_tap() {
 fn a_foreign_link_with_the_name_of_a_tap_is_left_alone() {
     on_node(|node| async move {
         network(&node).await;
-        declare(&node, "test");
+        declare(&node);
         let name = tap_link(SYSTEM, 0).expect("it has few NICs");
         crate::harness::ip(&["tuntap", "add", "dev", &name, "mode", "tap"]);
         let before = node.link(&name).await.expect("it is there").index;

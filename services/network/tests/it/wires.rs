@@ -11,7 +11,7 @@ use acp_core_netplan::{TUNNEL_LINK, bond_link, bridge_link, overlay_link, patch_
 use acp_dev_wait::{seen, wait_for, wait_for_async};
 use acp_io_netlink::Link;
 use acp_wire_model::{
-    Kind, Object, Slot,
+    Kind,
     network::{NetworkStatus, UplinkState},
     object::Facet,
 };
@@ -30,8 +30,7 @@ const KEY: &str = "sdFLwsQkobbZj3DFeyRGdwg/XzeGBsUeGtV5AqdbT1w=";
 
 /// Declares a network and waits until it is applied.
 async fn declare(node: &Node, uid: Uid, name: &str, spec: Value) -> NetworkStatus {
-    let version = node.cluster.find(Kind::Network, name).map_or(7, |before| before.version + 1);
-    node.cluster.put(Object { kind: Kind::Network, name: name.to_owned(), uid, version, spec, slots: Vec::new() });
+    let version = node.cluster.declare_as(uid, Kind::Network, name, spec).version;
     let is_done = |status: &Option<NetworkStatus>| status.as_ref().is_some_and(|status| status.observed == version);
     let status = wait_for_async("the network to be done", LIMIT, async || seen(node.status(uid), is_done)).await;
     status.expect("it says so").expect("it is there")
@@ -143,9 +142,8 @@ fn a_node_that_gets_another_name_keeps_its_wires() {
         ip(&["link", "add", "eth7", "type", "veth", "peer", "name", "port7"]);
         ip(&["link", "set", "port7", "up"]);
         for name in ["test", "west"] {
-            let (kind, spec, name) = (Kind::Node, json!({}), name.to_owned());
-            let at = json!({ "uplink": "eth6", "at": { &name: { "uplink": "eth7" } } });
-            node.cluster.put(Object { kind, name, uid: HERE, version: 1, spec, slots: Vec::new() });
+            node.cluster.rename(Kind::Node, "test", name);
+            let at = json!({ "uplink": "eth6", "at": { name: { "uplink": "eth7" } } });
             let status = declare(&node, WIRE, "wire", at).await;
             assert_eq!((status.uplink, status.reason.as_str()), (Some(UplinkState::Attached), ""));
         }
@@ -219,13 +217,8 @@ fn what_is_to_be_encrypted_leaves_by_the_tunnel_or_not_at_all() {
     on_node(|node| async move {
         let far = Uid::from_u128(0x62);
         let _agent = FakeAgent::start(node.directory.path(), &[(HERE, "192.0.2.1:9932"), (far, "192.0.2.2:9932")]);
-        for (uid, name) in [(HERE, "test"), (far, "far")] {
-            let data = json!({ "tunnel_key": KEY });
-            let reporter = format!("network@{name}");
-            let slot = Slot { reporter, facet: Facet::Stats, incarnation: 1, sequence: 1, age_ms: 0, data };
-            let (name, spec) = (name.to_owned(), json!({}));
-            node.cluster.put(Object { kind: Kind::Node, name, uid, version: 1, spec, slots: vec![slot] });
-        }
+        node.cluster.declare_as(far, Kind::Node, "far", json!({}));
+        node.cluster.publish_as("network@far", (Kind::Node, "far", far), Facet::Stats, json!({ "tunnel_key": KEY }));
         let status = declare(&node, SPAN, "span", json!({ "vni": 7, "address": "10.64.0.1/18" })).await;
         if !has("wireguard") {
             assert!(status.reason.contains("acpctl network set span --encrypt=no"), "{status:?}");

@@ -12,7 +12,8 @@ use std::{
     },
 };
 
-use acp_base::{ByteSize, Code, Failure, Name, Uid};
+use acp_base::{ByteSize, Code, Failure, Uid};
+use acp_dev_nodes::{ClusterStandIn, name};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_io_client::ServiceClient;
 use acp_io_daemon::{Context, Daemon};
@@ -26,29 +27,24 @@ use tempfile::TempDir;
 
 use crate::{
     download,
-    fakes::{Cluster, Framework, Statuses},
+    fakes::{Framework, Statuses},
     rig::{LIMIT, make_image, run},
 };
 
 pub(crate) struct Node {
     directory: TempDir,
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: ClusterStandIn,
     framework: Framework,
     storage: Context,
-    _peers: Vec<Context>,
-}
-
-fn name(text: &str) -> Name {
-    text.parse().expect("a name")
 }
 
 impl Node {
     pub(crate) fn start() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (cluster, one) = Cluster::start(directory.path());
+        let cluster = ClusterStandIn::start(directory.path(), Storage::NOUN);
         let framework = Framework::start(directory.path());
         let storage = start_storage(&directory);
-        Self { directory, cluster, framework, storage, _peers: vec![one] }
+        Self { directory, cluster, framework, storage }
     }
 
     /// Starts a node with a pool `default` that is ready.
@@ -74,7 +70,7 @@ impl Node {
     }
 
     fn uid(&self, pool: &str) -> Uid {
-        self.cluster.object(Kind::Pool, pool).expect("declared").uid
+        self.cluster.object(Kind::Pool, pool).uid
     }
 
     /// Declares a pool and waits until the daemon has scanned it. Returns the reason if it cannot be used.
@@ -144,7 +140,7 @@ impl Node {
 
     /// Waits until the published statuses of a kind satisfy the condition, and returns them.
     async fn wait_statuses(&self, kind: Kind, is_wanted: impl Fn(&Statuses) -> bool) -> Statuses {
-        let look = async || seen(self.cluster.statuses(kind), &is_wanted);
+        let look = async || seen(self.statuses(kind), &is_wanted);
         wait_for_async(&format!("every {kind} as published"), LIMIT, look).await.expect("it comes to be as wanted")
     }
 
@@ -195,13 +191,12 @@ async fn a_renamed_pool_keeps_its_content() {
     assert_eq!(node.framework.spawned(node.uid("default-test")), 1, "its worker goes on");
     node.create_pool("default", None).await.expect("the name is free");
     assert!(file.exists() && !node.pool_file("volumes/a.qcow2").exists(), "each has a directory of its own");
-    let lies_at = |node: &str, path: &str| serde_json::json!({ "at": { node: { "source": path } } });
     let there = node.directory.path().join("there").display().to_string();
-    node.cluster.declare(Kind::Pool, "fast", lies_at("test", &there));
+    node.cluster.declare(Kind::Pool, "fast", serde_json::json!({ "at": { "test": { "source": there } } }));
     node.pool_state("fast", "ready").await;
-    node.cluster.rename_node("renamed");
-    node.cluster.change(Kind::Pool, "fast", |pool| (pool.version, pool.spec) = (2, lies_at("renamed", &there)));
-    let pools = node.wait_statuses(Kind::Pool, |pools| pools["fast"]["observed"] == 2).await;
+    node.cluster.rename(Kind::Node, "test", "renamed");
+    let version = node.cluster.object(Kind::Pool, "fast").version;
+    let pools = node.wait_statuses(Kind::Pool, |pools| pools["fast"]["observed"] == version).await;
     assert_eq!(pools["fast"]["path"], there.as_str(), "its node has another name, too");
 }
 
@@ -272,7 +267,7 @@ async fn an_image_is_imported_used_and_deleted() {
     let job = node.import("debian", None).await.expect("started");
     let job = node.end_of(job).await;
     assert_eq!((job.state, job.verb.as_str()), (JobState::Succeeded, "image-import"));
-    let image = node.cluster.object(Kind::Image, "debian").expect("declared");
+    let image = node.cluster.object(Kind::Image, "debian");
     assert_eq!((&image.spec["format"], &image.spec["virtual_size_bytes"]), (&"qcow2".into(), &(4 << 20).into()));
     let is_present = |statuses: &Statuses| statuses.get("debian").is_some_and(|status| status["present"] == true);
     node.wait_statuses(Kind::Image, is_present).await;
@@ -281,7 +276,14 @@ async fn an_image_is_imported_used_and_deleted() {
     let used = node.delete_image("debian").await.expect_err("used");
     assert_eq!(used.message, "the image debian is the base of default/disk: delete it first");
     node.delete_volume("disk", false).await.expect("deleted");
-    node.cluster.fall_behind();
+    // The deletion is a repetition: the first one was committed, but its answer was lost.
+    let cluster = node.cluster.clone();
+    node.cluster.intercept(move |label| {
+        if label == "Delete" {
+            cluster.delete(Kind::Image, "debian");
+        }
+        std::future::ready(Ok(()))
+    });
     node.delete_image("debian").await.expect("deleted, also if an earlier call has done half of it");
     assert_eq!(node.cluster.names(Kind::Image), Vec::<String>::new());
     assert_eq!(fs::read_dir(node.pool_file("images")).expect("readable").count(), 0);
@@ -317,7 +319,7 @@ async fn an_image_of_the_catalogue_is_found_by_its_name_and_opened_for_a_drive()
     let job = node.import_fds("house", None, Vec::new()).await.expect("started");
     let job = node.end_of(job).await;
     assert_eq!(job.state, JobState::Succeeded, "{job:?}");
-    let spec = node.cluster.object(Kind::Image, "house").expect("declared").spec;
+    let spec = node.cluster.object(Kind::Image, "house").spec;
     assert_eq!((&spec["format"], &spec["template"]["cpus"]), (&"iso".into(), &2.into()));
     assert_eq!(spec["source"], format!("{at}/house-2.iso"), "the newest of them");
     let request = api::ImageRequest { name: name("house") };
@@ -335,9 +337,7 @@ async fn the_file_of_a_deleted_image_is_removed_as_soon_as_possible() {
     assert_eq!(node.end_of(job).await.state, JobState::Succeeded);
     node.wait_statuses(Kind::Image, |statuses| statuses.contains_key("debian")).await;
     // Another node deletes the last copy that it knows.
-    let uid = node.cluster.object(Kind::Image, "debian").expect("declared").uid;
-    let delete = acp_wire_api::cluster::DeleteRequest { kind: Kind::Image, uid };
-    node.storage.client.service("cluster").call::<acp_wire_api::cluster::Delete>(delete).await.expect("deleted");
+    node.cluster.delete(Kind::Image, "debian");
     make_image(&file);
     // An interrupted deletion leaves this record if the worker was not running.
     fs::write(&plan, "default").expect("written");
@@ -402,7 +402,7 @@ async fn a_hung_worker_fails_its_pool_and_is_replaced() {
     // The caller gave up before the daemon's own deadline. This alone requests a scan of the pool.
     let reason = node.pool_state("default", "failed").await;
     assert!(reason.starts_with("its worker did not answer within 1 s"), "{reason}");
-    assert_eq!(node.cluster.statuses(Kind::Pool)["other"]["state"], "ready");
+    assert_eq!(node.statuses(Kind::Pool)["other"]["state"], "ready");
     node.pool_state("default", "ready").await;
     assert_eq!(node.framework.spawned(node.uid("default")), 2);
     assert_eq!(node.framework.spawned(node.uid("other")), 1);
@@ -432,7 +432,7 @@ async fn an_interrupted_download_is_resumed() {
     drop(hold);
     let job = node.end_of(id).await;
     assert_eq!(job.state, JobState::Succeeded, "{job:?}");
-    assert!(node.cluster.object(Kind::Image, "far").is_some());
+    assert!(node.cluster.find(Kind::Image, "far").is_some());
     assert_eq!(fs::read_dir(node.pool_file("staging")).expect("readable").count(), 0);
     assert_eq!(fs::read_dir(node.pool_file("images")).expect("readable").count(), 1);
 }
@@ -451,7 +451,7 @@ async fn an_interrupted_import_from_a_descriptor_is_undone() {
     drop(writer);
     node.wait_staged(0).await;
     assert_eq!(fs::read_dir(node.pool_file("images")).expect("readable").count(), 0);
-    assert!(node.cluster.object(Kind::Image, "near").is_none());
+    assert!(node.cluster.find(Kind::Image, "near").is_none());
 }
 
 #[tokio::test]
@@ -474,12 +474,13 @@ async fn a_restarted_daemon_finds_everything_again() {
     assert_eq!(node.create_volume("a", None).await.expect("found").size_bytes, ByteSize::mib(8));
     node.pool_state("default", "ready").await;
     assert_eq!(node.framework.spawned(node.uid("default")), 1, "the worker went on");
-    assert_eq!(node.cluster.statuses(Kind::Volume).len(), 1);
+    assert_eq!(node.statuses(Kind::Volume).len(), 1);
 }
 
 #[tokio::test]
 async fn a_removed_pool_is_forgotten() {
     let node = Node::with_pool().await;
+    node.cluster.declare(Kind::Node, "elsewhere", serde_json::json!({}));
     let spec = serde_json::json!({ "nodes": ["elsewhere"] });
     node.cluster.declare(Kind::Pool, "far", spec);
     node.create_volume("a", None).await.expect("made");
@@ -487,9 +488,7 @@ async fn a_removed_pool_is_forgotten() {
         api::OpenVolumeRequest { pool: name("far"), volume: name("a"), is_coming: false, made_for: None, owner: None };
     let failure = node.client().call_fds::<api::OpenVolume>(far, Vec::new()).await.expect_err("another node's");
     assert_eq!(failure.message, "there is no pool far on node test; to create it: acpctl pool create far");
-    let uid = node.cluster.object(Kind::Pool, "default").expect("declared").uid;
-    let delete = acp_wire_api::cluster::DeleteRequest { kind: Kind::Pool, uid };
-    node.storage.client.service("cluster").call::<acp_wire_api::cluster::Delete>(delete).await.expect("deleted");
+    node.cluster.delete(Kind::Pool, "default");
     node.wait_statuses(Kind::Pool, Statuses::is_empty).await;
     node.wait_statuses(Kind::Volume, Statuses::is_empty).await;
     assert_eq!(node.create_volume("a", None).await.expect_err("no pool").code, Code::NotFound);

@@ -8,7 +8,7 @@ use acp_wire_api::{
     storage::{DeleteSnapshot, DeleteSnapshotRequest, FreezeVolume, FreezeVolumeRequest},
     worker as api,
 };
-use acp_wire_model::{Kind, Slot, image::DiskFormat, job::SYSTEM_MOVE, object::Facet, snapshot::Label};
+use acp_wire_model::{Kind, image::DiskFormat, job::SYSTEM_MOVE, object::Facet, snapshot::Label};
 use nix::{
     fcntl::{FcntlArg, fcntl},
     libc,
@@ -348,12 +348,12 @@ pub(crate) async fn node_with_snapshot() -> Node {
         until_ms: None,
     };
     node.client().call_fds::<FreezeVolume>(request, Vec::new()).await.expect("frozen");
-    node.cluster.declare(Kind::System, "web", spec("default"));
+    node.cluster.declare(Kind::System, "web", spec("default", "a"));
     node
 }
 
-fn spec(pool: &str) -> Value {
-    let disks = json!({ "root": { "pool": pool, "volume": "a" } });
+fn spec(pool: &str, volume: &str) -> Value {
+    let disks = json!({ "root": { "pool": pool, "volume": volume } });
     json!({ "node": "test", "cpus": 1, "memory_bytes": 64 << 20, "disks": disks })
 }
 
@@ -366,24 +366,20 @@ pub(crate) async fn delete_snapshot(node: &Node) -> Result<(), Failure> {
 #[tokio::test]
 async fn a_snapshot_stays_while_its_system_moves_to_another_node() {
     let node = node_with_snapshot().await;
-    let report = |kind: Kind, name: &str, data: Value| {
-        let (reporter, facet) = ("hypervisor@test".to_owned(), Facet::Status);
-        let slot = Slot { reporter, facet, incarnation: 1, sequence: 1, age_ms: 0, data };
-        node.cluster.change(kind, name, |object| object.slots = vec![slot]);
-    };
-    let job = node.cluster.declare(Kind::Job, "move", json!({}));
+    let report = |object, data| node.cluster.publish_as("hypervisor@test", object, Facet::Status, data);
+    let (web, job) = ((Kind::System, "web", node.cluster.object(Kind::System, "web").uid), Uid::from_u128(7));
     let (verb, owner) = (SYSTEM_MOVE, "hypervisor");
     let moving = json!({
         "id": job, "verb": verb, "owner": owner, "object_kind": "system", "object_name": "web", "state": "running",
         "started_ms": 1,
     });
-    report(Kind::Job, "move", moving);
+    report((Kind::Job, "move", job), moving);
     let status =
         |job: Option<Uid>| json!({ "state": "running", "intent": "on", "node": "test", "since_ms": 1, "job": job });
-    report(Kind::System, "web", status(Some(job)));
+    report(web, status(Some(job)));
     let refused = delete_snapshot(&node).await.expect_err("it would be back on the other node");
     assert!(refused.message.ends_with(&format!("acpctl job cancel {job}")), "{refused}");
-    report(Kind::System, "web", status(None));
+    report(web, status(None));
     delete_snapshot(&node).await.expect("it is deleted");
 }
 
@@ -392,10 +388,10 @@ async fn a_pool_that_cannot_be_used_keeps_only_snapshots_that_may_have_a_part_th
     let node = node_with_snapshot().await;
     node.cluster.declare(Kind::Pool, "lost", json!({ "source": "/dev/null/pool" }));
     node.pool_state("lost", "failed").await;
-    node.cluster.change(Kind::System, "web", |web| web.spec = spec("lost"));
+    node.cluster.declare(Kind::System, "web", spec("lost", "b"));
     let refused = delete_snapshot(&node).await.expect_err("a part of it may be there");
     assert!(refused.message.starts_with("the pool lost cannot be used"), "{refused}");
-    node.cluster.change(Kind::System, "web", |web| web.spec = spec("default"));
+    node.cluster.declare(Kind::System, "web", spec("default", "a"));
     delete_snapshot(&node).await.expect("the other pool has nothing to do with it");
 }
 

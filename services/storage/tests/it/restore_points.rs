@@ -343,7 +343,7 @@ async fn a_restore_point_is_a_base_a_snapshot_or_both() {
         let request = SetBaseRequest { system, base_for: Uid::from_u128(5), restore_point };
         node.client().call::<SetBase>(request).await
     };
-    let snapshots = || node.cluster.statuses(Kind::Snapshot).into_keys().collect::<Vec<_>>();
+    let snapshots = || node.statuses(Kind::Snapshot).into_keys().collect::<Vec<_>>();
     assert_eq!(list().await, [Label::for_test("one")]);
     base(Some(Uid::from_u128(9))).await.expect_err("there is no such restore point");
     base(Some(restore_point)).await.expect("it is the base");

@@ -157,6 +157,7 @@ async fn a_disconnected_node_keeps_the_disks_of_unknown_systems() {
     node.cluster.declare(Kind::Pool, "default", json!({ "source": directory.path(), "shared": true }));
     node.pool_state("default", "ready").await;
     node.create_volume("a", None).await.expect("made");
+    node.cluster.declare(Kind::Node, "elsewhere", json!({}));
     node.cluster.cut_off();
     let disks = json!({ "root": { "pool": "default", "volume": "a" } });
     let spec = json!({ "node": "elsewhere", "cpus": 1, "memory_bytes": 64 << 20, "disks": disks });

@@ -64,7 +64,7 @@ async fn programs_give_messages_and_dashboards_show_the_newest() {
     world.declare("probe", json!({"run": "exit 64", "gives": "heat"}));
     let is_given_up = |said: &Value| said["reason"].to_string().contains("it is not run again");
     let status = world.until("probe", Facet::Status, is_given_up).await;
-    assert_eq!(status["observed"], 4, "the fourth entry of the log changed it: {status}");
+    assert_eq!(status["observed"], 5, "the fifth entry of the log changed it: {status}");
     world.stop().await;
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 /// Hardware of one machine.
 #[derive(Debug, Default)]
-pub(crate) struct Plugged {
+pub(crate) struct Devices {
     pub(crate) seen: Hardware,
     /// Copies of disks and memory. They are ready immediately.
     pub(crate) progress: Progress,
@@ -18,8 +18,8 @@ pub(crate) struct Plugged {
 }
 
 /// Reads the hardware from the arguments of QEMU.
-pub(crate) fn of(arguments: &[String]) -> Plugged {
-    let mut plugged = Plugged::default();
+pub(crate) fn of(arguments: &[String]) -> Devices {
+    let mut plugged = Devices::default();
     for pair in arguments.windows(2) {
         let options: Value =
             pair[1].split(',').filter_map(|part| part.split_once('=')).map(|(k, v)| (k, json!(v))).collect();
@@ -35,7 +35,7 @@ pub(crate) fn of(arguments: &[String]) -> Plugged {
     plugged
 }
 
-impl Plugged {
+impl Devices {
     /// Applies a QMP command to the hardware.
     pub(crate) fn carry_out(&mut self, command: &Command) {
         let text = |key: &str| command.arguments[key].as_str().unwrap_or_default().to_owned();

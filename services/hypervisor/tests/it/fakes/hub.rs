@@ -9,6 +9,7 @@ use std::{
 
 use acp_base::{Failure, Mutex, Uid};
 use acp_core_lease::{Fact, Renewal, Sessions, Timing};
+use acp_dev_nodes::ClusterStandIn;
 use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Router, boot_now};
 use acp_wire_api::{
@@ -21,12 +22,12 @@ use tokio::{io::copy_bidirectional, net::UnixStream};
 use super::{World, target};
 
 /// ID of the tested node.
-pub(crate) const HERE: Uid = Uid::from_u128(101);
+pub(crate) const HERE: Uid = ClusterStandIn::NODE;
 
 /// ID of another node.
 pub(crate) const THERE: Uid = Uid::from_u128(102);
 
-type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+type CopyTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(crate) fn router(world: &World) -> Router {
     let mut router = Router::new();
@@ -46,12 +47,12 @@ pub(crate) fn agent(directory: &Path) -> Router {
 async fn open(
     there: PathBuf,
     request: OpenRequest,
-) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> Serving), Failure> {
+) -> Result<(OpenReply, impl FnOnce(UpgradedStream) -> CopyTask), Failure> {
     let is_there = request.node.is_some_and(|node| node.as_str() == target::NODE || node.as_str() == THERE.to_string());
     let socket = there.join(request.service).with_extension("sock");
     let node = if is_there { target::NODE } else { "test" };
     let reply = OpenReply { node: node.to_owned(), here: !is_there, hops: Vec::new() };
-    let serve = move |mut near: UpgradedStream| -> Serving {
+    let serve = move |mut near: UpgradedStream| -> CopyTask {
         Box::pin(async move {
             if is_there {
                 let mut far = UnixStream::connect(socket).await.expect("the other node has this service");

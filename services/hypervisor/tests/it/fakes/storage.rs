@@ -1,6 +1,6 @@
 //! Fake of `acp.storage`: volumes are names in a set.
 
-use acp_base::{ByteSize, Code, Failure};
+use acp_base::{ByteSize, Code, Failure, Name};
 use acp_io_daemon::Router;
 use acp_wire_api::{
     Empty,
@@ -10,15 +10,22 @@ use acp_wire_api::{
         FreezeVolume, KeepLayer, Layer, Merge, OpenImage, OpenVolume, OpenVolumeReply, VolumeReply,
     },
 };
-use acp_wire_model::image::DiskFormat;
+use acp_wire_model::{Kind, image::DiskFormat};
 
 use super::World;
+
+impl World {
+    /// Returns `POOL/VOLUME` with the name of the pool. The hypervisor refers to pools by their IDs.
+    fn volume(&self, pool: &Name, volume: &Name) -> String {
+        format!("{}/{volume}", self.cluster.object(Kind::Pool, pool.as_str()).name)
+    }
+}
 
 pub(crate) fn router(world: &World) -> Router {
     let mut router = Router::new();
     let mut routes = router.with(world);
     routes.once::<CreateVolume, _>(|world, call| async move {
-        let name = format!("{}/{}", call.request.pool, call.request.volume);
+        let name = world.volume(&call.request.pool, &call.request.volume);
         world.called::<CreateVolume>(&name).await?;
         world.change(|state| {
             state.owners.insert(name.clone(), call.request.system);
@@ -28,14 +35,14 @@ pub(crate) fn router(world: &World) -> Router {
         Ok(VolumeReply { format: DiskFormat::Qcow2, size_bytes })
     });
     routes.once::<ExpandVolume, _>(|world, call| async move {
-        let name = format!("{}/{}", call.request.pool, call.request.volume);
+        let name = world.volume(&call.request.pool, &call.request.volume);
         world.called::<ExpandVolume>(&name).await?;
         Ok(VolumeReply { format: DiskFormat::Qcow2, size_bytes: call.request.size_bytes })
     });
     router.once::<FetchImage, _, _>(|_call| std::future::ready(Ok(StartedJob::default())));
     let mut routes = router.with(world);
     routes.once::<DeleteVolume, _>(|world, call| async move {
-        let name = format!("{}/{}", call.request.pool, call.request.volume);
+        let name = world.volume(&call.request.pool, &call.request.volume);
         world.called::<DeleteVolume>(&name).await?;
         let was_there = match call.request.only_check {
             true => world.lock().volumes.contains(&name),
@@ -45,7 +52,7 @@ pub(crate) fn router(world: &World) -> Router {
     });
     routes.once_fds::<FreezeVolume, _>(|world, call| async move {
         let back = call.request.back_to.map(|snapshot| format!(" to {snapshot}")).unwrap_or_default();
-        world.called::<FreezeVolume>(&format!("{}/{}{back}", call.request.pool, call.request.volume)).await?;
+        world.called::<FreezeVolume>(&(world.volume(&call.request.pool, &call.request.volume) + &back)).await?;
         // Running guests get the new top layer and the previous one.
         let open = || std::fs::File::open("/dev/null").expect("it is always there").into();
         let fds = if call.request.is_running { vec![open(), open()] } else { Vec::new() };
@@ -77,7 +84,7 @@ pub(crate) fn router(world: &World) -> Router {
     });
     let mut routes = router.with(world);
     routes.once_fds::<OpenVolume, _>(|world, call| async move {
-        let name = format!("{}/{}", call.request.pool, call.request.volume);
+        let name = world.volume(&call.request.pool, &call.request.volume);
         world.called::<OpenVolume>(&name).await?;
         if !world.lock().volumes.contains(&name) {
             return Err(Failure::not_found(format!("there is no volume {name}")));

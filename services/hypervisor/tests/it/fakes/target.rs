@@ -9,6 +9,7 @@ use acp_wire_api::{
     Empty,
     hypervisor::{CarryPart, KeepSystem, Part, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},
 };
+use acp_wire_model::Kind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::World;
@@ -16,7 +17,7 @@ use super::World;
 /// Name of the node.
 pub(crate) const NODE: &str = "there";
 
-type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Transfer = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(crate) fn router(world: &World) -> Router {
     let mut router = Router::new();
@@ -39,23 +40,24 @@ async fn receive(
         return Ok(reply);
     }
     sink.send(reply.clone()).await?;
-    let mut changes = world.changed.subscribe();
+    let (mut changes, mut entries) = (world.changed.subscribe(), world.cluster.changes());
     while !is_here(&world, request.system) {
         if world.lock().has_lost {
             return Err(Failure::unavailable("its QEMU has ended"));
         }
-        changes.changed().await.expect("the world exists as long as its fakes");
+        let changed = tokio::select! { changed = changes.changed() => changed, changed = entries.changed() => changed };
+        changed.expect("the world exists as long as its fakes");
     }
     Ok(reply)
 }
 
 fn is_here(world: &World, system: Uid) -> bool {
-    world.lock().objects.get(&system).is_some_and(|object| object.spec["node"] == NODE)
+    world.cluster.find(Kind::System, &system.to_string()).is_some_and(|object| object.spec["node"] == NODE)
 }
 
-async fn carry(world: World, part: Part) -> Result<(Empty, impl FnOnce(UpgradedStream) -> Serving), Failure> {
+async fn carry(world: World, part: Part) -> Result<(Empty, impl FnOnce(UpgradedStream) -> Transfer), Failure> {
     world.called::<CarryPart>("").await?;
-    let serve = move |mut stream: UpgradedStream| -> Serving {
+    let serve = move |mut stream: UpgradedStream| -> Transfer {
         Box::pin(async move {
             let mut arrived = Vec::new();
             if stream.read_to_end(&mut arrived).await.is_ok() && part == Part::Settings {
