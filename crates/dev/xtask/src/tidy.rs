@@ -5,6 +5,7 @@ mod code;
 mod docs;
 mod files;
 mod services;
+mod words;
 
 use anyhow::{Result, bail};
 
@@ -22,6 +23,7 @@ pub(crate) fn check() -> Result<String> {
     findings.extend(files::check(&files, &workspace()));
     findings.extend(docs::check(&files));
     findings.extend(services::check(&files));
+    findings.extend(words::check(&files));
     findings.extend(mutants::findings()?);
     if !findings.is_empty() {
         findings.sort();
