@@ -71,6 +71,15 @@ def life_of_a_system(page):
     expect(page.get_by_role("heading", name="Running")).to_be_visible(timeout=BOOT_MS)
 
 
+def simulation(page):
+    """The effects of a node's failure, on the overview and on the page of the nodes."""
+    home = spec("daily")["node"]
+    at(page, f"/?lose={home}")
+    expect(page.get_by_role("region", name=f"If {home} fails")).to_contain_text("daily")
+    at(page, "/nodes?show=lose any")
+    expect(page.get_by_role("listitem").filter(has_text=f"Lose {home}")).to_contain_text("down until the node is back")
+
+
 def screen(page):
     """Keys and a password for the login on the screen."""
     at(page, "/systems/daily?console=screen")
@@ -143,6 +152,7 @@ def phone(page):
 with browsers(node["net"]) as (chromium,):
     with Tab(chromium, run=node["run"], viewport={"width": 1440, "height": 900}, permissions=["clipboard-read", "clipboard-write"]) as page:
         life_of_a_system(page)
+        simulation(page)
         screen(page)
         objects(page)
         care(page)

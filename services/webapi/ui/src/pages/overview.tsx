@@ -5,7 +5,7 @@ import { cancelJob, unpark } from "../actions";
 import { useAt } from "../at";
 import { useLink, useMembers, useNow, useQuorum, useThings } from "../api/live";
 import { nodeOf, type Member, type Thing } from "../api/shapes";
-import { fates } from "../failure";
+import { fates, type Going } from "../failure";
 import { jobTitle } from "../jobs";
 import { Bar, Head, Meter, Waiting } from "../parts/bits";
 import { Do } from "../parts/do";
@@ -61,7 +61,7 @@ export function OverviewPage() {
           </Guard>
         </div>
         <div>
-          <Guard part="Capacity">{at === undefined && <Capacity members={members} />}</Guard>
+          <Guard part="Capacity">{at === undefined && <Capacity members={members} lost={failure.lost} goes={failure.outcome?.goes} />}</Guard>
           <Guard part="The simulation">{at === undefined && <FailureList failure={failure} />}</Guard>
           <Guard part="The list of jobs">{at === undefined && <Running />}</Guard>
           <Guard part="Recent activity">
@@ -146,7 +146,8 @@ function SystemsByNode({ systems, members, failure: { lost, outcome, point } }: 
   );
 }
 
-function Capacity({ members }: { members: Member[] }) {
+/** `lost`: the node whose failure is simulated. Its memory is left out. */
+function Capacity({ members, lost, goes }: { members: Member[]; lost?: string; goes?: Going[] }) {
   const { of } = useNow();
   const online = new Set(members.filter((one) => memberLook(one).glyph === "runs").map((one) => one.uid));
   const nodes = (of.node ?? []).filter((node) => online.has(node.uid) && node.places[0]);
@@ -163,12 +164,22 @@ function Capacity({ members }: { members: Member[] }) {
   return (
     <section>
       <Head title="Capacity" more={nodes.length > 1 && (promised < left ? "memory is sufficient if one node fails" : <span className="warn">memory is insufficient if one node fails</span>)} />
-      {!!memory && <Meter name="Memory allocated" value={sizeOf(promised, memory)} part={promised / memory} mark={nodes.length > 1 ? left / memory : undefined} />}
+      {lost && <CapacityWithout lost={lost} nodes={nodes.filter((node) => node.name !== lost)} goes={goes} />}
+      {!lost && !!memory && <Meter name="Memory allocated" value={sizeOf(promised, memory)} part={promised / memory} mark={nodes.length > 1 ? left / memory : undefined} />}
       {!!cpus && <Meter name="CPU usage" value={`${Math.round((busy / cpus) * 100)}% of ${cpus}`} part={busy / cpus} />}
       {!!capacity && <Meter name="Storage used" value={sizeOf(written, capacity)} part={written / capacity} />}
-      {nodes.length > 1 && <p className="s3 small">The mark shows the memory that is left if the largest node fails.</p>}
+      {nodes.length > 1 && <p className="s3 small">{lost ? "The memory includes the systems that would restart on other nodes." : "The mark shows the memory that is left if the largest node fails."}</p>}
     </section>
   );
+}
+
+/** The memory of the remaining nodes, including the systems that would restart on them. */
+function CapacityWithout({ lost, nodes, goes = [] }: { lost: string; nodes: Thing[]; goes?: Going[] }) {
+  const restarted = new Set(goes.map(({ system }) => system));
+  const added = (useNow().of.system ?? []).reduce((sum, { name, spec }) => sum + (restarted.has(name) ? spec.memory_bytes : 0), 0);
+  const memory = nodes.reduce((sum, node) => sum + (node.places[0]!.status.memory_bytes ?? 0), 0);
+  const allocated = nodes.reduce((sum, node) => sum + (node.stats.memory_committed_bytes ?? 0), added);
+  return <Meter name={`Memory allocated without ${lost}`} value={sizeOf(allocated, memory)} part={memory ? allocated / memory : 1} look="busy" />;
 }
 
 function Running() {

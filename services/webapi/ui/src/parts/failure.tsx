@@ -3,7 +3,6 @@
 import { useQuery } from "@tanstack/react-query";
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef, useState } from "react";
-import { link } from "../api/link";
 import { useHeard, useMembers, useQuorum } from "../api/live";
 import { inWords } from "../api/problem";
 import { downOf, outcomeOf, votersWithout, type Outcome } from "../failure";
@@ -12,7 +11,7 @@ import { listed, some, upper } from "../words";
 import { Head, Waiting } from "./bits";
 import { isInDialog, isTyping } from "./do";
 import { Glyph } from "./glyph";
-import { spread } from "./places";
+import { simulate, spread } from "./places";
 
 const AGAIN_MS = 60_000;
 const REASONS_MAX = 5;
@@ -40,7 +39,7 @@ export function useFailure(enabled: boolean): Failure {
   const isHeld = useRef(false);
   const { data: outcomes, error } = useQuery({
     queryKey: ["what-if", "lose any"],
-    queryFn: async () => (await link.call<{ outcomes: Outcome[] }>("POST", "/v1/what-if", { change: "lose any" })).body.outcomes,
+    queryFn: () => simulate("lose any"),
     enabled: isOn,
     refetchInterval: AGAIN_MS,
     retry: false,

@@ -7,7 +7,7 @@ import { declare } from "../actions";
 import { link } from "../api/link";
 import { useAsked } from "../api/live";
 import { inWords } from "../api/problem";
-import type { Thing } from "../api/shapes";
+import type { List, Thing } from "../api/shapes";
 import type { Going, Outcome } from "../failure";
 import { listed, some, span, upper } from "../words";
 import { ask, AskButton, type Question } from "./ask";
@@ -93,12 +93,15 @@ export function spread(goes: Going[]): string {
   return listed([...counts].sort((a, b) => b[1] - a[1]).map(([node, count]) => `${node} +${count}`), 6);
 }
 
+/** Simulates a change, written as for `acpctl what-if`. */
+export const simulate = async (change: string): Promise<Outcome[]> => (await link.call<List<Outcome>>("POST", "/v1/what-if", { change })).body.items;
+
 /** `change`: as `acpctl what-if` takes it. */
 export function WhatIf({ change, set }: { change: string; set: (change: string) => void }) {
   const [typed, setTyped] = useState(change);
   const { data, error, isLoading } = useQuery({
     queryKey: ["what-if", change],
-    queryFn: async () => (await link.call<{ outcomes: Outcome[] }>("POST", "/v1/what-if", { change })).body.outcomes,
+    queryFn: () => simulate(change),
     enabled: !!change,
     retry: false,
   });
@@ -149,10 +152,10 @@ function Result({ outcome: { change, goes, stays } }: { outcome: Outcome }) {
     homeless > 0 && `${some(homeless, "system does", "systems do")} not fit anywhere`,
   ].filter(Boolean);
   return (
-    <li className="row top-aligned plan-line">
+    <li className="row plan-line outcome">
       <Glyph shape={homeless ? "warn" : waiting ? "stopped" : "runs"} title={homeless ? "some systems do not fit" : waiting ? "some systems are down" : "all systems run"} />
       <span>
-        <b>{upper(change)}</b> <span className="s2">{words.length ? `${words.join(". ")}.` : "Nothing changes."}</span>
+        <b>{upper(change)}:</b> <span className="s2">{words.length ? `${words.join(". ")}.` : "Nothing changes."}</span>
         {reasons.slice(0, REASONS_MAX).map(({ systems, why }) => (
           <small key={why} className="s2 small">
             {listed(systems, NAMED_MAX)}: {why}
