@@ -1,6 +1,6 @@
 //! The grammar of filters: `state=running,failed memory>=1GiB node!=n2 web-*`. All conditions have to match, and one value of each.
 //!
-//! It is that of `--where`, with one difference: a bare word without a star matches any part of a name, an address, an image or a tag.
+//! It is that of `--where`, with one difference: a bare word without a star matches any part of a name, an address, an image, a tag or a description.
 
 import { readSize } from "./words";
 
@@ -47,7 +47,7 @@ function pattern(values: string[]): (value: string) => boolean {
 }
 
 /** Fields that a bare word is looked for in. */
-const SEARCHED = ["name", "address", "image", "tag"];
+const SEARCHED = ["name", "address", "image", "tag", "description"];
 
 function contains(parts: string[], fields: Fields): boolean {
   return SEARCHED.some((field) => {

@@ -18,7 +18,7 @@ import { SystemsPage } from "./pages/systems";
 export interface Search {
   at?: number;
   where?: string;
-  group?: "node" | "flat";
+  group?: "node" | "tag" | "flat";
   /** `screens`: the systems as tiles with their screens. */
   view?: "screens";
   show?: string;
@@ -48,7 +48,7 @@ function read(search: Record<string, unknown>): Search {
   return {
     at: Number.isInteger(at) && at > 0 ? at : undefined,
     where: text(search.where),
-    group: search.group === "flat" ? "flat" : undefined,
+    group: search.group === "flat" || search.group === "tag" ? search.group : undefined,
     view: search.view === "screens" ? "screens" : undefined,
     show: text(search.show),
     sort: text(search.sort),

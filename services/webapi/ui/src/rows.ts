@@ -10,9 +10,15 @@ export interface Group {
   all: number;
   shown: Thing[];
 }
-/** `isGone`: it is not in the list any more, and keeps its place until the pointer has left. */
-export type Row = Group | { system: Thing; isGone?: boolean };
-export const rowKey = (row: Row): string => ("group" in row ? `group ${row.group}` : row.system.uid);
+export type Grouping = "node" | "tag" | "flat";
+/** The group of systems without tags. No tag has this name, since tags contain no spaces. */
+export const UNTAGGED = "No tags";
+/**
+ * `isGone`: it is not in the list any more, and keeps its place until the pointer has left. `tag`: the row's group, since a system is listed under
+ * each of its tags.
+ */
+export type Row = Group | { system: Thing; tag?: string; isGone?: boolean };
+export const rowKey = (row: Row): string => ("group" in row ? `group ${row.group}` : row.tag ? `${row.system.uid} ${row.tag}` : row.system.uid);
 
 export const addressOf = (system: Thing): string | undefined => named(system.spec.nics).find((nic) => nic.address)?.address;
 const inOrder = (address = ""): string => address.replace(/\d+/g, (digits) => digits.padStart(3, "0"));
@@ -48,12 +54,25 @@ export function nextSort(sort: string | undefined, column: string): string | und
   return sort === first ? then : sort === then ? undefined : first;
 }
 
-export function rowsOf(shown: Thing[], all: Thing[], isGrouped: boolean, sort?: string): Row[] {
-  const toRows = (systems: Thing[]): Row[] => sortedBy(systems, sort).map((system) => ({ system }));
-  if (!isGrouped) return toRows(shown);
-  const totals = Map.groupBy(all, nodeOf);
-  const groups = [...Map.groupBy(shown, nodeOf)].sort(([a], [b]) => a.localeCompare(b, "en", { numeric: true }));
-  return groups.flatMap(([group, systems]) => [{ group, all: totals.get(group)!.length, shown: systems }, ...toRows(systems)]);
+function byTag(systems: Thing[]): Map<string, Thing[]> {
+  const groups = new Map<string, Thing[]>();
+  for (const system of systems) {
+    const tags = tagWords(system);
+    for (const tag of tags.length ? tags : [UNTAGGED]) {
+      if (!groups.has(tag)) groups.set(tag, []);
+      groups.get(tag)!.push(system);
+    }
+  }
+  return groups;
+}
+
+export function rowsOf(shown: Thing[], all: Thing[], grouping: Grouping, sort?: string): Row[] {
+  const toRows = (systems: Thing[], tag?: string): Row[] => sortedBy(systems, sort).map((system) => ({ system, tag }));
+  if (grouping === "flat") return toRows(shown);
+  const grouped = (systems: Thing[]) => (grouping === "tag" ? byTag(systems) : Map.groupBy(systems, nodeOf));
+  const totals = grouped(all);
+  const groups = [...grouped(shown)].sort(([a], [b]) => Number(a === UNTAGGED) - Number(b === UNTAGGED) || a.localeCompare(b, "en", { numeric: true }));
+  return groups.flatMap(([group, systems]) => [{ group, all: totals.get(group)!.length, shown: systems }, ...toRows(systems, grouping === "tag" ? group : undefined)]);
 }
 
 /** The items of `before` at their places, as they are now. What is not in the list any more is marked, and what is new waits. */

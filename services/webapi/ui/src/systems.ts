@@ -5,7 +5,7 @@ import type { Condition, Fields } from "./filter";
 import { systemLook } from "./states";
 import { notesOf, tagWords } from "./tags";
 
-export const FIELDS = ["name", "state", "node", "memory", "cpus", "cpu", "image", "pool", "network", "firewall", "address", "autostart", "floating", "tag"];
+export const FIELDS = ["name", "state", "node", "memory", "cpus", "cpu", "image", "pool", "network", "firewall", "address", "autostart", "floating", "tag", "description"];
 
 /** The fields that these conditions can use: if one has another field, the tags of all systems as well. */
 export function fieldNames(systems: Thing[], conditions: Condition[]): string[] {
@@ -27,7 +27,7 @@ export function fieldsOf(system: Thing, silent: ReadonlySet<string>): Fields {
 
 function read(system: Thing, word: string): Fields {
   const { spec, stats } = system;
-  const { tags } = notesOf(system);
+  const { tags, description } = notesOf(system);
   const values = Object.entries(tags).flatMap(([name, value]) => [[`tag.${name}`, value], ...(FIELDS.includes(name) ? [] : [[name, value]])]);
   const all = (parts: Json, field: string): string[] => [...new Set<string>(named(parts).map((one) => one[field]).filter(Boolean))];
   // Parts are looked through only if somebody asks for them: there may be 20,000 systems.
@@ -36,6 +36,7 @@ function read(system: Thing, word: string): Fields {
     // A tag is found by its name, and as it is shown.
     tag: [...new Set([...Object.keys(tags), ...tagWords(system)])],
     name: system.name,
+    description: description || undefined,
     state: word === system.state ? word : [word, system.state],
     node: nodeOf(system),
     memory: spec.memory_bytes,

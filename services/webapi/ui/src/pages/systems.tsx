@@ -38,10 +38,9 @@ export function SystemsPage() {
   const silent = useMemo(() => silentNodes(members), [members]);
   const set = useCallback((change: Partial<Search>) => void navigate({ to: ".", search: (now: Search) => ({ ...now, ...change }), replace: true }), [navigate]);
 
-  const { where = "", show, group, sort, view, wall } = search;
+  const { where = "", show, group = "node", sort, view, wall } = search;
   const isWall = view === "screens";
-  const look = (next: string) => set({ view: next === "screens" ? "screens" : undefined, group: next === "flat" ? "flat" : undefined, show: undefined });
-  const isFlat = group === "flat";
+  const look = (next: string) => set({ view: next === "screens" ? "screens" : undefined, group: next === "flat" || next === "tag" ? next : undefined, show: undefined });
   const conditions = useMemo(() => parse(where), [where]);
   const fields = useCallback(() => systems.map((system) => fieldsOf(system, silent)), [systems, silent]);
   const fault = wrong(conditions, fieldNames(systems, conditions));
@@ -49,7 +48,7 @@ export function SystemsPage() {
     if (fault || !conditions.length) return fault ? [] : systems;
     return systems.filter((system) => matches(conditions, fieldsOf(system, silent)));
   }, [systems, silent, conditions, fault]);
-  const rows = useMemo(() => rowsOf(shown, systems, !isFlat, sort), [shown, systems, isFlat, sort]);
+  const rows = useMemo(() => rowsOf(shown, systems, group, sort), [shown, systems, group, sort]);
   // Bulk actions apply to visible rows only. What a filter hides leaves the selection, unless the filter is still being typed.
   const chosen = useMemo(() => shown.filter((one) => selected.has(one.uid)), [shown, selected]);
   const visible = useRef(chosen);
@@ -76,16 +75,17 @@ export function SystemsPage() {
       <h1 className="hidden">Systems</h1>
       {!wall && <div className="row" style={{ gap: 12, marginBottom: isWall ? 12 : 4 }}>
         <FilterField value={where} change={(next) => set({ where: next || undefined })} fields={fields} all={systems.length} fault={fault} shown={shown.length} />
-        {isWall && <span className="s2 optional">Problems first. Visible screens are updated every 5 s.</span>}
+        {isWall && <span className="s2 optional">Problems first, updated every 5 s</span>}
         {isWall && <TileSize />}
         <span className="optional">
           <SegmentedControl
             aria-label="View"
-            value={view ?? group ?? "node"}
+            value={view ?? group}
             onChange={look}
             data={[
               { value: "flat", label: "List" },
               { value: "node", label: "By node" },
+              { value: "tag", label: "By tag" },
               { value: "screens", label: "Screens" },
             ]}
           />
@@ -118,7 +118,7 @@ export function SystemsPage() {
         <SystemTable
           rows={rows}
           isWhole={ready}
-          isFlat={isFlat}
+          grouping={group}
           where={where}
           sort={sort}
           sortBy={(next) => set({ sort: next })}

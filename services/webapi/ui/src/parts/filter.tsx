@@ -58,7 +58,7 @@ export function FilterField({ value, change, fields, all, shown, fault }: Props)
         onFocus={() => setOpen(true)}
         onBlur={() => setOpen(false)}
         onKeyDown={key}
-        placeholder="Name, or state=running node!=n2 memory>=1GiB"
+        placeholder="Name, or tag=prod state=running"
         aria-label="Filter"
         role="combobox"
         aria-expanded={options.length > 0}

@@ -15,6 +15,7 @@ import { Do, useObstacle } from "./do";
 import { Parts } from "./hardware";
 import { copies } from "./snapshots";
 import { Lines, Undo, useStory } from "./story";
+import { Tags } from "./tags";
 
 const asked = (action: actions.Action, danger = false): Question => ({ title: action.label, about: action.ask?.about, make: () => action, danger });
 
@@ -49,7 +50,7 @@ function deletion(system: Thing): Question {
     about: (
       <>
         {isOff(system) ? "Deletes" : "Powers off and deletes"} <b>{name}</b>
-        {disks.length ? ` and ${some(disks.length, "disk")} with ${size(whole)}` : ""}. There is no backup.
+        {disks.length ? ` and ${some(disks.length, "disk")} with ${size(whole)}` : ""}. This cannot be undone.
       </>
     ),
     fields: { typed: { label: `Type ${name} to confirm` } },
@@ -135,6 +136,7 @@ export function SystemPanel({ system, silent }: { system: Thing; silent: Readonl
       <p className="s2">
         <Sentence system={system} silent={silent} />
       </p>
+      <Tags thing={system} />
       {system.reason && <p className="warn small wrapped"><Said text={upper(system.reason)} /></p>}
       <div className="row wrap">
         {system.state === "running" && (

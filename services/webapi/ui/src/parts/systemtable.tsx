@@ -5,10 +5,11 @@ import { useVirtualizer } from "@tanstack/react-virtual";
 import { useCallback, useEffect, useMemo, useRef } from "react";
 import { useIsPhone } from "../api/live";
 import { nodeOf, type Thing } from "../api/shapes";
-import { addressOf, nextSort, rowKey, type Group, type Row } from "../rows";
+import { addressOf, nextSort, rowKey, type Group, type Grouping, type Row } from "../rows";
 import { systemLook, type Look } from "../states";
+import { notesOf } from "../tags";
 import { size, some } from "../words";
-import { Bar, Tick } from "./bits";
+import { Bar, NodeLink, Tick } from "./bits";
 import { isInDialog, isTyping } from "./do";
 import { Glyph } from "./glyph";
 import { useStill } from "./still";
@@ -25,8 +26,7 @@ interface Props {
   rows: Row[];
   /** Until all systems are loaded, rows cannot be clicked: others will appear between them. */
   isWhole: boolean;
-  /** Without groups, each row names its node. */
-  isFlat: boolean;
+  grouping: Grouping;
   /** The filter: its change is shown at once. */
   where: string;
   sort: string | undefined;
@@ -39,8 +39,10 @@ interface Props {
   open: (name: string | undefined) => void;
 }
 
-export function SystemTable({ rows: all, isWhole, isFlat, where, sort, sortBy, silent, selected: chosen, select, show, open }: Props) {
-  const { items: rows, pointer } = useStill(all, rowKey, [where, sort, isFlat, isWhole].join("|"));
+export function SystemTable({ rows: all, isWhole, grouping, where, sort, sortBy, silent, selected: chosen, select, show, open }: Props) {
+  // Unless the groups are nodes, each row names its node.
+  const isFlat = grouping !== "node";
+  const { items: rows, pointer } = useStill(all, rowKey, [where, sort, grouping, isWhole].join("|"));
   const selected = useMemo(() => new Set(chosen.map((one) => one.uid)), [chosen]);
   const box = useRef<HTMLDivElement>(null);
   const navigate = useNavigate();
@@ -55,7 +57,7 @@ export function SystemTable({ rows: all, isWhole, isFlat, where, sort, sortBy, s
     estimateSize: (at) => ("group" in rows[at]! ? GROUP : isPhone ? ROW_PHONE : ROW),
     overscan: 12,
   });
-  const systems = useMemo(() => rows.flatMap((row) => ("system" in row && !row.isGone ? [row.system] : [])), [rows]);
+  const systems = useMemo(() => [...new Set(rows.flatMap((row) => ("system" in row && !row.isGone ? [row.system] : [])))], [rows]);
   const toggle = useCallback(
     (uid: string) => {
       const next = new Set(selected);
@@ -115,10 +117,10 @@ export function SystemTable({ rows: all, isWhole, isFlat, where, sort, sortBy, s
           {virtual.getVirtualItems().map(({ index, start, size: height }) => {
             const row = rows[index]!;
             const place = { transform: `translateY(${start}px)`, height };
-            if ("group" in row) return <GroupRow key={rowKey(row)} row={row} place={place} />;
+            if ("group" in row) return <GroupRow key={rowKey(row)} row={row} place={place} isNode={!isFlat} />;
             if (row.isGone) return <GoneRow key={rowKey(row)} name={row.system.name} place={place} />;
             const { system } = row;
-            return <SystemRow key={system.uid} system={system} look={systemLook(system, silent)} place={place} isFlat={isFlat} isShown={system.name === show} isSelected={selected.has(system.uid)} toggle={toggle} open={open} />;
+            return <SystemRow key={rowKey(row)} system={system} look={systemLook(system, silent)} place={place} isFlat={isFlat} isShown={system.name === show} isSelected={selected.has(system.uid)} toggle={toggle} open={open} />;
           })}
         </div>
       </div>
@@ -126,14 +128,12 @@ export function SystemTable({ rows: all, isWhole, isFlat, where, sort, sortBy, s
   );
 }
 
-function GroupRow({ row, place }: { row: Group; place: React.CSSProperties }) {
+function GroupRow({ row, place, isNode }: { row: Group; place: React.CSSProperties; isNode: boolean }) {
   const down = row.shown.filter((one) => systemLook(one).glyph === "down").length;
   return (
     <div className="systems-group" style={place} role="row">
       <span role="rowheader">
-        <Link to="/nodes/$name" params={{ name: row.group }}>
-          <b>{row.group}</b>
-        </Link>
+        {isNode ? <NodeLink name={row.group} /> : <b>{row.group}</b>}
         <span className="s3 small">{row.shown.length === row.all ? some(row.all, "system") : `${row.shown.length} of ${row.all}`}</span>
         {down > 0 && (
           <Link to="/systems" search={{ where: "state=down" }} className="bad small">
@@ -174,6 +174,7 @@ interface RowProps {
 
 function SystemRow({ system, look, place, isFlat, isShown, isSelected, toggle, open }: RowProps) {
   const { spec, stats } = system;
+  const { description } = notesOf(system);
   const runs = look.word === "Running";
   return (
     <div className="systems-row" role="row" style={place} data-shown={isShown || undefined} data-selected={isSelected || undefined} onClick={() => open(isShown ? undefined : system.name)}>
@@ -187,9 +188,10 @@ function SystemRow({ system, look, place, isFlat, isShown, isSelected, toggle, o
         <Link to="/systems/$name" params={{ name: system.name }} onClick={(event) => event.stopPropagation()}>
           <b>{system.name}</b>
         </Link>
+        {description && <span className="s3 small optional described" title={description}>{description}</span>}
       </span>
       <span role="cell" className="ell">
-        <span className={look.glyph === "down" ? "bad" : ["paused", "warn"].includes(look.glyph) ? "warn" : look.glyph === "busy" ? "busy" : "s2"}>{look.word}</span> <span className="s3">{system.reason}</span>
+        <span className={look.glyph === "down" ? "bad" : ["paused", "warn"].includes(look.glyph) ? "warn" : look.glyph === "busy" ? "busy" : "s2"}>{look.word}</span> <span className="s3" title={system.reason}>{system.reason}</span>
       </span>
       <span role="cell" className="optional ell">
         <TagList thing={system} />

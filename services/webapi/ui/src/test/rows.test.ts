@@ -19,9 +19,15 @@ test("a column is sorted one way, then the other, then not at all", () => {
   expect(nextSort("-cpu", "name")).toBe("name");
 });
 
+test("a system is listed under each of its tags", () => {
+  const tags = [{ web: "", rack: "12" }, {}, { web: "" }];
+  const tagged = all.map((one, at) => ({ ...one, spec: { ...one.spec, notes: { tags: tags[at] } } }));
+  expect(rowsOf(tagged, tagged, "tag").map(rowKey)).toEqual(["group rack=12", "a rack=12", "group web", "a web", "c web", "group No tags", "b No tags"]);
+});
+
 test("rows keep their places under the pointer", () => {
-  const before = rowsOf(all.slice(0, 2), all, false);
-  const now = rowsOf([all[2]!, all[0]!], all, false);
+  const before = rowsOf(all.slice(0, 2), all, "flat");
+  const now = rowsOf([all[2]!, all[0]!], all, "flat");
   const still = keepPlaces(before, now, rowKey);
   expect(still.map((row) => [rowKey(row), !!row.isGone])).toEqual([["a", false], ["b", true]]);
   // What comes back is there again.
