@@ -16,6 +16,8 @@ const PAGES: Record<string, (name: string) => string> = {
   network: (name) => `/network/${name}`,
   image: () => "/storage",
   volume: () => "/storage",
+  backup: () => "/protection",
+  repository: () => "/protection",
 };
 /** The page of the object that a job works on. */
 export function objectOf(job: Thing): { name: string; to: string } {

@@ -100,5 +100,5 @@ export interface TextPart {
 export const partsOf = (text: string): TextPart[] =>
   text.split("`").flatMap((part, at): TextPart[] => {
     if (at % 2) return [part.startsWith("acpctl ") ? { text: part, isCommand: true } : { text: part, isCode: true }];
-    return part.split(/(?<=: )(acpctl [^;]*[^;.\s])/).map((text, odd) => (odd % 2 ? { text, isCommand: true } : { text })).filter((one) => one.text);
+    return part.split(/(?<=: )(acpctl [^;]*[^;.\s]|install -d (?:[^;:]|:(?! ))*[^;:.\s])/).map((text, odd) => (odd % 2 ? { text, isCommand: true } : { text })).filter((one) => one.text);
   });

@@ -7,7 +7,7 @@ import { unpark } from "../actions";
 import { useAsked, useMembers, useNamed, useNow, useOthers, useQuorum } from "../api/live";
 import { nodeOf, placeOn, statusOf, type List, type Member, type Thing, type Unit } from "../api/shapes";
 import { ask, More, type Question } from "../parts/ask";
-import { Age, Failed, Head, Meter, Said, SystemLink, Waiting } from "../parts/bits";
+import { Age, Failed, Head, Meter, SystemLink, Waiting } from "../parts/bits";
 import { Chart, useSeries, valuesOf } from "../parts/chart";
 import { Do } from "../parts/do";
 import { Glyph } from "../parts/glyph";
@@ -99,7 +99,7 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
           <Meter name="Memory allocated" value={sizeOf(stats.memory_committed_bytes ?? 0, host.memory_bytes)} part={(stats.memory_committed_bytes ?? 0) / host.memory_bytes} />
         </div>
       )}
-      {host.accelerator_reason && <p className="warn small">Guests are slow: {host.accelerator_reason}</p>}
+      {host.accelerator_reason && <p className="warn small" style={{ marginTop: 12 }}>Guests are slow: {host.accelerator_reason}</p>}
       <div className="columns even sec">
         <Units node={member.name} isOn={isOn} />
         <div>
@@ -107,7 +107,7 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
             <Head title="Pools" more={<Link to="/storage">all pools</Link>} />
             {on("pool").map(({ thing: pool, place }) => {
               const { capacity_bytes: whole, free_bytes: free } = place.stats;
-              if (!whole) return <p key={pool.uid} className="s2">{pool.name} <span className="s3"><Said text={place.reason || place.state} /></span></p>;
+              if (!whole) return <p key={pool.uid} className="row small meter"><Link to="/storage/$name" params={{ name: pool.name }} search={{ show: member.name }}><b>{pool.name}</b></Link> <span className={place.state === "failed" ? "bad end" : "s3 end"}>{place.state}</span></p>;
               return <Meter key={pool.uid} name={<><b>{pool.name}</b> <span className="s3">{pool.spec.driver}</span></>} value={sizeOf(whole - free, whole)} part={1 - free / whole} look={free / whole < 0.1 ? "warn" : ""} />;
             })}
             {!on("pool").length && <p className="s2">No pools</p>}

@@ -13,6 +13,7 @@ import { Do } from "../parts/do";
 import { Glyph } from "../parts/glyph";
 import { LogLines } from "../parts/log";
 import { Page, Panel } from "../parts/page";
+import { Tags } from "../parts/tags";
 import type { Search } from "../router";
 import type { Glyph as Shape } from "../states";
 import { count, some, span, upper } from "../words";
@@ -90,7 +91,7 @@ export function PipelinesPage() {
     <Page title="Pipelines" isNow up={{ to: `/nodes/${node}`, title: node }} panel={chosen && <PipelinePanel {...chosen} close={close} key={chosen.pipeline.uid} />}>
       <div className="row top-aligned">
         <h1 className="say grow">{pipelines ? sentence(here) : "Pipelines"}</h1>
-        <AskButton question={newPipeline(node)} />
+        <AskButton question={newPipeline(node)} look="s" />
       </div>
       {here.filter(({ place }) => place.reason).map(({ pipeline, place }) => (
         <p key={pipeline.uid} className="warn small wrapped">
@@ -136,7 +137,7 @@ function Incoming({ pipelines, sources, show }: { pipelines: Here[]; sources: Th
     return (
       <>
         <td className={place?.status.reason ? "optional warn" : "optional s2"}>
-          <span className="ell values">{place && (place.status.reason || latest(place))}</span>
+          <span className="ell values">{place ? place.status.reason || latest(place) : <span className="s3">not sent to a dashboard</span>}</span>
         </td>
         <td className="r s3">{place ? <Age since={place.heard} after=" ago" /> : "–"}</td>
       </>
@@ -299,7 +300,8 @@ function PipelinePanel({ pipeline, place, close }: Here & { close: () => void })
   });
   return (
     <Panel title={name} close={close} wide={!!spec.run}>
-      <p className={place.reason ? "warn" : "s2"}>{place.reason ? upper(place.reason) : `${upper(place.state)}${spec.takes?.length ? `, ${some(place.stats.waiting ?? 0, "waiting message")}` : ""}`}</p>
+      <p className={place.reason ? "warn" : "s2"}>{place.reason ? <Said text={upper(place.reason)} /> : `${upper(place.state)}${spec.takes?.length ? `, ${some(place.stats.waiting ?? 0, "waiting message")}` : ""}`}</p>
+      <Tags thing={pipeline} />
       <div className="row wrap">
         <Do action={turnPipeline(name, !isOn)} look={isOn ? "s" : "s pri"} />
         {spec.takes?.length > 0 && <AskButton question={again} look="s" />}
@@ -312,6 +314,8 @@ function PipelinePanel({ pipeline, place, close }: Here & { close: () => void })
         {fact("Only", spec.only)}
         {fact("Sends", spec.gives)}
         {fact("Nodes", (spec.nodes ?? ["all"]).join(", "))}
+        {fact("Received", spec.takes?.length > 0 && some(place.stats.taken_total ?? 0, "message"))}
+        {fact("Sent", spec.gives && some(place.stats.given_total ?? 0, "message"))}
         {fact("Lost", place.stats.lost_total && <span className="bad">{count(place.stats.lost_total)}</span>)}
         {fact("Runs", spec.run && <code className="mono">{spec.run}</code>)}
         {fact("To", spec.to && "a receiver that only admins can see")}

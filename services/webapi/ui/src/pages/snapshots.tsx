@@ -6,6 +6,7 @@ import * as actions from "../actions";
 import { useLink, useThings } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { AskButton } from "../parts/ask";
+import { Backups } from "../parts/backups";
 import { Head, Time, Waiting } from "../parts/bits";
 import { Do, isInDialog, isTyping } from "../parts/do";
 import { Page, Panel } from "../parts/page";
@@ -46,7 +47,7 @@ export function SnapshotsPage() {
       ) : (
         <>
           <h1 className="say">{all.length ? `${name} can be reverted to ${some(all.length, "snapshot")}.` : `No snapshots of ${name} yet.`}</h1>
-          <p className="s2">{all.length ? `They use ${size(all.reduce((sum, one) => sum + one.bytes, 0))} beside its disks.` : "A snapshot keeps the current contents of the disks, also while the guest runs."}</p>
+          <p className="s2">{all.length ? `They use ${size(all.reduce((sum, one) => sum + one.bytes, 0))} in addition to its disks. Select one to revert to it or to clone it.` : "A snapshot keeps the current contents of the disks, also while the guest runs."}</p>
           {all.length > 0 && <Course all={all} chosen={chosen} choose={choose} />}
           <section className="sec">
             <Head title="Snapshots" more={<TakeSnapshot system={system} taken={all} />} />
@@ -64,9 +65,9 @@ export function SnapshotsPage() {
                   </thead>
                   <tbody>
                     {all.map((one) => (
-                      <tr key={one.uid} data-shown={one === chosen || undefined}>
+                      <tr key={one.uid} data-shown={one === chosen || undefined} onClick={() => choose(one === chosen ? undefined : one.name)}>
                         <td>
-                          <button type="button" onClick={() => choose(one === chosen ? undefined : one.name)}>
+                          <button type="button">
                             <b>{one.name}</b>
                           </button>
                         </td>
@@ -83,6 +84,7 @@ export function SnapshotsPage() {
               </div>
             )}
           </section>
+          <Backups system={system} />
         </>
       )}
     </Page>
@@ -91,15 +93,17 @@ export function SnapshotsPage() {
 
 const WIDTH = 1000;
 /** Between two points, so that their names can be read. */
-const APART = 110;
+const APART = 124;
+/** Room for half a name at the left. */
+const MARGIN = 64;
 
 /** The snapshots from left to right: by time, but never on top of each other. */
 function Course({ all, chosen, choose }: { all: Snapshot[]; chosen?: Snapshot; choose: (name: string) => void }) {
   const shown = all.slice(0, Math.floor(WIDTH / APART) - 1).reverse();
   const begin = shown[0]!.taken;
   const whole = Math.max(1, Date.now() - begin);
-  const free = WIDTH - 80 - shown.length * APART;
-  const places = shown.map((one, at) => 40 + at * APART + ((one.taken - begin) / whole) * free);
+  const free = WIDTH - 40 - MARGIN - shown.length * APART;
+  const places = shown.map((one, at) => MARGIN + at * APART + ((one.taken - begin) / whole) * free);
   const end = WIDTH - 40;
   const at = chosen ? shown.indexOf(chosen) : -1;
   return (
@@ -144,11 +148,11 @@ function Plans({ system, snapshot, close }: { system: Thing; snapshot: Snapshot;
         {moment(snapshot.taken)}. {snapshot.reason && <span className="warn">{snapshot.reason}</span>}
       </p>
       <section className="sec stack">
-        <h3 className="box-title">Revert to it</h3>
+        <h3 className="box-title">Revert to this snapshot</h3>
         <ul className="s2 plan-list">
           {isRunning && <li>{system.name} is stopped first, and started again afterwards.</li>}
           <li>
-            All disks go back: what was written in the last {span(Date.now() - snapshot.taken)} is not in them.
+            All disks are reverted: data written in the last {span(Date.now() - snapshot.taken)} is removed from them.
             {snapshot.consistency === "memory" && " The guest continues from that moment."}
           </li>
           <li>The current state is kept for a week, as the snapshot before-revert.</li>
@@ -158,7 +162,7 @@ function Plans({ system, snapshot, close }: { system: Thing; snapshot: Snapshot;
       </section>
       {mayWrite && (
         <section className="sec stack">
-          <h3 className="box-title">Or look first, in a clone</h3>
+          <h3 className="box-title">Or inspect it in a clone</h3>
           <p className="s2">
             A clone is ready at once, and uses space only for data that changes. {system.name} is not affected.
           </p>

@@ -6,6 +6,7 @@ import { useCallback, useState } from "react";
 import { change, deleteImage, may } from "../actions";
 import { useLink, useMembers, useNow, useThings } from "../api/live";
 import { named, nodeOf, placeOn, type Member, type Thing } from "../api/shapes";
+import { useAt } from "../at";
 import { AskButton, type Question } from "../parts/ask";
 import { Head, Waiting } from "../parts/bits";
 import { Devices } from "../parts/devices";
@@ -14,6 +15,7 @@ import { Glyph } from "../parts/glyph";
 import { ImportImage } from "../parts/import";
 import { Page } from "../parts/page";
 import { poolQuestion, PoolPanel } from "../parts/pool";
+import { Bill, useScore } from "../parts/score";
 import { Shares } from "../parts/shares";
 import { counted, isFull, isShared, PARTS, roomOf, type Part } from "../room";
 import type { Search } from "../router";
@@ -36,6 +38,7 @@ export function StoragePage() {
   const close = useCallback(() => void navigate({ to: "/storage" }), [navigate]);
   const chosen = pools.find((pool) => pool.name === name);
   const nodes = members.map((one) => one.name);
+  const problems = useScore(useAt() === undefined)?.lines.filter((line) => line.kind === "pool") ?? [];
   if (!ready)
     return (
       <Page title="Storage">
@@ -64,6 +67,11 @@ export function StoragePage() {
           </span>
         </span>
       </div>
+      {problems.length > 0 && (
+        <div className="unscored">
+          <Bill lines={problems} />
+        </div>
+      )}
       <div className="scroll" tabIndex={0}>
         <table className="matrix stored">
           <Nodes members={members} />

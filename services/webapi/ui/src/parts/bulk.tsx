@@ -21,6 +21,8 @@ const LISTED = 5;
 
 interface Task {
   label: string;
+  /** The words before "3 systems"; default: the label. */
+  verb?: string;
   scope: actions.Scope;
   fits: (system: Thing) => boolean;
   /** `value`: the answer to its question. */
@@ -75,7 +77,7 @@ const tasks = (nodes: string[]): Task[] => [
     question: { label: "To node", value: "", choices: nodes },
   },
   {
-    label: "Take snapshot", scope: "write", fits: ({ spec }) => spec.type !== "container",
+    label: "Take snapshot", verb: "Take snapshots of", scope: "write", fits: ({ spec }) => spec.type !== "container",
     make: ({ name }, as) => actions.snapshot(name, as),
     about: () => "Keeps the current contents of the disks of each system, also while it runs.",
     question: { label: "Name of the snapshots", value: nextName() },
@@ -176,13 +178,13 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
 }
 
 function Sure({ plan, run, close }: { plan: Plan; run: (value: string) => void; close: () => void }) {
-  const { label, about, question } = plan.task;
+  const { label, verb = label, about, question } = plan.task;
   const [value, setValue] = useState(plan.value ?? question?.choices?.find((one) => left(plan, one).length) ?? question?.value ?? "");
   const on = left(plan, value);
   const count = some(on.length, "system");
   const isReady = !question || (on.length > 0 && (question.wanted ? value === question.wanted : !!value));
   return (
-    <Confirm title={`${label} ${count}?`} about={about?.(on) ?? ""} label={`${label} ${count}`} yes={() => run(value)} close={close} isReady={isReady}>
+    <Confirm title={`${verb} ${count}?`} about={about?.(on) ?? ""} label={`${verb} ${count}`} yes={() => run(value)} close={close} isReady={isReady}>
       <ul className="names">
         {on.map((system) => (
           <li key={system.uid}>

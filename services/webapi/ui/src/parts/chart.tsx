@@ -61,7 +61,9 @@ interface Props {
   marks?: Mark[];
 }
 /** Room for the words of the axis at the left, and for the hours below. */
-const [LEFT, BELOW] = [44, 18];
+const [LEFT, BELOW] = [52, 18];
+/** Charts below this width label two times instead of four. */
+const NARROW = 340;
 
 export function Chart({ title, series, lines, top, small, say, sayAxis = say, marks = [] }: Props) {
   const box = useRef<HTMLDivElement>(null);
@@ -74,7 +76,7 @@ export function Chart({ title, series, lines, top, small, say, sayAxis = say, ma
   const time = useSyncExternalStore(subscribe, () => pointed);
   const { from_ms: from, step_s: step } = series;
   const count = lines[0]?.values.length ?? 0;
-  const [left, height] = small ? [0, 34] : [LEFT, 96];
+  const [left, height] = small ? [0, 34] : [LEFT, 72];
   const largest = Math.max(0, ...lines.flatMap((line) => line.values.map((one) => one ?? 0)));
   const whole = top || Math.max(TOP_MIN, largest * 1.15);
   const x = (at: number) => left + (at / Math.max(1, count - 1)) * (width - left);
@@ -110,6 +112,7 @@ export function Chart({ title, series, lines, top, small, say, sayAxis = say, ma
           onPointerLeave={() => point(undefined)}
         >
           {!small && <Axes {...{ left, width, height, whole, from }} say={sayAxis} until={from + (count - 1) * step * 1000} />}
+          {small && <path d={`M0 ${height - 0.5}H${width}`} stroke="var(--line)" />}
           {lines.map((line, at) => (
             <Line key={at} {...line} {...{ x, y, height }} isFilled={lines.length === 1} />
           ))}
@@ -155,7 +158,7 @@ function Axes({ left, width, height, whole, say, from, until }: { left: number; 
           </text>
         </g>
       ))}
-      {[0.125, 0.375, 0.625, 0.875].map((part) => {
+      {(width < NARROW ? [0.2, 0.8] : [0.125, 0.375, 0.625, 0.875]).map((part) => {
         const time = from + part * (until - from);
         return (
           <text key={part} x={left + part * (width - left)} y={height + 15} textAnchor="middle">

@@ -43,7 +43,7 @@ export function LoadHistory({ system, small }: { system: Thing; small?: boolean 
           />
         }
       />
-      <div className={small ? "loads small-charts" : "loads"}>
+      <div className={small ? "loads small-charts" : "loads history"}>
         {charts.filter((chart) => chart.lines.length).map((chart) => (
           <Chart key={chart.title} series={series} marks={small ? undefined : marks} small={small} {...chart} />
         ))}

@@ -117,7 +117,8 @@ const closed = new Set<string>();
 export function Moved({ system }: { system: Thing }) {
   const [, setClosed] = useState(0);
   const now = useClock(10_000);
-  const ended = useMoves(system).filter((job) => statusOf(job).ended_ms > now - RESULT_MS);
+  // Jobs only know the name. Uids begin with their time, so a smaller one belongs to an earlier system of this name.
+  const ended = useMoves(system).filter((job) => job.uid > system.uid && statusOf(job).ended_ms > now - RESULT_MS);
   const last = ended.sort((a, b) => statusOf(b).ended_ms - statusOf(a).ended_ms)[0];
   if (!last || closed.has(last.uid)) return null;
   const { started_ms: start, ended_ms: end, error } = statusOf(last);

@@ -1,18 +1,21 @@
 //! The search: finds objects, pages and actions. Enter runs an action, Alt+Enter opens its object.
 
 import { Modal } from "@mantine/core";
-import { IconArrowRight, IconPlayerPlay, IconSearch } from "@tabler/icons-react";
+import { IconArrowRight, IconHelpCircle, IconPlayerPause, IconPlayerPlay, IconPower, IconRefresh, IconSearch } from "@tabler/icons-react";
 import { useNavigate, useRouter } from "@tanstack/react-router";
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
 import * as actions from "../actions";
 import { useLink, useMembers, useNow } from "../api/live";
 import { nodeOf } from "../api/shapes";
 import { find, findMoves, type Found, type Target } from "../find";
+import { addressOf } from "../rows";
 import { isOff, memberLook, silentNodes, systemLook } from "../states";
-import { upper } from "../words";
+import { notesOf } from "../tags";
+import { size, some, upper } from "../words";
 import { Do, useObstacle, useRun } from "./do";
 import { Glyph } from "./glyph";
 import { MoveEffect } from "./move";
+import { TagList } from "./tags";
 
 let isOpen = false;
 const listeners = new Set<() => void>();
@@ -89,6 +92,34 @@ function useMoves(text: string): Found[] {
   if (!actions.may(identity?.scope, "write")) return [];
   const systems = (of.system ?? []).filter((system) => system.spec.type !== "container").map((system) => ({ name: system.name, node: nodeOf(system) }));
   return findMoves(text, systems, members.filter((one) => memberLook(one).glyph === "runs").map((one) => one.name));
+}
+
+const ICONS: Record<string, typeof IconPower> = { Start: IconPlayerPlay, Resume: IconPlayerPlay, Pause: IconPlayerPause, Restart: IconRefresh, Reset: IconRefresh, "Shut down": IconPower, "Power off": IconPower };
+
+function Icon({ of: { action, group } }: { of: Found }) {
+  const Shape = group === "Questions" ? IconHelpCircle : (ICONS[action?.label ?? ""] ?? IconArrowRight);
+  return <Shape size={15} stroke={1.75} className="icon" />;
+}
+
+/** The description, tags and hardware of a system. */
+function Summary({ name }: { name: string }) {
+  const system = useNow().of.system?.find((one) => one.name === name);
+  if (!system) return null;
+  const { description } = notesOf(system);
+  const address = addressOf(system);
+  return (
+    <>
+      {description && <p className="wrapped">{description}</p>}
+      <div className="facts">
+        <span>Node</span> <span>{nodeOf(system)}</span>
+        <span>Size</span> <span>{some(system.spec.cpus, "CPU")}, {size(system.spec.memory_bytes)}</span>
+        {address && <><span>Address</span> <span>{address}</span></>}
+      </div>
+      <div>
+        <TagList thing={system} />
+      </div>
+    </>
+  );
 }
 
 function Body({ close }: { close: () => void }) {
@@ -172,7 +203,7 @@ function Body({ close }: { close: () => void }) {
           <div key={one.group + one.label} role="presentation">
             {one.group !== found[index - 1]?.group && <div className="s3 small palette-group">{one.group}</div>}
             <div id={`found-${index}`} role="option" aria-selected={one === chosen} className="palette-item" onPointerMove={() => setAt(index)} onClick={() => take(one, false)}>
-              {one.glyph ? <Glyph shape={one.glyph} /> : one.action ? <IconPlayerPlay size={15} stroke={1.75} /> : <IconArrowRight size={15} stroke={1.75} />}
+              {one.glyph ? <Glyph shape={one.glyph} /> : <Icon of={one} />}
               <b className="ell">{one.label}</b>
               <span className="s3 small end">{one.beside}</span>
               {one === chosen && <kbd className="optional">↵</kbd>}
@@ -185,6 +216,8 @@ function Body({ close }: { close: () => void }) {
           <>
             <h2 className="box-title">{chosen.label}</h2>
             <p className="s2">{chosen.action ? `${upper(chosen.beside)}. Enter runs the action, Alt+Enter opens ${chosen.name}.` : "Press Enter to open."}</p>
+            {chosen.action?.ask && <p className="s2">{chosen.action.ask.about}</p>}
+            {!chosen.action && chosen.to.startsWith("/systems/") && <Summary name={chosen.name} />}
             {chosen.target && <MoveEffect system={chosen.name} to={chosen.target} />}
             {why && <p className="warn">{why}</p>}
             {busy && <p className="busy">{step}</p>}

@@ -130,7 +130,7 @@ function Plan({ system, repository, backup, isNewest }: { system: Thing; reposit
       {disks.length > 1 && <NativeSelect label="Disks" value={disk ?? ""} onChange={(event) => setDisk(event.target.value)} data={[{ value: "", label: `All: ${disks.join(", ")}` }, ...disks]} />}
       <ul className="s2 plan-list">
         {isRunning && <li>{system.name} is stopped first, and started again afterwards.</li>}
-        <li className="warn">What was written in the last {span(Date.now() - taken)} is not in the backup.</li>
+        <li className="warn">Data written in the last {span(Date.now() - taken)} is not in the backup.</li>
         <li>The current state is kept for a week, as the snapshot before-revert.</li>
         <li>Only data that differs is read from {repository}.</li>
       </ul>

@@ -85,7 +85,7 @@ function Row({ kind, same, isBad, points, more }: RowProps) {
         {cause && <small className="s3 small">{cause.text}</small>}
         {more > 0 && <small className="s3 small">and {more} more like this</small>}
       </Link>
-      <span className="s3 small optional">{lasting(trouble)}</span>
+      <span className="s3 small optional lasting">{lasting(trouble)}</span>
       {remedy.length > 0 && <Remedy steps={remedy} isBad={isBad} />}
     </li>
   );
@@ -128,9 +128,10 @@ export function Notes({ of, own }: NotesProps) {
         <li key={`${line.rule} ${trouble.uid} ${trouble.node}`} className="row" data-bad={line.severity === "error" || undefined}>
           <Glyph shape={line.severity === "error" ? "down" : "warn"} />
           <span className="grow">
-            {own ? <Said text={upper(trouble.text)} /> : <><b>{trouble.name}</b>: <Said text={trouble.text} /></>} <span className="s2">{lasting(trouble)}</span>
+            {own ? <Said text={upper(trouble.text)} /> : <><b>{trouble.name}</b>: <Said text={trouble.text} /></>}
             {trouble.cause && <small className="s2 small">{trouble.cause.text}</small>}
           </span>
+          <span className="s2 small optional lasting">{lasting(trouble)}</span>
           {!!trouble.remedy?.length && <Remedy steps={trouble.remedy} isBad={line.severity === "error"} />}
         </li>
       ))}

@@ -6,7 +6,7 @@ import * as actions from "../actions";
 import { useOthers } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { isOff } from "../states";
-import { size, span } from "../words";
+import { span } from "../words";
 import { ask, AskButton, More, YES_NO, type Question } from "./ask";
 import { Head, Time } from "./bits";
 
@@ -73,7 +73,7 @@ export function Snapshots({ system }: { system: Thing }) {
     <section className="sec">
       <Head title="Snapshots" beside={own.length ? "" : "none yet"} more={<TakeSnapshot system={system} taken={own} />} />
       <ul>
-        {own.slice(0, LISTED).map(({ uid, name, taken, until, bytes, consistency, reason }) => {
+        {own.slice(0, LISTED).map(({ uid, name, taken, until, consistency, reason }) => {
           const back: Question = {
             title: "Revert",
             about: (
@@ -88,14 +88,14 @@ export function Snapshots({ system }: { system: Thing }) {
           return (
             <li key={uid} className="row part">
               <IconCamera size={16} stroke={1.75} className="icon s3" />
-              <Link to="/systems/$name/snapshots" params={{ name: system.name }} search={{ show: name }}>
+              <Link to="/systems/$name/snapshots" params={{ name: system.name }} search={{ show: name }} className="ell" title={name}>
                 <b>{name}</b>
               </Link>
-              <span className={reason ? "warn ell grow" : "s2 ell grow"}>
-                {reason || <><Time ms={taken} />{until ? `, deleted in ${span(until - Date.now())}` : ""}</>}
+              <span className={reason ? "warn ell grow" : "s2 taken"} title={reason || undefined}>
+                {reason || <Time ms={taken} />}
               </span>
-              <span className="s3 small">{size(bytes)}</span>
-              <AskButton question={back} look="quiet s" />
+              {until && <span className="s3 small taken">{span(until - Date.now())} left</span>}
+              <AskButton question={back} look="quiet s end" />
               <More look="quiet s" questions={[...copies(system.name, name), deletion(system.name, name)]} />
             </li>
           );

@@ -7,5 +7,6 @@ test("commands in messages can be copied", () => {
     { text: "no snapshot: " }, { text: "acpctl snapshot list", isCommand: true }, { text: " shows them, " }, { text: "a", isCode: true }, { text: " is one" },
   ]);
   expect(partsOf("see: acpctl event undo 5.")[1]!.text).toBe("acpctl event undo 5");
+  expect(partsOf("to allow it: install -d -o acp-backup /srv/a: Permission denied")[1]).toEqual({ text: "install -d -o acp-backup /srv/a", isCommand: true });
   expect(partsOf("acpctl is a program")).toEqual([{ text: "acpctl is a program" }]);
 });
