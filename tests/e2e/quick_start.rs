@@ -143,7 +143,7 @@ pub(crate) fn up_and_down(world: &World) -> Result<()> {
     ensure!(first.contains("<h1>demo</h1>"), "no page: {first}");
     ensure!(
         first.contains("system console demo") && first.contains("ACP_RUN_DIR="),
-        "no commands to go on with: {first}"
+        "no commands to continue with: {first}"
     );
     ensure!(node.join("run/cluster.sock").exists(), "no socket where it was promised");
     let running = processes(&host()?);

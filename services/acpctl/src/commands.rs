@@ -201,6 +201,6 @@ async fn unknown_states(session: &Session, kind: Kind, rows: &[Value]) -> Option
     let first = *nodes.first()?;
     let names = nodes.into_iter().collect::<Vec<_>>().join(", ");
     Some(format!(
-        "nothing was heard of the states on other nodes ({names}); see: acpctl domain show, acpctl --node {first} {kind} list"
+        "no status was received from other nodes ({names}); see: acpctl domain show, acpctl --node {first} {kind} list"
     ))
 }

@@ -15,7 +15,7 @@ fn is_yes(answer: &str) -> bool {
 
 /// Same as [`confirm`], but the operator must type this name. For operations with severe consequences.
 pub(crate) fn confirm_by_name(is_agreed: bool, deed: &str, name: &str) -> Result<(), Failure> {
-    question(is_agreed, deed, &format!("To go on, type its name, {name}:"), |answer| answer == name)
+    question(is_agreed, deed, &format!("To continue, type its name, {name}:"), |answer| answer == name)
 }
 
 fn question(is_agreed: bool, deed: &str, how: &str, agrees: impl Fn(&str) -> bool) -> Result<(), Failure> {

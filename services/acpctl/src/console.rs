@@ -127,7 +127,7 @@ fn not_running(session: &Session, system: &Object) -> Failure {
     let state = state.unwrap_or_else(|| "not running".to_owned());
     let name = &system.name;
     Failure::precondition(format!(
-        "system {name} is {state}, and has a console only while it runs; start it with: {}; what it said last: {}",
+        "system {name} is {state}, and has a console only while it runs; start it with: {}; its last output: {}",
         session.advice(&format!("system start {name}")),
         session.advice(&format!("system log {name}"))
     ))

@@ -313,6 +313,6 @@ mod tests {
         let unit = read(r#"{"spec": {"memory_bytes": "1GB"}}"#).expect_err("it could be one of two");
         assert!(unit.starts_with("the body: spec.memory_bytes: \"GB\" is not a unit of size"), "{unit}");
         let twice = read(r#"{"spec":{"cpus":1,"cpus":2}}"#).expect_err("one of them would be lost");
-        assert!(twice.contains("spec") && twice.contains("\"cpus\" is there twice"), "{twice}");
+        assert!(twice.contains("spec") && twice.contains("\"cpus\" appears twice"), "{twice}");
     }
 }

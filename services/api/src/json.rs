@@ -65,7 +65,7 @@ impl<'de> Visitor<'de> for Reader {
         while let Some(key) = fields.next_key::<String>()? {
             if object.contains_key(&key) {
                 let shown: String = key.chars().take(64).collect();
-                return Err(A::Error::custom(format!("{shown:?} is there twice")));
+                return Err(A::Error::custom(format!("{shown:?} appears twice")));
             }
             let Strict(value) = fields.next_value()?;
             object.insert(key, value);
@@ -99,6 +99,6 @@ mod tests {
         ] {
             assert_eq!(read(text), expected, "{text}");
         }
-        assert!(read(r#"{"a":{"cpus":1,"cpus":2}}"#).starts_with("\"cpus\" is there twice"));
+        assert!(read(r#"{"a":{"cpus":1,"cpus":2}}"#).starts_with("\"cpus\" appears twice"));
     }
 }

@@ -143,7 +143,7 @@ fn read_query(operation: &Operation, uri: &Uri) -> Result<Vec<(String, String)>,
             return Err(Failure::invalid(format!("this operation has no parameter {shown:?}")));
         }
         if query.iter().any(|(other, _)| *other == name) {
-            return Err(Failure::invalid(format!("{shown} is there twice")));
+            return Err(Failure::invalid(format!("{shown} appears twice")));
         }
         if value.len() > AFTER_MAX {
             return Err(Failure::invalid(format!("{shown} is longer than {AFTER_MAX} bytes")));

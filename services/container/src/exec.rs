@@ -138,7 +138,7 @@ fn pass_on(child: &mut Child, way: &UnixStream) -> io::Result<()> {
     if let Some(output) = output {
         forward_output(output, way, Frame::Bytes);
     }
-    errors.join().map(drop).map_err(|_panic| io::Error::other("what it said was not passed on"))
+    errors.join().map(drop).map_err(|_panic| io::Error::other("its output was not forwarded"))
 }
 
 /// Receives frames until the client disconnects or sends invalid data.

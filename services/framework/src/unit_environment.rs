@@ -83,7 +83,7 @@ impl UnitEnvironment {
     /// Sets the ID and the name of this node for all its daemons.
     pub(crate) fn identify(&self, identity: NodeIdentity) {
         if let Err(error) = self.node_file.replace(identity) {
-            tracing::error!(%error, "cannot tell the daemons how this node is called now");
+            tracing::error!(%error, "cannot tell the daemons the new name of this node");
         }
     }
 

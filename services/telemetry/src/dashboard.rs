@@ -122,7 +122,7 @@ impl Dashboard {
                 body
             });
             let reason = if is_silent {
-                format!("nothing was heard of it for more than {silent_s} s")
+                format!("it has not reported for more than {silent_s} s")
             } else {
                 source.too_large.clone()
             };

@@ -104,7 +104,7 @@ impl Producer {
         let gives = self.pipeline.spec.gives.clone().ok_or("it gives no messages")?;
         let shown = || line.text.chars().take(80).collect::<String>();
         let value: Value = serde_json::from_str(&line.text)
-            .map_err(|error| format!("it printed what is no JSON ({error}): {}", shown()))?;
+            .map_err(|error| format!("its output is not JSON ({error}): {}", shown()))?;
         let is_whole = value.get("type").is_some() && value.get("body").is_some();
         let mut message = if is_whole {
             serde_json::from_value(value).map_err(|error| format!("it printed no message ({error}): {}", shown()))?

@@ -103,7 +103,7 @@ impl Agent {
         };
         let long = || {
             let text =
-                format!("{program} still runs in the guest after {} s, and goes on there", PROGRAM_LIMIT.as_secs());
+                format!("{program} still runs in the guest after {} s, and was not stopped", PROGRAM_LIMIT.as_secs());
             Failure::new(Code::DeadlineExceeded, text)
         };
         let ended = timeout(PROGRAM_LIMIT, ended).await.unwrap_or_else(|_elapsed| Err(long()));

@@ -214,7 +214,7 @@ async fn wait_for_unplug(machine: &Machine, command: &Command, device: &str) -> 
     let mut ask_at = Instant::now();
     while present(machine).await?.iter().any(|(id, _kind)| id == device) {
         if Instant::now() >= deadline {
-            let why = format!("the guest has not let go of {device} within {} s", LET_GO_MAX.as_secs());
+            let why = format!("the guest has not released {device} within {} s", LET_GO_MAX.as_secs());
             return Err(Failure::new(Code::DeadlineExceeded, why));
         }
         if Instant::now() >= ask_at {

@@ -44,7 +44,7 @@ const AGAIN: Duration = Duration::from_millis(50);
 /// Run states of QEMU while the memory is migrated to another node, and afterwards.
 const LEAVING: [&str; 2] = ["finish-migrate", "postmigrate"];
 
-const PAUSED: &str = "paused: its lease was not renewed in time; it goes on when the lease is renewed";
+const PAUSED: &str = "paused: its lease was not renewed in time; it continues when the lease is renewed";
 const KILLED: &str = "its lease has ended: QEMU was killed";
 
 #[derive(Debug)]

@@ -77,7 +77,7 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
         (&Method::GET, "/ws") => open_socket(app, &mut parts).await,
         (&Method::GET, "/session") => match signed_in(app, &parts) {
             Some((_secret, key)) => app.upstream.identify(&key).await,
-            None => refuse(StatusCode::UNAUTHORIZED, "nobody has signed in here"),
+            None => refuse(StatusCode::UNAUTHORIZED, "you are not signed in"),
         },
         (&Method::POST, "/session") => match messages::read(body, FRAME_BYTES_MAX).await {
             Some(body) => sign_in(app, &body).await,
@@ -95,7 +95,7 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
                 let path = parts.uri.path_and_query().map_or(path, |path| path.as_str());
                 messages::pass_on(app, &key, path, body, PART_BYTES_MAX).await
             }
-            _nobody => refuse(StatusCode::UNAUTHORIZED, "nobody has signed in here"),
+            _nobody => refuse(StatusCode::UNAUTHORIZED, "you are not signed in"),
         },
         (&Method::POST, messages::PATH) => messages::take(app, &parts.headers, body).await,
         (&Method::GET, messages::PATH) => messages::open(app, &mut parts).await,
@@ -181,7 +181,7 @@ fn with_cookie(status: StatusCode, secret: &str, age_s: u64) -> Response<Body> {
 
 async fn open_socket(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
     let Some((secret, key)) = signed_in(app, parts) else {
-        return refuse(StatusCode::UNAUTHORIZED, "nobody has signed in here");
+        return refuse(StatusCode::UNAUTHORIZED, "you are not signed in");
     };
     let ended = app.sessions.ended(&secret);
     match WebSocketUpgrade::from_request_parts(parts, &()).await {

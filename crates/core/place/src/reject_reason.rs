@@ -37,7 +37,7 @@ impl fmt::Display for Share {
         let processors = if *cpus == 1 { "processor" } else { "processors" };
         write!(
             f,
-            "its systems would have {memory} of {memory_most} memory, and {cpus} {processors} on its {cpus_most}"
+            "its systems would have {memory} of {memory_most} memory, and {cpus} {processors} on a host with {cpus_most}"
         )?;
         if *is_emulated {
             f.write_str(", which are emulated")?;

@@ -56,7 +56,7 @@ pub enum HeaderError {
     #[error("it is encrypted by qcow2, which is not supported")]
     Encrypted,
     /// The data is in another file, which could be any file of the host.
-    #[error("its data lies in an external data file, which is not allowed")]
+    #[error("its data is in an external data file, which is not allowed")]
     ExternalData,
     /// QEMU has marked the image as corrupt.
     #[error("it is marked as corrupt: repair it with qemu-img check -r all")]

@@ -209,7 +209,7 @@ impl Facts {
         write!(f, "{session} for {}; ", span(self.session_for))?;
         match &self.swim {
             Swim::Alone => f.write_str("alone in its ring")?,
-            Swim::Unheard => f.write_str("nobody of its ring is heard")?,
+            Swim::Unheard => f.write_str("no node of its ring reports")?,
             Swim::Alive => f.write_str("alive in its ring")?,
             Swim::Suspect(by) => write!(f, "suspected by {}", names(by))?,
             Swim::Accused(by) => write!(f, "reported down only by {}", names(by))?,

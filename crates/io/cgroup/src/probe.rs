@@ -147,7 +147,7 @@ mod tests {
                 let is_same = |other: &Hierarchy| {
                     (other.unified, &other.controllers) == (hierarchy.unified, &hierarchy.controllers)
                 };
-                assert!(!layout.hierarchies[..position].iter().any(is_same), "{hierarchy:?} is there twice");
+                assert!(!layout.hierarchies[..position].iter().any(is_same), "{hierarchy:?} appears twice");
             }
         });
     }

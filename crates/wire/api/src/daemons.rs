@@ -240,7 +240,7 @@ mod tests {
         for daemon in DAEMONS {
             let needs = daemon.requires.iter().chain(daemon.after);
             needs.for_each(|needed| assert!(nouns.contains(needed), "{} stands above {needed}", daemon.noun));
-            assert!(nouns.insert(daemon.noun), "{} is there twice", daemon.noun);
+            assert!(nouns.insert(daemon.noun), "{} appears twice", daemon.noun);
             assert!(users.insert(daemon.user) && daemon.user < 1_000, "{} has no number of its own", daemon.noun);
         }
     }

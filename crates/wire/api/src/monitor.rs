@@ -218,7 +218,7 @@ impl Score {
     }
 }
 
-/// Builds the summary, for example `2 systems and 1 node need somebody. 1 thing can wait.`
+/// Builds the summary, for example `2 systems and 1 node need attention. 1 problem can wait.`
 fn summary(lines: &[Line]) -> String {
     let errors = lines.iter().filter(|line| line.severity == Severity::Error);
     let mut counts: Vec<(Kind, u32)> = Vec::new();
@@ -232,11 +232,11 @@ fn summary(lines: &[Line]) -> String {
     let waiting: u32 = lines.iter().filter(|line| line.severity != Severity::Error).map(|line| line.count).sum();
     let urgent = match hit.as_slice() {
         [] => None,
-        [one] if one.starts_with("1 ") => Some(format!("{one} needs somebody.")),
-        [one] => Some(format!("{one} need somebody.")),
-        [first @ .., last] => Some(format!("{} and {last} need somebody.", first.join(", "))),
+        [one] if one.starts_with("1 ") => Some(format!("{one} needs attention.")),
+        [one] => Some(format!("{one} need attention.")),
+        [first @ .., last] => Some(format!("{} and {last} need attention.", first.join(", "))),
     };
-    let later = (waiting > 0).then(|| format!("{} can wait.", counted(waiting, "thing")));
+    let later = (waiting > 0).then(|| format!("{} can wait.", counted(waiting, "problem")));
     let said: Vec<String> = urgent.into_iter().chain(later).collect();
     if said.is_empty() { "All is well.".to_owned() } else { said.join(" ") }
 }

@@ -222,7 +222,7 @@ impl WriteVolumeEnd {
     /// The error of the transfer, or a missing result.
     pub fn read(said: &[u8]) -> Result<(), Failure> {
         let end: Self = serde_json::from_slice(said)
-            .map_err(|_cut_off| Failure::unavailable("the way was cut off before it was said that all has come"))?;
+            .map_err(|_cut_off| Failure::unavailable("the connection ended before the transfer was confirmed"))?;
         end.error.map_or(Ok(()), |error| Err(error.to_failure()))
     }
 }

@@ -95,7 +95,7 @@ pub fn split_condition<'a, T: Copy>(word: &'a str, operators: &[(&str, T)]) -> O
 fn condition(word: &str) -> Result<Condition, String> {
     let first = split_condition(word, &OPERATORS);
     let Some((field, comparison, values)) = first.filter(|(field, ..)| !field.is_empty()) else {
-        return Err(format!("{word:?} is no condition: write a field and what it is, like severity=error"));
+        return Err(format!("{word:?} is not a condition: write a field and its value, like severity=error"));
     };
     let values: Vec<String> = values.split(',').map(str::to_owned).collect();
     let is_of_numbers = matches!(comparison, Comparison::AtLeast | Comparison::AtMost);

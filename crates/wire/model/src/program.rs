@@ -47,7 +47,7 @@ pub enum Frame {
 
 /// Error: invalid frame. The other side uses another protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("what came is no part of a program's conversation")]
+#[error("the received data is not a valid frame of a program's input or output")]
 pub struct NoFrame;
 
 impl Frame {

@@ -105,7 +105,7 @@ async fn from_now_on(session: &Session) -> Result<EventStart, Failure> {
 
 fn say_cursor(session: &Session, cursor: Option<&str>) {
     if let Some(cursor) = cursor {
-        error::say(&format!("go on with: {}", session.advice(&format!("event follow --from {cursor}"))));
+        error::say(&format!("continue with: {}", session.advice(&format!("event follow --from {cursor}"))));
     }
 }
 
@@ -173,7 +173,7 @@ async fn verify(session: &mut Session) -> Result<u8, Failure> {
         ),
         Some(at) => (
             format!(
-                "THE LOG DOES NOT VERIFY: entry {at} is not what was ordered; the node's disk or somebody has changed it. See docs/operations/failures.md"
+                "THE LOG DOES NOT VERIFY: entry {at} differs from the committed one; the disk is damaged, or the entry was modified. See docs/operations/failures.md"
             ),
             BROKEN,
         ),

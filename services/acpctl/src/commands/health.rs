@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn the_bill_says_what_why_and_what_to_type() {
         let expected = "\
-83 of 100. 1 node and 1 pool need somebody. 1 thing can wait.
+83 of 100. 1 node and 1 pool need attention. 1 problem can wait.
  -10 x node n3 (1m ago; 41 systems with it): it is down: no session
          acpctl node park n3
   -5 x pool iso, nas on n1, n2 (1m ago): 10.0.0.5 does not answer
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(status, 2);
         assert_eq!(
             line,
-            "ACP CRITICAL - 1 node and 1 pool need somebody. 1 thing can wait. node n3: it is down: no session | score=83;;;0;100"
+            "ACP CRITICAL - 1 node and 1 pool need attention. 1 problem can wait. node n3: it is down: no session | score=83;;;0;100"
         );
         let silent = || Err(Failure::unavailable("no controller answers"));
         let (status, line) = check(silent(), None);

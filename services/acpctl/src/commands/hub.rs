@@ -61,7 +61,7 @@ async fn recover(session: &mut Session, is_plan: bool) -> Result<u8, Failure> {
     // Until this node uses its own hub again, another node may still report the old epoch.
     wait_until(async || session.acp().quorum().status().await.is_ok_and(|now| now.epoch == status.epoch)).await;
     let sentence = format!(
-        "{name} goes on in epoch {} with node {} as its only voter; other members follow as they come back",
+        "{name} continues in epoch {} with node {} as its only voter; other members follow as they come back",
         status.epoch, status.node
     );
     session.out.done(&sentence, &to_value(&status)?)?;
@@ -71,7 +71,7 @@ async fn recover(session: &mut Session, is_plan: bool) -> Result<u8, Failure> {
 /// Explains the consequences of a recovery: the data loss reported by the hub, and when a recovery is appropriate.
 fn explain(plan: &QuorumStatus) -> String {
     format!(
-        "node {} has entries up to {} of epoch {}; from there the cluster would go on\n{}\ndo this only if the other voters do \
+        "node {} has entries up to {} of epoch {}; the cluster would continue from there\n{}\ndo this only if the other voters do \
          not come back, and on the survivor whose entries go furthest: compare acpctl --node NODE hub status\nwho comes back \
          takes this node's log over; guests go on, and those that are not declared in it become orphans\n",
         plan.node, plan.applied, plan.epoch, plan.degraded

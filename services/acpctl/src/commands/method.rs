@@ -172,7 +172,7 @@ async fn conclude(
             session.out.done(&done, &ended.map_err(|failure| failure.about(&object))?)?;
             return Ok(crate::DONE);
         }
-        done = format!("{object}: job {job} goes on; {}", wait::how_to_follow(&acp, job));
+        done = format!("{object}: job {job} continues; {}", wait::how_to_follow(&acp, job));
     }
     request.extend(reply.as_object().cloned().unwrap_or_default());
     session.out.done(&done, &request)?;

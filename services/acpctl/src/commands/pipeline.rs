@@ -56,7 +56,7 @@ async fn replay(session: &mut Session, name: &Name, since: Span) -> Result<u8, F
     for (node, failure) in &failures {
         error::say(&format!("messages that {node} received are not sent again: {failure}"));
     }
-    let done = format!("pipeline {name} takes again what came in the last {}", age(since.millis()));
+    let done = format!("pipeline {name} sends again the messages of the last {}", age(since.millis()));
     session.out.done(&done, &json!({ "name": name, "since_ms": since_ms }))?;
     Ok(if failures.is_empty() { crate::DONE } else { Code::Unavailable.exit_status() })
 }

@@ -129,7 +129,7 @@ async fn ask(session: &Session) -> Result<Node, Failure> {
         problems.push(format!("the cluster database is degraded: {degraded}; see: acpctl cluster status"));
     }
     if let Some(stalled) = cluster.as_ref().ok().map(|status| &status.stalled).filter(|stalled| !stalled.is_empty()) {
-        problems.push(format!("the cluster database does not go on: {stalled}"));
+        problems.push(format!("the cluster database is stalled: {stalled}"));
     }
     let more = of_objects.split_off(OBJECTS_MAX.min(of_objects.len())).len();
     problems.extend(of_objects.into_iter().map(|(_service, problem)| problem));

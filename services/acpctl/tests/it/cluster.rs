@@ -212,7 +212,7 @@ async fn cluster_status_says_what_is_wrong() {
         (&status["ok"], &status["hub"], &status["cluster"]["name"]),
         (&json!(false), &Value::Null, &json!("lab"))
     );
-    assert_eq!(status["problems"][0], "the control plane is not heard: last 1m5s ago");
+    assert_eq!(status["problems"][0], "the control plane does not answer: last 1m5s ago");
     let alone = Bench::new(Cluster::None, true).run("cluster status").await.success();
     assert!(alone.starts_with("Cluster:     none;"), "{alone}");
 }

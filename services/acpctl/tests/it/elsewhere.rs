@@ -211,7 +211,7 @@ async fn a_pipeline_takes_again_what_any_node_has_taken() {
         node.add("telemetry", telemetry::interface(), &[Replay::NAME], router);
     }
     let said = here.run("pipeline replay sink --since 1h").await.success();
-    assert_eq!(said, "pipeline sink takes again what came in the last 1h\n");
+    assert_eq!(said, "pipeline sink sends again the messages of the last 1h\n");
     asked.lock().expect("no panic").sort_unstable();
     here.run("--node n2 pipeline replay sink").await.success();
     assert_eq!(*asked.lock().expect("no panic"), ["n1", "n2", "n2"]);
@@ -293,7 +293,7 @@ async fn lists_are_the_whole_clusters_and_say_what_is_not_known_here() {
     );
     assert_eq!(
         run.err,
-        "nothing was heard of the states on other nodes (n2); see: acpctl domain show, acpctl --node n2 system list\n"
+        "no status was received from other nodes (n2); see: acpctl domain show, acpctl --node n2 system list\n"
     );
     let listed = here.run("system list -o json").await.json();
     assert_eq!((&listed[0]["status"], &listed[0]["spec"]["node"]), (&Value::Null, &json!("n2")));

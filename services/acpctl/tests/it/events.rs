@@ -160,7 +160,7 @@ const TOLD: [&str; 5] = [
 async fn events_are_told_in_words_with_a_cursor_to_go_on_with() {
     let (node, heard) = node();
     let run = node.run("event list").await;
-    assert_eq!((run.status, run.err.as_str()), (Some(0), "go on with: acpctl event follow --from 1-0000000a:44\n"));
+    assert_eq!((run.status, run.err.as_str()), (Some(0), "continue with: acpctl event follow --from 1-0000000a:44\n"));
     for (line, told) in run.out.lines().skip(1).zip(TOLD) {
         assert!(line.contains("2026-11-21T21:34:52Z  root@n1") && line.contains(told), "{line}");
     }
@@ -204,7 +204,8 @@ async fn following_goes_on_behind_the_last_event_and_says_where_it_ended() {
     let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{output:?}");
     assert!(
-        err.starts_with("the log is lost") && err.ends_with("go on with: acpctl event follow --from 1-0000000a:44\n"),
+        err.starts_with("the log is lost")
+            && err.ends_with("continue with: acpctl event follow --from 1-0000000a:44\n"),
         "{err}"
     );
 }

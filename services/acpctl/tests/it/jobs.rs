@@ -87,7 +87,7 @@ async fn whoever_does_not_wait_is_told_the_job() {
     let watches = add_hypervisor(&mut node);
     let id = Uid::from_u128(1);
     let out = node.run("system start demo --no-wait").await.success();
-    assert_eq!(out, format!("system demo: job {id} goes on; follow it with: acpctl job watch {id}\n"));
+    assert_eq!(out, format!("system demo: job {id} continues; follow it with: acpctl job watch {id}\n"));
     let named = json!({ "name": "demo", "job": id });
     assert_eq!(node.run("system start demo --no-wait -o json").await.json(), named);
     assert_eq!(watches.load(Ordering::Relaxed), 0);

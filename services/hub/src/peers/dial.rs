@@ -211,7 +211,7 @@ impl Conversation {
 
     fn answer(&self, frame: Frame) -> io::Result<()> {
         if frame.kind != Kind::Answer {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "whoever was dialled asks nothing"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the called node may not send requests"));
         }
         let waiting = self.waiting.lock().remove(&frame.number);
         if let Some(waiting) = waiting {

@@ -197,7 +197,7 @@ async fn a_file_that_is_not_an_image_is_rejected_without_traces() {
             }),
         ),
         (
-            "lies in an external data file",
+            "is in an external data file",
             Box::new(|| {
                 let data = format!("data_file={name}.data");
                 run("qemu-img", &["create", "-q", "-f", "qcow2", "-o", &data, &name, "1M"]);

@@ -40,20 +40,20 @@ pub(super) async fn send(to: &str, form: Form, node: &Name, messages: &[Message]
         return Ok(());
     }
     if is_elsewhere {
-        let text = format!("its address does not take messages: it names another one (status {status})");
+        let text = format!("its receiver redirects to another address (status {status})");
         return Err(Failure::precondition(text));
     }
     if OF_MESSAGES.contains(&status) {
         return Err(Failure::precondition(format!("{REJECTED} (status {status})")));
     }
     if let Ok(seconds) = wait.trim().parse::<u32>() {
-        let text = format!("its address does not take messages now (status {status}): {WAIT}{seconds} s");
+        let text = format!("its receiver does not accept messages now (status {status}): {WAIT}{seconds} s");
         return Err(Failure::precondition(text));
     }
     // The error message of curl may contain the address, which is a secret.
     let said = output.stderr.lines().last().unwrap_or_default().replace(to, "***");
     let said = if said.is_empty() { format!("curl ended with {}", output.status) } else { shortened(&said) };
-    Err(Failure::precondition(format!("its address does not take messages: {said}")))
+    Err(Failure::precondition(format!("its receiver does not accept messages: {said}")))
 }
 
 fn in_memory(bytes: &[u8]) -> std::io::Result<OwnedFd> {

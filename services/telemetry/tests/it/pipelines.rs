@@ -53,7 +53,7 @@ async fn programs_give_messages_and_dashboards_show_the_newest() {
     world.declare("board", json!({"takes": ["heat"], "to": "dashboard"}));
     world.declare("probe", json!({"run": "echo '{\"celsius\": 41}'; echo no-json", "every_s": 1, "gives": "heat"}));
     let status = world.until("probe", Facet::Status, |said| said["reason"] != "" && !said.is_null()).await;
-    assert!(status["reason"].to_string().contains("it printed what is no JSON"), "{status}");
+    assert!(status["reason"].to_string().contains("its output is not JSON"), "{status}");
     world.until("board", Facet::Stats, |said| said["taken_total"].as_u64() > Some(1)).await;
     let slots = world.until_slots(|slots| slots.contains(&json!({"celsius": 41}))).await;
     assert!(slots.iter().any(|said| said["type"] == "heat" && said["reason"] == ""), "{slots:?}");
@@ -77,7 +77,7 @@ async fn a_source_that_falls_silent_is_missed_once() {
     world.until("sink", Facet::Status, |said| said["state"] == "idle").await;
     world.send(vec![message("heat", 1, json!({"celsius": 41}))]).await.expect("taken");
     world.until("sink", Facet::Stats, |said| said["taken_total"] == 2).await;
-    let is_missed = |slots: &[Value]| slots.iter().any(|said| said["reason"].to_string().contains("nothing was heard"));
+    let is_missed = |slots: &[Value]| slots.iter().any(|said| said["reason"].to_string().contains("has not reported"));
     world.until_slots(is_missed).await;
     // The restarted dashboard begins with the last values, and knows that the notification was sent.
     world.restart().await;

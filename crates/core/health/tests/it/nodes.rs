@@ -32,7 +32,7 @@ fn no_remedy_needs_a_missing_quorum() {
     world.nodes[2].online = false;
     let said = world.says(11);
     assert!(said.contains("n3; this side does not receive its datagrams; ") && !said.contains("park"), "{said}");
-    assert_eq!(world.after(1).summary, "2 nodes need somebody.");
+    assert_eq!(world.after(1).summary, "2 nodes need attention.");
     // The finding is attached to a controller that is still online.
     let mut world = World::new(3);
     "this hub hears no majority".clone_into(&mut world.degraded);

@@ -218,7 +218,7 @@ fn each_kind_has_its_own_score_and_states() {
     let score = world.after(20);
     assert_eq!(score.score, 85);
     let systems = score.of_kind(Kind::System);
-    assert_eq!((systems.score, systems.summary.as_str()), (95, "1 system needs somebody."));
+    assert_eq!((systems.score, systems.summary.as_str()), (95, "1 system needs attention."));
     let [states] = systems.kinds[..] else { panic!("{systems:?}") };
     assert_eq!((states.healthy, states.warning, states.error, states.unavailable), (1, 0, 1, 1));
 }

@@ -63,7 +63,7 @@ pub(super) async fn make(session: &mut Session, file: &Path, force: bool) -> Res
 }
 
 fn exists(file: &Path) -> Failure {
-    let text = format!("{} is there already: name another file, or give --force to replace it", file.display());
+    let text = format!("{} already exists: name another file, or use --force to replace it", file.display());
     Failure::new(Code::AlreadyExists, text)
 }
 
@@ -95,9 +95,7 @@ pub(super) async fn restore(
         return Ok(crate::DONE);
     }
     error::say(&held);
-    session.confirm(
-        "begin a new epoch from this backup on this node; what was changed after the backup was made is lost",
-    )?;
+    session.confirm("begin a new epoch from this backup on this node; changes made after the backup are lost")?;
     let before = session.call::<GetStatus>(AGENT, Empty {}).await?;
     let may_be_unknown = before.cluster.is_none() && !name.is_empty();
     let root_key_hash = if may_be_unknown { root_key_of(session, &before)? } else { None };
@@ -109,7 +107,7 @@ pub(super) async fn restore(
     } else {
         "; if members do not follow, run on each: acpctl node rejoin ADDRESS --token-file -; for those that are lost: acpctl node remove NODE"
     };
-    let sentence = format!("node {} goes on in epoch {} as its only voter{others}", status.node, status.epoch);
+    let sentence = format!("node {} continues in epoch {} as its only voter{others}", status.node, status.epoch);
     session.out.done(&sentence, &to_value(&status)?)?;
     if !is_member {
         error::say(

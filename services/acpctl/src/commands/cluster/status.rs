@@ -104,7 +104,7 @@ fn problems(seen: StatusReplies<'_>, now_ms: u64) -> Vec<String> {
 fn of_node(status: &AgentStatus, now_ms: u64, problems: &mut Vec<String>) {
     match status.hub_heard_ms {
         Some(ms) if ms <= HEARD_MS_MAX => {}
-        heard => problems.push(format!("the control plane is not heard: {}", last_contact(heard))),
+        heard => problems.push(format!("the control plane does not answer: {}", last_contact(heard))),
     }
     if let Some(at_ms) = status.certificate_until_ms
         && at_ms.saturating_sub(now_ms) < CERTIFICATE_LEFT_MS
@@ -130,7 +130,7 @@ fn of_hub(hub: &HubStatusResult, problems: &mut Vec<String>) {
 
 fn of_database(status: &cluster::Status, problems: &mut Vec<String>) {
     if !status.stalled.is_empty() {
-        problems.push(format!("this node's database does not go on: {}", status.stalled));
+        problems.push(format!("this node's database is stalled: {}", status.stalled));
     }
     if !status.degraded.is_empty() {
         let age = status.heard_ms.map(|ms| format!("; last heard {}", ago(ms))).unwrap_or_default();
@@ -198,7 +198,7 @@ fn upgrade(plan: &UpgradePlan) -> String {
 
 /// Describes which node's log this node's database follows.
 fn source(database: &cluster::Status) -> String {
-    let whose = if database.source.is_empty() { "nobody's log is followed now" } else { &database.source };
+    let whose = if database.source.is_empty() { "this node follows no controller now" } else { &database.source };
     let heard = database.heard_ms.map(|ms| format!(", heard {}", ago(ms))).unwrap_or_default();
     format!("{whose}{heard}")
 }
@@ -291,13 +291,13 @@ mod tests {
         assert_eq!(
             found(&lost, Some(&Err(Failure::unavailable("no way to it")))),
             [
-                "the control plane is not heard: last 1m5s ago",
+                "the control plane does not answer: last 1m5s ago",
                 "this node's certificate is not renewed: it ends in 1h",
                 "the control plane does not answer: no way to it"
             ]
         );
         let never = status(None, 40 * 3_600_000);
-        assert_eq!(found(&never, Some(&hub(1, 1))), ["the control plane is not heard: not since the agent started"]);
+        assert_eq!(found(&never, Some(&hub(1, 1))), ["the control plane does not answer: not since the agent started"]);
     }
 
     #[test]
@@ -328,7 +328,7 @@ mod tests {
             problems(StatusReplies { agent: &well, hub: Some(&hub), database: &Ok(late), upgrade: None }, NOW),
             [
                 "nothing can be changed: 1 of 3 voters answers",
-                "this node's database does not go on: kind x",
+                "this node's database is stalled: kind x",
                 "this node's database is degraded: no leader; last heard 12s ago"
             ]
         );

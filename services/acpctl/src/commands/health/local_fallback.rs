@@ -41,7 +41,7 @@ pub(super) async fn ask(session: &Session, kind: Option<Kind>) -> Result<LocalPr
     let silent = domain.peers.into_iter().filter_map(|peer| Some((peer.node, peer.silent_for_ms?)));
     let silent = silent.filter(|(_, ms)| *ms >= SILENT_MS && kind.is_none_or(|kind| kind == Kind::Node));
     let mut troubles: Vec<String> = of_database(&status).into_iter().collect();
-    troubles.extend(silent.map(|(node, ms)| format!("node {node}: nothing is heard of it; last {}", ago(ms))));
+    troubles.extend(silent.map(|(node, ms)| format!("node {node}: it does not report; last {}", ago(ms))));
     // Leave out problems of services that only repeat the problem of the database.
     troubles.extend(objects.into_iter().filter(|told| status.degraded.is_empty() || !told.contains(&status.degraded)));
     Ok(LocalProblems { node: status.node, troubles })
@@ -74,7 +74,7 @@ impl LocalProblems {
         if self.troubles.is_empty() {
             text.push_str(&format!("{} itself knows of no trouble.\n", self.node));
         } else {
-            text.push_str(&format!("What {} knows by itself:\n", self.node));
+            text.push_str(&format!("What {} knows locally:\n", self.node));
         }
         self.troubles.iter().take(TROUBLES_MAX).for_each(|trouble| text.push_str(&format!("     x {trouble}\n")));
         let more = self.troubles.len().saturating_sub(TROUBLES_MAX);
@@ -108,13 +108,13 @@ mod tests {
         let slot = |node: &str, age_ms: u64, reason: &str| json!({"reporter": format!("storage@{node}"), "facet": "status", "incarnation": 1, "sequence": 1, "age_ms": age_ms, "data": {"reason": reason}});
         let slots = [slot("n1", 60_000, "it is full"), slot("n2", 2_000, "")];
         let pool = json!({"kind": "pool", "name": "default", "uid": acp_base::Uid::from_u128(1), "version": 1, "slots": slots});
-        let mut troubles = vec!["node n1: nothing is heard of it; last 1m ago".to_owned()];
+        let mut troubles = vec!["node n1: it does not report; last 1m ago".to_owned()];
         of_object(&serde_json::from_value(pool).expect("a pool"), &mut troubles);
         let alone = LocalProblems { node: "n2".parse().expect("a name"), troubles };
         let expected = "\
 The score is not known: no monitor answers (n1 did not answer).
-What n2 knows by itself:
-     x node n1: nothing is heard of it; last 1m ago
+What n2 knows locally:
+     x node n1: it does not report; last 1m ago
      x pool default on n1: it is full; said 1m ago
          acpctl cluster status
 ";

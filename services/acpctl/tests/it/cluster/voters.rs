@@ -81,7 +81,7 @@ async fn recovery_says_what_is_lost_and_is_asked_about() {
     asked(&[(hub::Recover::NAME, json!({ "plan": true })), (hub::Recover::NAME, json!({ "plan": true }))]);
     let run = bench.run("hub recover --yes").await;
     assert_eq!(
-        (run.status, run.out.contains("lab goes on in epoch 2-0a with node n1 as its only voter")),
+        (run.status, run.out.contains("lab continues in epoch 2-0a with node n1 as its only voter")),
         (Some(0), true),
         "{run:?}"
     );
@@ -111,7 +111,7 @@ async fn a_backup_is_private_whole_and_replaces_nothing_unasked() {
     assert!(plan.contains("holds cluster lab (") && plan.contains("made at 1970-01-01T00:00:01Z"), "{plan}");
     assert!(plan.ends_with("cluster lab restarts at entry 99\n"), "{plan}");
     let run = bench.run(&restore).await;
-    assert!(run.status == Some(64) && run.err.contains("is lost") && run.err.contains("give --yes"), "{run:?}");
+    assert!(run.status == Some(64) && run.err.contains("are lost") && run.err.contains("give --yes"), "{run:?}");
     assert_eq!(bench.run(&format!("{restore} -y")).await.status, Some(0));
     let request = |plan: bool| (hub::Restore::NAME, json!({ "backup": backup(), "plan": plan }));
     assert_eq!(bench.heard.take(), [request(true), request(false)]);
@@ -129,7 +129,7 @@ async fn a_node_that_was_restored_is_a_member_of_the_backups_cluster() {
     std::fs::write(&file, serde_json::to_vec(&backup()).expect("JSON")).expect("written");
     let run = bench.run(&format!("cluster restore {} -y", file.display())).await;
     assert_eq!(run.status, Some(0), "{run:?}");
-    assert!(run.out.starts_with("node n1 goes on in epoch 2-0a as its only voter; "), "{}", run.out);
+    assert!(run.out.starts_with("node n1 continues in epoch 2-0a as its only voter; "), "{}", run.out);
     let heard = bench.heard.take();
     assert_eq!(heard[0].0, hub::Restore::NAME);
     let (method, request) = &heard[1];
