@@ -3,7 +3,7 @@
 use std::{
     fs,
     net::IpAddr,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
@@ -99,6 +99,7 @@ pub(crate) fn whole_life(world: &World) -> Result<()> {
     })?;
     let said = run(&["system", "exec", "crate", "--", "busybox", "cat", "/srv/data/file"])?;
     ensure!(said.trim() == "kept", "its disk contains {said:?}");
+    process_limit_is_reported(world)?;
     world.stop_system("crate")?;
     let uid = world.show("crate")?.uid.replace('-', "");
     world.delete("crate")?;
@@ -125,12 +126,29 @@ fn echo_much(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Returns the processes of the container and its monitor.
-fn members(world: &World) -> Result<Vec<i32>> {
+/// Returns the cgroup of the container and its monitor.
+fn group(world: &World) -> Result<PathBuf> {
     let status = world.show("crate")?.status;
     let monitor = i32::try_from(status["pid"].as_i64().context("it has a process")?)?;
-    let group = cgroup::of_process(monitor, "pids").or_else(|_none| cgroup::of_process(monitor, ""))?;
-    let members = fs::read_to_string(group.join("cgroup.procs"))?;
+    cgroup::of_process(monitor, "pids").or_else(|_none| cgroup::of_process(monitor, ""))
+}
+
+/// Lowers the container's limit of processes to those that it has.
+fn process_limit_is_reported(world: &World) -> Result<()> {
+    let file = group(world)?.join("pids.max");
+    let limit = fs::read(&file)?;
+    fs::write(&file, members(world)?.len().to_string())?;
+    let reported = wait_for("the limit to be reported", LIMIT, || {
+        let reason = world.show("crate").map_err(|error| format!("{error:#}"))?.status["reason"].to_string();
+        if reason.contains("has reached its limit of") { Ok(()) } else { Err(reason) }
+    });
+    fs::write(&file, limit)?;
+    reported
+}
+
+/// Returns the processes of the container and its monitor.
+fn members(world: &World) -> Result<Vec<i32>> {
+    let members = fs::read_to_string(group(world)?.join("cgroup.procs"))?;
     Ok(members.lines().map(str::parse).collect::<Result<_, _>>()?)
 }
 

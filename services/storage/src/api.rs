@@ -196,6 +196,14 @@ impl Api {
         }
     }
 
+    /// Scans a pool after an image's file was removed. If that was its last file on this node, deletes its record.
+    pub(crate) async fn image_removed(&self, pool: &Name, image: Uid) {
+        self.changed(pool).await;
+        if self.look(View::image_files).iter().all(|file| file.uid != image) {
+            self.records.forget_known(image);
+        }
+    }
+
     /// Returns the name of this node in the latest specs.
     pub(crate) fn node(&self) -> Name {
         self.look(|view| view.here.clone()).unwrap_or_else(|| self.context.node())

@@ -254,7 +254,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<Empty, F
             tracing::warn!(image = %name, reason = %failure, "cannot remove the file of a deleted image yet; it is removed later");
         }
     }
-    api.changed(&spec.pool).await;
+    api.image_removed(&spec.pool, uid).await;
     Ok(Empty {})
 }
 

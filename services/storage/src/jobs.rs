@@ -136,6 +136,10 @@ async fn finish_each(api: &Api, removals: &[(Uid, Name)], since: &mut BTreeMap<U
 
 /// Removes the file of a deleted image. Returns whether the image is gone.
 async fn finish_removal(api: &Api, image: Uid, pool: &Name) -> Result<bool, Failure> {
+    // The pool was deleted, or belongs to other nodes.
+    if api.synced_view().await?.pools.get(pool).is_none() {
+        return Ok(true);
+    }
     let is_here = api.ready_pool(pool).await?.image(image).is_some();
     // Use a linearizable read: an old state must not cancel the removal.
     if api.has_copy(image, true).await? {
@@ -151,7 +155,7 @@ async fn finish_removal(api: &Api, image: Uid, pool: &Name) -> Result<bool, Fail
     let request = FileRequest { file: image_file(image) };
     let removed = api.worker(pool).call::<Remove>(request).await;
     api.check_reply(pool, removed)?;
-    api.changed(pool).await;
+    api.image_removed(pool, image).await;
     Ok(true)
 }
 

@@ -84,6 +84,11 @@ impl Records {
         fs::read(self.0.images.join(image.to_string())).is_ok_and(|known| known == epoch.as_bytes())
     }
 
+    /// Deletes the record of an image whose last file on this node was removed.
+    pub(crate) fn forget_known(&self, image: Uid) {
+        forget(&self.0.images, &image.to_string());
+    }
+
     /// Deletes the records of images without a file on this node.
     pub(crate) fn keep_known(&self, images: &BTreeSet<Uid>) {
         let Ok(known) = fs::read_dir(&self.0.images) else { return };

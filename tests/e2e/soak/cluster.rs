@@ -253,12 +253,13 @@ impl<'a> Soak<'a> {
     /// Returns the differences between nodes, and between a node and its host.
     fn contradictions(&self, models: &[MutexGuard<'_, Model>], hurt: &BTreeSet<String>) -> Result<Vec<String>> {
         let mut found = replicas::differences(self.five)?;
+        let all: Vec<&Model> = models.iter().map(|model| &**model).collect();
         for number in NODES {
             let layout = &self.five.member(number).layout;
             let homes = self.sites.clients.iter().zip(models).filter(|(home, _)| **home == number);
             let own = homes.map(|(_, model)| &**model);
             let objects = sites::at_home(look::objects(layout)?, number);
-            let wrong = verify::differences(layout, objects, own, hurt).with_context(|| format!("n{number}"))?;
+            let wrong = verify::differences(layout, objects, own, &all, hurt).with_context(|| format!("n{number}"))?;
             found.extend(wrong.into_iter().map(|what| format!("n{number}: {what}")));
         }
         Ok(found)

@@ -181,7 +181,7 @@ impl<'a> Soak<'a> {
         let hurt = self.hurt.lock().clone();
         let layout = self.world.node.layout();
         let differences = |models: &[MutexGuard<'_, Model>]| {
-            verify::differences(layout, look::objects(layout)?, models.iter().map(|model| &**model), &hurt)
+            verify::differences(layout, look::objects(layout)?, models.iter().map(|model| &**model), &[], &hurt)
         };
         wait_for("everything to agree", AGREE_LIMIT, || match differences(&models) {
             Ok(found) if found.is_empty() => Ok(()),
@@ -229,7 +229,7 @@ impl<'a> Soak<'a> {
         wait_for("nothing to be left", AGREE_LIMIT, || {
             let left = verify::leftovers(layout).map_err(|error| format!("{error:#}"))?;
             let found = look::objects(layout)
-                .and_then(|objects| verify::differences(layout, objects, std::iter::empty(), &BTreeSet::new()))
+                .and_then(|objects| verify::differences(layout, objects, std::iter::empty(), &[], &BTreeSet::new()))
                 .map_err(|error| format!("{error:#}"))?;
             if found.is_empty() && left.is_empty() { Ok(()) } else { Err([found, left].concat().join("\n    ")) }
         })?;

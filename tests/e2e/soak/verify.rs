@@ -31,16 +31,18 @@ struct Node<'a> {
 
 /// Returns the differences on a node, each as a sentence; empty if everything is consistent. `objects` are the objects
 /// on this node, as it reports them. `hurt` are the systems whose guests were ended by a failure, so they may be off.
+/// `others` are the models of clients of other nodes, whose networks exist on this node, too.
 pub(super) fn differences<'a>(
     layout: &Layout,
     objects: Vec<ObservedObject>,
     models: impl Iterator<Item = &'a Model> + Clone,
+    others: &[&'a Model],
     hurt: &BTreeSet<String>,
 ) -> Result<Vec<String>> {
     let node = Node { layout, objects, units: units(layout)?, links: layout.namespace().links()? };
     let mut found = Vec::new();
     found.extend(models.clone().flat_map(|model| &model.items).flat_map(|item| node.item(item, hurt)));
-    found.extend(node.strangers(models));
+    found.extend(node.strangers(models, others));
     found.extend(node.systems());
     found.extend(node.claims());
     found.extend(node.units_and_groups());
@@ -132,9 +134,13 @@ impl Node<'_> {
     }
 
     /// Returns objects of soak tests that are in no model.
-    fn strangers<'a>(&self, models: impl Iterator<Item = &'a Model>) -> Vec<String> {
-        let known: BTreeSet<(&str, &str)> =
-            models.flat_map(|model| &model.items).map(|item| (item.kind.noun(), item.name.as_str())).collect();
+    fn strangers<'a>(&self, models: impl Iterator<Item = &'a Model>, others: &[&'a Model]) -> Vec<String> {
+        let networks = others.iter().flat_map(|model| &model.items).filter(|item| item.kind == Kind::Network);
+        let known: BTreeSet<(&str, &str)> = models
+            .flat_map(|model| &model.items)
+            .chain(networks)
+            .map(|item| (item.kind.noun(), item.name.as_str()))
+            .collect();
         let disks: BTreeSet<String> = self.disks().collect();
         let kinds = ["system", "volume", "image", "network"];
         let ours = self.objects.iter().filter(|seen| kinds.contains(&seen.kind.as_str()));

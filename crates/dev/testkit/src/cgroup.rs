@@ -147,7 +147,11 @@ pub fn of_process(pid: i32, controller: &str) -> Result<PathBuf> {
     let own = text.lines().find_map(path).with_context(|| format!("process {pid} has no {controller} cgroup"))?;
     let own = own.trim_start_matches('/').to_owned();
     let found = hierarchies().into_iter().map(|mount| mount.join(&own)).find(|folder| {
-        let file = if controller.is_empty() { "cgroup.events".to_owned() } else { format!("{controller}.stat") };
+        let file = match controller {
+            "" => "cgroup.events".to_owned(),
+            "pids" => "pids.current".to_owned(),
+            _ => format!("{controller}.stat"),
+        };
         members(folder).contains(&pid) && folder.join(file).exists()
     });
     found.with_context(|| format!("the {controller} cgroup {own} of process {pid} is not mounted"))

@@ -78,7 +78,7 @@ impl Owner {
             {
                 format!(
                     "it has reached its limit of {limit} processes and threads, including zombies, and cannot start more; to end \
-                 them: acpctl system reset {}",
+                 them: acpctl system restart {}",
                     entry.name
                 )
             }

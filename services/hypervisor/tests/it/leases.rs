@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use acp_base::{Failure, Uid};
+use acp_base::{Code, Failure, Uid};
 use acp_core_lease::Fact;
-use acp_wire_api::hypervisor::{MoveSystem, MoveSystemRequest, StartSystem, StopSystem};
+use acp_wire_api::hypervisor::{
+    MoveSystem, MoveSystemRequest, StartSystem, StopSystem, TakeSnapshot, TakeSnapshotRequest,
+};
 use acp_wire_model::system::{PowerIntent, SystemState};
 
 use crate::{
@@ -209,4 +211,14 @@ async fn a_running_guest_gets_its_lease_before_it_becomes_floating() {
     assert_eq!(fact(&node, uid).and_then(|fact| fact.holder), Some(HERE));
     assert!(node.world.was_called("ExtendLease"), "its monitor ends it if it is not renewed");
     assert_eq!(node.world.count("SpawnUnit qemu"), 1, "it runs on");
+}
+
+#[tokio::test]
+async fn the_name_of_a_snapshot_from_another_node_is_taken() {
+    let node = Node::with_shared_pool().await;
+    floating(&node).await;
+    let snapshot = "elsewhere".parse().expect("a name");
+    let request = TakeSnapshotRequest { name: name(), snapshot, keep_ms: None, memory: false };
+    let failure = node.call::<TakeSnapshot>(request).await.expect_err("it exists in the shared pool");
+    assert_eq!(failure.code, Code::AlreadyExists, "{failure}");
 }

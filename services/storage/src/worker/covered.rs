@@ -425,3 +425,18 @@ fn read(file: &File, offset: u64, bytes: u64) -> std::io::Result<Vec<u8>> {
     }
     Ok(part)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_discard_that_allocates_nothing_causes_another_search() {
+        let last = Search { at: Instant::now(), allocated_bytes: 1 << 20, modified: Some(SystemTime::UNIX_EPOCH) };
+        let later = Search { at: last.at + SEARCH_AGAIN, ..last };
+        let written = |search| Search { modified: Some(SystemTime::UNIX_EPOCH + SEARCH_AGAIN), ..search };
+        let grown = Search { allocated_bytes: 2 << 20, ..last };
+        let is_due = [later, written(last), written(later), grown].map(|search| search.is_due_after(&last));
+        assert_eq!(is_due, [false, false, true, true]);
+    }
+}

@@ -152,6 +152,8 @@ fn object(object: &Value) -> Option<String> {
         "job" if said("state") != "\"running\"" => return None,
         // The alarm of an earlier problem disappears with the problem.
         "alarm" => return None,
+        // The disks of the host are reported some time after the start of the node.
+        "device" => return None,
         // The framework reports this state itself.
         "service" => String::new(),
         "system" => format!("{} {}", said("state"), said("intent")),

@@ -1,16 +1,17 @@
 //! Fake of `acp.storage`: volumes are names in a set.
 
-use acp_base::{ByteSize, Code, Failure, Name};
+use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_io_daemon::Router;
 use acp_wire_api::{
     Empty,
     jobs::StartedJob,
     storage::{
         CreateVolume, DeleteSnapshot, DeleteVolume, EndMerge, ExpandVolume, FetchImage, FindMerge, FindMergeReply,
-        FreezeVolume, KeepLayer, Layer, Merge, OpenImage, OpenVolume, OpenVolumeReply, VolumeReply,
+        FreezeVolume, FrozenLayer, KeepLayer, Layer, ListLayers, ListLayersReply, Merge, OpenImage, OpenVolume,
+        OpenVolumeReply, VolumeReply,
     },
 };
-use acp_wire_model::{Kind, image::DiskFormat};
+use acp_wire_model::{Kind, image::DiskFormat, snapshot::Label};
 
 use super::World;
 
@@ -62,6 +63,12 @@ pub(crate) fn router(world: &World) -> Router {
         let label =
             call.request.label.map_or("nobody", |label| if label.begun_ms.is_some() { "begun" } else { "whole" });
         world.called::<KeepLayer>(&format!("{} {label}", call.request.volume)).await.map(|()| Empty {})
+    });
+    routes.once::<ListLayers, _>(|_world, _call| {
+        // Another node has taken this snapshot, so only a new scan of the pool finds it.
+        let (volume, label) = ("demo-root".parse().expect("a name"), Label::for_test("elsewhere"));
+        let layer = FrozenLayer { pool: Uid::from_u128(1), volume, size_bytes: ByteSize::mib(1), label };
+        std::future::ready(Ok(ListLayersReply { layers: vec![layer] }))
     });
     routes.once::<DeleteSnapshot, _>(|world, _call| async move {
         world.called::<DeleteSnapshot>("").await.map(|()| Empty {})
