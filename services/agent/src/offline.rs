@@ -3,7 +3,7 @@
 use std::{future::Future, pin::pin, sync::Arc};
 
 use acp_base::{Blame, Code, Failure, Retry};
-use acp_wire_api::hub::{ListNodes, Member as Peer, NodeFilter, NodePresence};
+use acp_wire_api::hub::{ListNodes, Member as Peer, MemberLiveness, NodeFilter, NodePresence};
 use tokio::time::timeout;
 
 use crate::{
@@ -54,7 +54,8 @@ fn sentence(presence: &NodePresence) -> Option<String> {
             "node {name} is parked and offline; after you have switched it on again: acpctl node unpark {name}"
         ));
     }
-    let for_ms = presence.judged.as_ref()?.for_ms;
+    // The verdict follows a moment after the end of the session. Until then, its age is the time that the node was online.
+    let for_ms = presence.judged.as_ref().filter(|judged| judged.standing != MemberLiveness::Online)?.for_ms;
     (for_ms >= crate::millis(OFFLINE_MIN))
         .then(|| format!("node {name} has been offline for {}", format_duration(for_ms)))
 }

@@ -115,7 +115,8 @@ impl DegradationMonitor {
             if is_new {
                 match reason.as_str() {
                     "" => tracing::info!("the control plane has a quorum"),
-                    reason => tracing::warn!(reason, "the cluster cannot be changed"),
+                    // Repeated warnings stay in the health for minutes. This state is part of it while it lasts.
+                    reason => tracing::info!(reason, "the cluster cannot be changed"),
                 }
                 *before = reason;
             }

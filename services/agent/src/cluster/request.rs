@@ -46,12 +46,18 @@ pub(crate) async fn request(
         must_be_alone(&node).await?;
     }
     let mut asked = PendingJoin::new(&node, &request, Instant::now() + wait).await?;
+    let mut is_repeated = false;
     let answer = loop {
         match asked.once(&node, &sink).await {
+            // The operator has approved the request between two attempts.
+            Ok(answer) if is_repeated && answer.outcome == JoinOutcome::AlreadyJoined => {
+                break JoinAnswer { outcome: JoinOutcome::Admitted, ..answer };
+            }
             Ok(answer) => break answer,
             // The member or the leader has changed. A repeated request continues the same one.
             Err(failure) if failure.code == Code::Unavailable && Instant::now() < asked.until => {
                 tracing::info!(reason = %failure, "repeating the join request");
+                is_repeated = true;
                 dial::pause(PAUSE_MIN * 5).await;
             }
             Err(failure) => return Err(failure),

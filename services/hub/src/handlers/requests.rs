@@ -46,11 +46,16 @@ pub(super) async fn ask(
     let id = asking.waiting(&snapshot).unwrap_or(id);
     sink.send(outcome(JoinOutcome::Waiting, id)).await?;
     let mut snapshots = app.replica.snapshots();
-    let answered = snapshots.wait_for(|snapshot| asking.is_member(snapshot) || asking.waiting(snapshot).is_none());
+    // A hub that is no longer a controller does not learn the answer. The node repeats its request at another one.
+    let is_dismissed = |snapshot: &Snapshot| !snapshot.here().is_ok_and(|here| snapshot.is_controller(here));
+    let answered = snapshots.wait_for(|snapshot| {
+        asking.is_member(snapshot) || asking.waiting(snapshot).is_none() || is_dismissed(snapshot)
+    });
     let answered = timeout_at(until, answered).await.map(|answered| answered.map(|snapshot| Arc::clone(&snapshot)));
     match answered {
         Err(_late) => Ok(outcome(JoinOutcome::Unanswered, id)),
         Ok(Err(_ending)) => Err(Failure::unavailable("the hub is stopping")),
+        Ok(Ok(snapshot)) if is_dismissed(&snapshot) => Err(Failure::unavailable("this node is no longer a controller")),
         Ok(Ok(snapshot)) if asking.is_member(&snapshot) => {
             asking.admitted(&app, &snapshot, JoinOutcome::Admitted, id).await
         }

@@ -66,7 +66,7 @@ fn what_to_compare(reply: &RequestJoinReply) -> String {
     let RequestJoinReply { authority, fingerprint, .. } = reply;
     format!(
         "the cluster's authority has the fingerprint {authority}: its tokens begin with acpt.{authority}\nthis node's key has the \
-         fingerprint {fingerprint}: acpctl node requests there shows the same\nif both are so, an operator there lets it in: \
+         fingerprint {fingerprint}: acpctl node requests there shows the same\nif both match, approve the request there: \
          acpctl node approve {id}"
     )
 }
