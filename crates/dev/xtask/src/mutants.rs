@@ -171,9 +171,11 @@ fn in_tree<'a>(tree: &Path, command: &'a mut Command) -> &'a mut Command {
 
 /// Applies a patch below `root`. The copy is inside the checkout, where git would otherwise use the checkout's files.
 fn apply(root: &Path, patch: &Path, options: &[&str]) -> Result<()> {
-    // The surrounding lines may have changed since, for example in a comment. If the patch changes the wrong place, its
-    // test does not detect it.
-    let mut git = command("git", &["apply", "--whitespace=nowarn", "-C0"]);
+    // The surrounding lines may have changed since, for example in a comment. Only a patch that removes no lines needs
+    // them to find its place.
+    let text = fs::read_to_string(patch).with_context(|| format!("cannot read {}", patch.display()))?;
+    let removes_lines = text.lines().any(|line| line.starts_with('-') && !line.starts_with("---"));
+    let mut git = command("git", &["apply", "--whitespace=nowarn", if removes_lines { "-C0" } else { "-C1" }]);
     git.args(options).arg(patch).current_dir(root);
     if let Some(above) = root.parent().filter(|_above| root != workspace()) {
         git.env("GIT_CEILING_DIRECTORIES", above);
