@@ -185,11 +185,14 @@ def measure(tab):
     print(f"filtered in {statistics.median(filtered):.0f} ms, at most {max(filtered):.0f} (16)")
     frames = tab.evaluate(SCROLL)
     print(f"scrolled: a frame takes {statistics.median(frames):.1f} ms, the slowest of a hundred {statistics.quantiles(frames, n=100)[98]:.0f} (17)")
+    # The heap grows until each system has changed once. After that, growth is a leak.
+    start = tab.heap()
+    tab.page.wait_for_timeout(SYSTEMS / CHANGES_A_SECOND * 1000)
     before = tab.heap()
     tab.page.wait_for_timeout(SECONDS * 1000)
     after = tab.heap()
-    print(f"heap {before / 1e6:.0f} MB, {after / 1e6:.0f} after {SECONDS} s with {CHANGES_A_SECOND} changes a second (150)")
-    assert after < HEAP_MAX and after < before * 1.2
+    print(f"heap {start / 1e6:.0f} MB at first, {before / 1e6:.0f} when all have changed, {after / 1e6:.0f} after {SECONDS} s more with {CHANGES_A_SECOND} changes a second (150)")
+    assert after < HEAP_MAX and after < before * 1.1
 
 
 acpctl("service", "stop", "api")
