@@ -59,7 +59,11 @@ impl Contents {
 }
 
 /// Returns the data that a backup with this number of files lacks.
-pub(crate) fn check(access: &Access, snapshot: &SnapshotFile, files: usize) -> Result<Option<MissingData>, WorkerError> {
+pub(crate) fn check(
+    access: &Access,
+    snapshot: &SnapshotFile,
+    files: usize,
+) -> Result<Option<MissingData>, WorkerError> {
     let repository = access.repository(None)?.to_indexed()?;
     let contents = match Contents::find(&repository, snapshot.tree) {
         Ok(contents) if contents.files == files => contents,

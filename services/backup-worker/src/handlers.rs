@@ -194,7 +194,8 @@ impl Worker {
     async fn read(
         self,
         request: api::ReadRequest,
-    ) -> Result<(api::ReadReply, impl FnOnce(UpgradedStream) -> Pin<Box<dyn Future<Output = ()> + Send>>), WorkerError> {
+    ) -> Result<(api::ReadReply, impl FnOnce(UpgradedStream) -> Pin<Box<dyn Future<Output = ()> + Send>>), WorkerError>
+    {
         let differences = self.run(move |access| Differences::find(access, &request)).await?;
         let reply = differences.reply();
         let rest = move |stream| -> Pin<Box<dyn Future<Output = ()> + Send>> { Box::pin(send(differences, stream)) };
