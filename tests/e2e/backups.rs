@@ -205,10 +205,11 @@ pub(crate) fn on_nfs(inside: &impl Fn(&str) -> Result<String>, limit: Duration) 
     let refused = inside("acpctl repository create closed --location nfs:10.99.0.5:/closed 2>&1 || true")?;
     ensure!(refused.contains(&format!("must let the user with id {USER} write")), "{refused}");
     inside("acpctl --yes repository delete closed")?;
-    // An emulated processor needs minutes to derive the keys.
+    // The single emulated processor is always busy. With its usual CPU weight, the worker would starve.
     inside("acpctl repository create far --location nfs:10.99.0.5:/backup --no-wait")?;
     wait_for("the repository to be ready", limit, || {
-        let shown = inside("acpctl -o json repository show far").map_err(|error| format!("{error:#}"))?;
+        let script = "echo 1000 | tee /sys/fs/cgroup/*/backup-mount@far/cpu.weight; acpctl -o json repository show far";
+        let shown = inside(script).map_err(|error| format!("{error:#}"))?;
         if shown.contains("\"ready\"") { Ok(()) } else { Err(shown) }
     })?;
     // The worker has given up its capability, and nobody else sees the mount.
