@@ -8,6 +8,7 @@
 //! **Invariants**: the same view always gives the same ranking. The memory of the running systems on a node never
 //! exceeds the memory that the node has for systems.
 
+mod explain;
 mod rank;
 mod reject_reason;
 mod view;
@@ -16,6 +17,7 @@ mod what_if;
 #[cfg(test)]
 mod tests;
 
+pub use explain::explain;
 pub use rank::{RankedNode, best, rank, refusals, turn};
 pub use reject_reason::{RejectReason, Share};
 pub use view::{Host, Node, Prerequisite, System, View};

@@ -33,11 +33,10 @@ pub(super) async fn rank(app: Arc<App>, call: Call<RankNodes>) -> Result<RankNod
     let (name, view) = (call.request.name, app.placer.view().await?);
     let unknown = || Failure::not_found(format!("there is no system {name}; see: acpctl system list"));
     let system = view.system(&name).ok_or_else(unknown)?;
-    let ranked = place::rank(&view, system).into_iter().map(|(name, share)| RankedNode {
-        name,
-        fits: share.is_ok(),
-        why: share.map_or_else(|why| why.to_string(), |share| share.to_string()),
-    });
+    let ranked = place::rank(&view, system);
+    let reasons = place::explain(&ranked);
+    let ranked =
+        ranked.into_iter().zip(reasons).map(|((name, share), why)| RankedNode { name, fits: share.is_ok(), why });
     Ok(RankNodesReply { node: system.spec.node.clone(), moves: moves(&app, &name).await?, nodes: ranked.collect() })
 }
 
