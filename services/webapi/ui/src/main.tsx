@@ -19,6 +19,7 @@ import "./css/frame.css";
 import "./css/parts.css";
 import "./css/pages.css";
 import "./css/protection.css";
+import "./css/system.css";
 
 import { MantineProvider } from "@mantine/core";
 import { QueryClient, QueryClientProvider } from "@tanstack/react-query";
