@@ -5,10 +5,11 @@ import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { declare } from "../actions";
 import { link } from "../api/link";
-import { useAsked } from "../api/live";
+import { useAsked, useLog } from "../api/live";
 import { inWords } from "../api/problem";
 import type { List, Thing } from "../api/shapes";
 import type { Going, Outcome } from "../failure";
+import { placementRows, verdict, type Ranked } from "../placement";
 import { reasonOf } from "../story";
 import { listed, some, span, upper } from "../words";
 import { ask, AskButton, type Question } from "./ask";
@@ -20,7 +21,7 @@ interface Ranking {
   /** The newest last. */
   moves: { index: number; time_ms: number; from: string; to: string; why: string }[];
   /** The best first. */
-  nodes: { name: string; fits: boolean; why: string }[];
+  nodes: Ranked[];
 }
 
 const WAITS = "wait for the node";
@@ -36,55 +37,38 @@ export const placing = (system: Thing): Question =>
     make: ({ failed, apart }) => declare("system", undefined, { floating: failed === FLOATS || (system.spec.floating && false), apart: apart || undefined }, system),
   });
 
-/** `n3 and n4: no such pool. n5: parked.` */
-const excluded = (nodes: Ranking["nodes"]): string => {
-  const reasons = [...Map.groupBy(nodes, (one) => one.why)].sort((a, b) => b[1].length - a[1].length);
-  const shown = reasons.slice(0, REASONS_SHOWN).map(([why, alike]) => `${listed(alike.map((one) => one.name))}: ${why}`);
-  return `${shown.join(". ")}${reasons.length > REASONS_SHOWN ? `, and ${some(reasons.length - REASONS_SHOWN, "other reason")}` : ""}`;
-};
-const REASONS_SHOWN = 3;
-
-/** The reason for its place, the second choice, and what rules out the other nodes. */
+/** How the system came to its node, the criterion that decides the rank of this node now, and the other nodes. */
 export function WhyHere({ system }: { system: Thing }) {
   const { data, error, refetch } = useAsked<Ranking>(`/v1/systems/${encodeURIComponent(system.name)}/why`, 15_000);
+  const created = useLog().entries.find(({ action }) => action?.type === "create" && action.uid === system.uid);
   if (error && !data) return <Failed error={error} retry={() => void refetch()} />;
   if (!data) return <Waiting rows={2} />;
   const { node, moves, nodes } = data;
   const last = moves.at(-1);
-  const here = nodes.find((one) => one.name === node);
-  const second = nodes.find((one) => one.fits && one.name !== node);
-  const others = nodes.filter((one) => !one.fits && one.name !== node);
+  const ago = (ms: number) => `${span(Date.now() - ms)} ago`;
+  const arrival = last ? `was moved here from ${last.from} ${ago(last.time_ms)}: ${reasonOf(last.why)}` : created?.time_ms ? `was created here ${ago(created.time_ms)}` : "has not been moved recently";
   return (
-    <div className="card why">
-      <dl className="facts">
-        <dt>Current node</dt>
-        <dd>
-          {node && <NodeLink name={node} />}{(last || here) && ": "}
-          {last && `moved from ${last.from} ${span(Date.now() - last.time_ms)} ago: ${reasonOf(last.why)}. `}
-          {here && (last ? upper(here.why) : here.why)}
-        </dd>
-        {second && (
-          <>
-            <dt>Second choice</dt>
-            <dd>
-              <NodeLink name={second.name} />: {second.why}
-            </dd>
-          </>
-        )}
-        {others.length > 0 && (
-          <>
-            <dt>Not possible</dt>
-            <dd>{excluded(others)}</dd>
-          </>
-        )}
-      </dl>
+    <section className="card why" aria-label="Placement">
+      <p className="why-reason">{verdict(node, nodes)}</p>
+      <p className="s2">
+        {system.name} {arrival}. This is the current ranking; a change in it does not move the system.
+      </p>
+      <ul className="lines">
+        {placementRows(node, nodes).map(({ nodes: names, role, text }) => (
+          <li key={names[0]}>
+            <span>{names.length === 1 ? <NodeLink name={names[0]!} /> : <b>{listed(names, 3)}</b>}</span>
+            <span className={role === "not possible" ? "s3" : ""}>{role}</span>
+            <span className="s2">{text}</span>
+          </li>
+        ))}
+      </ul>
       <div className="row wrap">
         <AskButton question={placing(system)} look="s" />
         <Link to="/" search={{ lose: node }} className="btn s">
           What if {node} fails?
         </Link>
       </div>
-    </div>
+    </section>
   );
 }
 
