@@ -13,7 +13,8 @@ import { isTyping } from "../parts/do";
 import { Glyph } from "../parts/glyph";
 import { Guard } from "../parts/guard";
 import { Hardware, Parts } from "../parts/hardware";
-import { Moved, MovePlan, Moving, useMove } from "../parts/move";
+import { Moved, MovePlan, useMove } from "../parts/move";
+import { Moving } from "../parts/moving";
 import { Page } from "../parts/page";
 import { LoadHistory } from "../parts/load";
 import { WhyHere } from "../parts/places";
@@ -124,7 +125,7 @@ function System({ system }: { system: Thing }) {
         </ul>
       )}
       {at === undefined && <Notes of={(_, trouble) => trouble.uid === system.uid} own />}
-      {at === undefined && (move ? <Moving job={move} key={move.uid} /> : <Moved system={system} />)}
+      {at === undefined && (move ? <Moving job={move} system={system} key={move.uid} /> : <Moved system={system} />)}
       <div className={at === undefined ? "columns system" : "columns even"}>
         {at === undefined && (
           <div>

@@ -1,17 +1,17 @@
-//! Migration of a system: the plan, the progress, and the result.
+//! Migration of a system: the plan and the result. `moving.tsx` shows the progress.
 
 import { IconCheck, IconX } from "@tabler/icons-react";
 import { useQueries, useQuery } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
-import { cancelJob, moveTo } from "../actions";
-import { Fragment, useEffect, useRef, useState } from "react";
+import { moveTo } from "../actions";
+import { Fragment, useEffect, useState } from "react";
 import { link } from "../api/link";
 import { useClock, useMembers, useNow } from "../api/live";
 import { inWords } from "../api/problem";
 import { nodeOf, statusOf, type Member, type Thing } from "../api/shapes";
 import { memberLook } from "../states";
 import { size, span, upper } from "../words";
-import { Age, Bar, Waiting } from "./bits";
+import { Bar, Waiting } from "./bits";
 import { Cmd } from "./cmd";
 import { Do } from "./do";
 import { Glyph } from "./glyph";
@@ -178,56 +178,5 @@ export function Moved({ system }: { system: Thing }) {
         <IconX size={14} stroke={1.75} />
       </button>
     </div>
-  );
-}
-
-/** The steps in their order, each with a word that the job's step contains. */
-const STEPS: [word: RegExp, title: string, about: string][] = [
-  [/asking|checking/, "Check", "resources of the target"],
-  [/reserving|preparing/, "Prepare", "disks and interfaces on the target"],
-  [/disk|snapshots/, "Copy disks", "including changes made meanwhile"],
-  [/memory/, "Copy memory", "the guest keeps running"],
-  [/hand|switch/, "Switch over", "the guest pauses for a moment"],
-  [/clear|clean/, "Clean up", "on the old node"],
-];
-/** The place of a job's step in `STEPS`, never before one that was `reached`: a step without a name of its own belongs to the one before. */
-export const stepAt = (step: string, reached: number): number => Math.max(reached, STEPS.findIndex(([word]) => word.test(step)));
-
-/** `key`: the job's uid, so that each job begins with the first step. */
-export function Moving({ job }: { job: Thing }) {
-  const { step = "", percent, started_ms: start, cancellable } = statusOf(job);
-  const reached = useRef(0);
-  const now = (reached.current = stepAt(step, reached.current));
-  const target = useRef("");
-  const to = (target.current = /(?:asking| on| to) (\S+)$/.exec(step)?.[1] ?? target.current);
-  return (
-    <section className="moving card" aria-label="Migration">
-      <div className="row wrap">
-        <Glyph shape="moving" size={15} />
-        <h2 className="box-title grow">
-          {upper(step) || "Migrating"}
-          {percent ? ` (${percent}% of this step)` : ""}
-        </h2>
-        <span className="s3 small">
-          for <Age since={start} />
-        </span>
-        {cancellable && <Do action={cancelJob(job.uid, nodeOf(job))} label="Cancel migration" look="s" />}
-      </div>
-      <div className="row way">
-        <b>{nodeOf(job)}</b>
-        <Bar part={(now + (percent ?? 0) / 100) / STEPS.length} look="busy" />
-        <b>{to}</b>
-      </div>
-      <ol className="steps">
-        {STEPS.map(([, title, about], at) => (
-          <li key={title} className={at > now ? "s3" : ""} aria-current={at === now ? "step" : undefined}>
-            {at < now ? <IconCheck size={14} stroke={2} className="icon ok" /> : <Glyph shape={at === now ? "busy" : "stopped"} />}
-            <span>
-              {title} <small className="s3 small optional">{about}</small>
-            </span>
-          </li>
-        ))}
-      </ol>
-    </section>
   );
 }
