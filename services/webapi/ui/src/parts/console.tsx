@@ -4,11 +4,11 @@ import { IconArrowsMaximize, IconExternalLink } from "@tabler/icons-react";
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useRef, useState } from "react";
 import { start } from "../actions";
-import { useAsked } from "../api/live";
+import { useAsked, useLog } from "../api/live";
 import { nodeOf, type Thing } from "../api/shapes";
 import type { Search } from "../router";
 import { isOff } from "../states";
-import { plain } from "../words";
+import { plain, when } from "../words";
 import { Do } from "./do";
 import { Guard, onDemand } from "./guard";
 
@@ -26,6 +26,8 @@ export function Console({ system, isAlone, leave }: { system: Thing; isAlone?: b
   const isScreen = !isContainer && shown === "screen";
   const [isLeft, setLeft] = useState(isShell && !isAlone);
   const isOn = ["running", "paused", "stopping"].includes(system.state);
+  const moved = useLog().entries.find(({ action, refused }) => !refused && action?.type === "move" && action.system === system.uid && action.from !== action.to)?.time_ms;
+  const blank = moved ? `No output since ${system.name} was moved to ${nodeOf(system)} (${when(moved)}). Earlier output is not migrated.` : `${system.name} has not written anything to this console yet.`;
   const show = (console?: Search["console"]) => {
     setLeft(false);
     void navigate({ to: ".", search: (now: Search) => ({ ...now, console }), replace: true });
@@ -68,7 +70,7 @@ export function Console({ system, isAlone, leave }: { system: Thing; isAlone?: b
             </button>
           </div>
         ) : (
-          <Terminal key={isShell ? "shell" : "console"} system={system.name} isShell={isShell} leave={leave ?? (() => setLeft(true))} fallback={<div className="tty" />} />
+          <Terminal key={isShell ? "shell" : "console"} system={system.name} isShell={isShell} node={nodeOf(system)} blank={blank} leave={leave ?? (() => setLeft(true))} fallback={<div className="tty" />} />
         )}
       </Guard>
     </div>

@@ -20,12 +20,31 @@ const COLOURS = {
   brightBlack: "#8b989e", brightRed: "#ff9d8a", brightGreen: "#7fd8c1", brightYellow: "#f5c97c", brightBlue: "#99cbfa", brightMagenta: "#d0bffa", brightCyan: "#97dfe5", brightWhite: "#ffffff",
 };
 
-export default function Terminal({ system, isShell, leave }: { system: string; isShell?: boolean; leave: () => void }) {
+/** Time for the earlier output to arrive, before a console counts as blank. */
+const BLANK_MS = 600;
+
+function hasText({ buffer: { active } }: Screen): boolean {
+  for (let row = 0; row < active.length; row += 1) if (active.getLine(row)?.translateToString().trim()) return true;
+  return false;
+}
+
+interface Props {
+  system: string;
+  isShell?: boolean;
+  /** The node of the system. The console reconnects at once when it changes. */
+  node: string;
+  /** Explains a console without any output. */
+  blank: string;
+  leave: () => void;
+}
+
+export default function Terminal({ system, isShell, node, blank, leave }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const [state, setState] = useState("Connecting");
   /** Shells that have ended. */
   const [ended, setEnded] = useState(0);
   const [isOver, setOver] = useState(false);
+  const [isBlank, setBlank] = useState(false);
   const { state: connection } = useLink();
   const isOpen = connection === "open";
   const left = useRef(leave);
@@ -66,6 +85,7 @@ export default function Terminal({ system, isShell, leave }: { system: string; i
     }
     const encoder = new TextEncoder();
     let timer: number | undefined;
+    let blankTimer: number | undefined;
     let failures = 0;
     let attached: ReturnType<typeof link.terminal>;
     const size = () => ({ rows: terminal.rows, columns: terminal.cols });
@@ -74,8 +94,9 @@ export default function Terminal({ system, isShell, leave }: { system: string; i
         open: () => {
           failures = 0;
           setState("");
+          if (!isShell) blankTimer = window.setTimeout(() => setBlank(!hasText(terminal)), BLANK_MS);
         },
-        bytes: (bytes: Uint8Array) => terminal.write(bytes),
+        bytes: (bytes: Uint8Array) => terminal.write(bytes, () => setBlank((was) => was && !hasText(terminal))),
         end: (reason: string) => {
           if (isShell) {
             terminal.write(`\r\n${upper(reason) || "The shell has ended."}\r\n`);
@@ -94,15 +115,24 @@ export default function Terminal({ system, isShell, leave }: { system: string; i
     const resized = terminal.onResize(() => isShell && attached.resize(size()));
     return () => {
       clearTimeout(timer);
+      clearTimeout(blankTimer);
       typed.dispose();
       resized.dispose();
       attached.close();
     };
-  }, [system, isShell, isOpen, ended]);
+  }, [system, isShell, node, isOpen, ended]);
 
   return (
     <div className="tty">
       <div ref={box} className="tty-box" />
+      {isBlank && !state && (
+        <div className="tty-blank" role="status">
+          <p>{blank} Press Enter to get a prompt.</p>
+          <button type="button" className="btn s" onClick={() => (screen.current?.input("\r"), screen.current?.focus())}>
+            Send Enter
+          </button>
+        </div>
+      )}
       {isOver && (
         <button type="button" className="btn s tty-state" onClick={() => (setEnded(ended + 1), screen.current?.focus())}>
           New shell
