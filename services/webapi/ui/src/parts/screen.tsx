@@ -4,12 +4,13 @@ import { Menu, Modal, NativeSelect } from "@mantine/core";
 import RFB from "@novnc/novnc";
 import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { link } from "../api/link";
-import { useLink } from "../api/live";
+import { useIsPhone, useLink } from "../api/live";
 import { layoutFor, lettersOf, missingIn, savedLayout, saveLayout, strokesFor } from "../keyboard";
 import { TABLES } from "../layouts";
 import { some } from "../words";
 import { Lines } from "./ask";
 import { Bar } from "./bits";
+import { Keypad, useKeystrokes, type Tap } from "./keypad";
 
 const AGAIN_MS = 1_000;
 const AGAIN_MS_MAX = 10_000;
@@ -45,9 +46,6 @@ function channelTo(system: string, ended: (reason: string) => void) {
   return channel;
 }
 
-/** Presses and releases a key, while the modifiers are held. */
-type Tap = (code: string, modifiers?: string[]) => void;
-
 /** What lies over the page has to be in the element that is shown in full screen, if there is one. */
 const useOverlay = () => ({ target: useSyncExternalStore(onFullScreen, () => document.fullscreenElement as HTMLElement | null) ?? undefined });
 function onFullScreen(changed: () => void): () => void {
@@ -73,8 +71,10 @@ export default function Screen({ system }: { system: string }) {
   const { state: connection } = useLink();
   const isOpen = connection === "open";
   const focus = useCallback(() => (layout ? typing.current?.focus({ preventScroll: true }) : viewer.current?.focus()), [layout]);
-  const focusNow = useRef(focus);
-  focusNow.current = focus;
+  const isPhone = useIsPhone();
+  // On a phone, the focus would open its keyboard, which covers the keys.
+  const focusNow = useRef<() => void>(undefined);
+  focusNow.current = isPhone ? undefined : focus;
 
   useEffect(() => {
     if (!isOpen) {
@@ -93,7 +93,7 @@ export default function Screen({ system }: { system: string }) {
       next.addEventListener("connect", () => {
         failures = 0;
         setState("");
-        focusNow.current();
+        focusNow.current?.();
       });
       next.addEventListener("disconnect", () => {
         setState((now) => now || "Connecting");
@@ -108,7 +108,13 @@ export default function Screen({ system }: { system: string }) {
     };
   }, [system, isOpen]);
 
-  const tap: Tap = useCallback((code, modifiers = []) => {
+  // Several keys can be tapped before the next render, and only the first one gets the held modifiers.
+  const [held, setHeld] = useState<string[]>([]);
+  const heldNow = useRef(held);
+  const hold = (next: string[]) => setHeld((heldNow.current = next));
+  const tap: Tap = useCallback((code, own = []) => {
+    const modifiers = [...new Set([...heldNow.current, ...own])];
+    if (heldNow.current.length) hold([]);
     for (const modifier of modifiers) viewer.current?.sendKey(0, modifier, true);
     viewer.current?.sendKey(0, code);
     for (const modifier of [...modifiers].reverse()) viewer.current?.sendKey(0, modifier, false);
@@ -121,46 +127,46 @@ export default function Screen({ system }: { system: string }) {
   const paste = async () => setPasted((await navigator.clipboard?.readText?.().catch(() => "")) ?? "");
   const isReady = !state;
   const overlay = useOverlay();
+  const layouts = (
+    <label className="row s2 small">
+      <span>Guest keyboard</span>
+      <NativeSelect
+        aria-label="Guest keyboard"
+        title="The layout that is set in the guest. Characters are translated to its keys."
+        value={layout}
+        onChange={(event) => choose(event.target.value)}
+        data={[...LAYOUTS, { value: "", label: "Same as this keyboard" }]}
+      />
+    </label>
+  );
   return (
     <>
-      <div className="console-head tools">
-        <button type="button" className="btn s" disabled={!isReady} onClick={() => (tap("Delete", ["ControlLeft", "AltLeft"]), focus())}>
-          Ctrl+Alt+Del
-        </button>
-        <Menu position="bottom-start" portalProps={overlay}>
-          <Menu.Target>
-            <button type="button" className="btn s" disabled={!isReady}>
-              Keys
-            </button>
-          </Menu.Target>
-          <Menu.Dropdown className="key-menu">
-            {KEYS.map(([label, code, ...modifiers]) => (
-              <Menu.Item key={label} onClick={() => (tap(code, modifiers), focus())}>
-                {label}
-              </Menu.Item>
-            ))}
-          </Menu.Dropdown>
-        </Menu>
-        <button type="button" className="btn s" disabled={!isReady} onClick={() => void paste()}>
-          Paste
-        </button>
-        {layout && (
-          <button type="button" className="btn s phone" onClick={focus}>
-            Keyboard
+      {!isPhone && (
+        <div className="console-head tools">
+          <button type="button" className="btn s" disabled={!isReady} onClick={() => (tap("Delete", ["ControlLeft", "AltLeft"]), focus())}>
+            Ctrl+Alt+Del
           </button>
-        )}
-        <span className="grow" />
-        <label className="row s2 small">
-          <span className="optional">Guest keyboard</span>
-          <NativeSelect
-            aria-label="Guest keyboard"
-            title="The layout that is set in the guest. Characters are translated to its keys."
-            value={layout}
-            onChange={(event) => choose(event.target.value)}
-            data={[...LAYOUTS, { value: "", label: "Same as this keyboard" }]}
-          />
-        </label>
-      </div>
+          <Menu position="bottom-start" portalProps={overlay}>
+            <Menu.Target>
+              <button type="button" className="btn s" disabled={!isReady}>
+                Keys
+              </button>
+            </Menu.Target>
+            <Menu.Dropdown className="key-menu">
+              {KEYS.map(([label, code, ...modifiers]) => (
+                <Menu.Item key={label} onClick={() => (tap(code, modifiers), focus())}>
+                  {label}
+                </Menu.Item>
+              ))}
+            </Menu.Dropdown>
+          </Menu>
+          <button type="button" className="btn s" disabled={!isReady} onClick={() => void paste()}>
+            Paste
+          </button>
+          <span className="grow" />
+          {layouts}
+        </div>
+      )}
       <div className="tty">
         <div ref={box} className="tty-box" onPointerUpCapture={(event) => (event.pointerType === "touch" ? undefined : focus())} />
         {layout && <Typing field={typing} layout={layout} tap={tap} />}
@@ -170,6 +176,18 @@ export default function Screen({ system }: { system: string }) {
           </div>
         )}
       </div>
+      {isPhone && (
+        <Keypad
+          tap={tap}
+          isReady={isReady}
+          layout={layout || layoutFor(navigator.language)}
+          held={held}
+          toggle={(modifier) => hold(held.includes(modifier) ? held.filter((one) => one !== modifier) : [...held, modifier])}
+          openKeyboard={layout ? focus : undefined}
+        >
+          {layouts}
+        </Keypad>
+      )}
       {pasted !== undefined && <Paste from={pasted} layout={layout} tap={tap} isReady={isReady} close={() => (setPasted(undefined), focus())} />}
     </>
   );
@@ -222,31 +240,14 @@ function Typing({ field, layout, tap }: { field: React.RefObject<HTMLTextAreaEle
   );
 }
 
-/** Between two characters: guests lose some if they come faster. */
-const LETTER_MS = 25;
-
 /** Types a text as keys, for guests that have no clipboard, like at their login. A single line of the clipboard is typed at once. */
 function Paste({ from, layout, tap, isReady, close }: { from: string; layout: string; tap: Tap; isReady: boolean; close: () => void }) {
   const [text, setText] = useState(from);
   const [guest, setGuest] = useState(() => layout || layoutFor(navigator.language));
-  const [done, setDone] = useState(() => (layout && from && !/[\r\n]/.test(from) && !missingIn(layout, from).length ? 0 : undefined));
   const letters = lettersOf(text);
   const missing = missingIn(guest, text);
+  const [done, setDone] = useKeystrokes({ letters, layout: guest, tap, isReady, finished: close }, !!layout && !!from && !/[\r\n]/.test(from) && !missingIn(layout, from).length);
   const isBusy = done !== undefined;
-  useEffect(() => {
-    if (done === undefined) return;
-    if (done === letters.length) {
-      close();
-      return;
-    }
-    // Nothing is lost while the screen reconnects: typing goes on afterwards.
-    if (!isReady) return;
-    const timer = setTimeout(() => {
-      for (const { code, modifiers } of strokesFor(guest, letters[done]!) ?? []) tap(code, modifiers);
-      setDone(done + 1);
-    }, LETTER_MS);
-    return () => clearTimeout(timer);
-  }, [done, isReady]);
   return (
     <Modal opened onClose={close} title={<b>Paste as keystrokes</b>} size={520} centered portalProps={useOverlay()}>
       <div className="stack">
