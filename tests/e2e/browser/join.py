@@ -21,6 +21,8 @@ while not (shown := re.search(r"this node's key has the fingerprint ([0-9a-f]{64
 with browsers(n1["net"]) as (chromium,), Tab(chromium, run=n1["run"]) as page:
     page.get_by_role("link", name="Access").first.click()
     expect(page.get_by_role("heading", name="n3 requests to join")).to_be_visible()
+    page.get_by_role("link", name="Alarms").first.click()
+    expect(page.get_by_text("create a join token")).to_be_visible()
     answer = page.get_by_label("Paste the fingerprint that n3 shows")
     answer.fill("0" * 64)
     expect(page.get_by_role("button", name="Approve n3")).to_be_disabled()

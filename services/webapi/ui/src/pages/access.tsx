@@ -1,20 +1,19 @@
 //! Access: API keys, join requests, join tokens, browser sessions, and roles of nodes.
 
 import { Modal, NativeSelect, TextInput } from "@mantine/core";
-import { IconKey, IconServerBolt } from "@tabler/icons-react";
+import { IconKey } from "@tabler/icons-react";
 import { useQueryClient } from "@tanstack/react-query";
 import { useState } from "react";
-import { approve, createKey, createToken, may, reject, revokeKey, revokeToken, setRole, setVoters } from "../actions";
-import { useAsked, useClock, useLink, useMembers, useQuorum } from "../api/live";
+import { createKey, createToken, may, revokeKey, revokeToken, setRole, setVoters } from "../actions";
+import { useAsked, useLink, useMembers, useQuorum } from "../api/live";
 import type { Asked, Key, List, Role, Token } from "../api/shapes";
 import { ask, AskButton, listOf, type Field, type Question } from "../parts/ask";
-import { Age, Failed, Head, Time, Waiting } from "../parts/bits";
+import { Failed, Head, Time, Waiting } from "../parts/bits";
 import { Cmd } from "../parts/cmd";
 import { Command, Do } from "../parts/do";
-import { Glyph } from "../parts/glyph";
+import { Joining } from "../parts/joining";
 import { Page } from "../parts/page";
 import { useStory, type Line } from "../parts/story";
-import { sameDigits } from "../fingerprint";
 import { browserSince, some, span } from "../words";
 
 /** Browsers that are listed, the newest. */
@@ -257,47 +256,5 @@ function NewKey({ close, made }: { close: () => void; made: (key: { name: string
         <Do action={action} look="pri" not={name ? undefined : "Enter a name."} done={({ body }) => made({ name, scope, secret: body.secret })} />
       </div>
     </Modal>
-  );
-}
-
-const groups = (digits: string): string[] => digits.match(/.{1,4}/g) ?? [];
-
-/** A join request: its fingerprint is compared with the one that the machine itself shows. */
-function Joining({ asked, again }: { asked: Asked; again: () => void }) {
-  const [typed, setTyped] = useState("");
-  const now = useClock();
-  const same = sameDigits(asked.fingerprint, typed);
-  return (
-    <section className="card stack">
-      <div className="row top-aligned">
-        <IconServerBolt size={20} stroke={1.75} />
-        <div className="grow">
-          <h2 className="box-title">{asked.name} requests to join</h2>
-          <p className="s2">
-            from {asked.address}, <Age since={asked.asked_ms} after=" ago" />
-          </p>
-        </div>
-        <span className="s3 small">expires in {span(asked.until_ms - now)}</span>
-      </div>
-      <p className="s3 small">Fingerprint that was received</p>
-      <div className="print">
-        {groups(asked.fingerprint).map((group, at) => (
-          <span key={at}>{group}</span>
-        ))}
-      </div>
-      <label className="s3 small">
-        Paste the fingerprint that {asked.name} shows in its terminal
-        <textarea className="print-typed" rows={2} value={typed} onChange={(event) => setTyped(event.target.value)} spellCheck={false} data-same={typed ? same : undefined} />
-      </label>
-      {typed && (
-        <p className={same ? "ok" : "bad"} role="status">
-          <Glyph shape={same ? "runs" : "down"} /> {same ? "The fingerprints match." : "The fingerprints differ. Do not approve this request."}
-        </p>
-      )}
-      <div className="row wrap">
-        <Do action={approve(asked.request)} label={`Approve ${asked.name}`} look="pri" not={typed && !same ? "The fingerprints differ." : undefined} done={again} />
-        <Do action={reject(asked.request)} done={again} />
-      </div>
-    </section>
   );
 }

@@ -1,13 +1,15 @@
 //! Alarms: active, silenced and resolved ones, and the rules that raise more of them.
 
 import { IconCheck, IconPlayerPause } from "@tabler/icons-react";
+import { Link } from "@tanstack/react-router";
 import { change, create, declare, remove, type Action } from "../actions";
 import { useAsked, useOthers } from "../api/live";
-import { paths, type Thing } from "../api/shapes";
+import { paths, type Asked, type List, type Thing } from "../api/shapes";
 import { ask, AskButton, More, type Field, type Question } from "../parts/ask";
 import { Failed, Head, Said, Time, Waiting } from "../parts/bits";
 import { Do } from "../parts/do";
 import { Glyph } from "../parts/glyph";
+import { Joining } from "../parts/joining";
 import { Page } from "../parts/page";
 import { Remedy, useScore } from "../parts/score";
 import { word } from "../spec";
@@ -103,6 +105,28 @@ function Rules() {
 }
 
 export function AlarmsPage() {
+  const { data, refetch } = useAsked<List<Asked>>("/v1/requests");
+  const requests = data?.items ?? [];
+  return (
+    <Page title="Alarms" isNow>
+      <div className={requests.length ? "columns with-requests" : undefined}>
+        <Alarms />
+        {requests.length > 0 && (
+          <div className="stack">
+            {requests.map((one) => (
+              <Joining key={one.request} asked={one} again={() => void refetch()} />
+            ))}
+            <p className="s3 small">
+              If you cannot see the terminal of the node, create a join token on the <Link to="/access"><u>Access</u></Link> page instead.
+            </p>
+          </div>
+        )}
+      </div>
+    </Page>
+  );
+}
+
+function Alarms() {
   const alarms = useOthers("alarm");
   const { error } = useAsked(paths.all("alarm"));
   const mutes = (useOthers("mute") ?? []).filter(({ spec }) => !spec.until_ms || spec.until_ms > Date.now());
@@ -111,7 +135,7 @@ export function AlarmsPage() {
   const now = active(newest, score).sort(([a], [b]) => Number(b!.spec.severity === "error") - Number(a!.spec.severity === "error"));
   const resolved = newest.filter((one) => !isActive(one, score));
   return (
-    <Page title="Alarms" isNow>
+    <div>
       <h1 className="say">{alarms ? sentence(now) : "Alarms"}</h1>
       {now.length > 0 && !now.some((same) => same.some((one) => one.spec.told?.length)) && <p className="s2 small">No notifications were sent. Add a pipeline that takes alarms to send them by mail or chat.</p>}
       {!alarms && (error ? <Failed error={error} /> : <Waiting rows={6} />)}
@@ -153,7 +177,7 @@ export function AlarmsPage() {
           </ul>
         </section>
       )}
-    </Page>
+    </div>
   );
 }
 
