@@ -53,6 +53,8 @@ interface Props {
   lines: { values: Values; colour: string; name?: string }[];
   /** What the axis ends with, also if there are larger values; absent: a little above the largest value. */
   top?: number;
+  /** A dashed line, like a limit. */
+  level?: number;
   /** No axes: beside others, or in a panel. */
   small?: boolean;
   say: (value: number) => string;
@@ -65,7 +67,7 @@ const [LEFT, BELOW] = [52, 18];
 /** Charts below this width label two times instead of four. */
 const NARROW = 340;
 
-export function Chart({ title, series, lines, top, small, say, sayAxis = say, marks = [] }: Props) {
+export function Chart({ title, series, lines, top, level, small, say, sayAxis = say, marks = [] }: Props) {
   const box = useRef<HTMLDivElement>(null);
   const [width, setWidth] = useState(0);
   useEffect(() => {
@@ -79,7 +81,7 @@ export function Chart({ title, series, lines, top, small, say, sayAxis = say, ma
   const [left, height] = small ? [0, 34] : [LEFT, 72];
   const largest = Math.max(0, ...lines.flatMap((line) => line.values.map((one) => one ?? 0)));
   const whole = top || Math.max(TOP_MIN, largest * 1.15);
-  const x = (at: number) => left + (at / Math.max(1, count - 1)) * (width - left);
+  const x = (at: number) => left + Math.min(1, at / Math.max(1, count - 1)) * (width - left);
   const y = (value: number) => height - (Math.min(value, whole) / whole) * (height - 4);
   const place = (ms: number) => (ms - from) / (step * 1000);
   const chosen = time === undefined ? undefined : Math.round(place(time));
@@ -116,6 +118,7 @@ export function Chart({ title, series, lines, top, small, say, sayAxis = say, ma
           {lines.map((line, at) => (
             <Line key={at} {...line} {...{ x, y, height }} isFilled={lines.length === 1} />
           ))}
+          {level !== undefined && <path d={`M${left} ${y(level)}H${width}`} stroke="var(--ink2)" strokeDasharray="3 3" />}
           {isSeen.map((mark) => (
             <g key={mark.time}>
               <title>{mark.what}</title>

@@ -3,8 +3,9 @@
 import { SegmentedControl } from "@mantine/core";
 import { useNavigate, useSearch } from "@tanstack/react-router";
 import type { Thing } from "../api/shapes";
+import { memoryChart } from "../memory";
 import type { Search } from "../router";
-import { rate, size, sizeOf, upper } from "../words";
+import { rate, upper } from "../words";
 import { Head } from "./bits";
 import { Chart, SPANS, useSeries, valuesOf, type Mark, type Values } from "./chart";
 import { useStory } from "./story";
@@ -26,7 +27,7 @@ export function LoadHistory({ system, small }: { system: Thing; small?: boolean 
   };
   const charts = [
     { title: "CPU", lines: lines(["cpu_percent", "var(--ok)"]), top: 100 * cpus, say: (value: number) => `${Math.round(value / cpus)}% of ${cpus}`, sayAxis: (value: number) => `${Math.round(value / cpus)}%` },
-    { title: "Memory", lines: lines(["memory_bytes", "var(--ok)"]), top: system.spec.memory_bytes, say: (value: number) => (value > system.spec.memory_bytes ? `${size(value)} with overhead` : sizeOf(value, system.spec.memory_bytes)), sayAxis: size },
+    { ...memoryChart(system, valuesOf(series, "memory_bytes")), lines: lines(["memory_bytes", "var(--ok)"]) },
     { title: "Disk", lines: lines(["read_bytes_per_s", "var(--busy)", "read"], ["written_bytes_per_s", "var(--ink2)", "written"]), say: rate },
     { title: "Network", lines: lines(["rx_bytes_per_s", "var(--busy)", "in"], ["tx_bytes_per_s", "var(--ink2)", "out"]), say: rate },
   ];

@@ -7,6 +7,7 @@ import { useAsked, useMembers, useNoQuorum } from "../api/live";
 import { named, nodeOf, statusOf, type Thing } from "../api/shapes";
 import { useAt } from "../at";
 import { shortened } from "../log";
+import { memoryChart, memoryShare } from "../memory";
 import { NO_QUORUM } from "../quorum";
 import { isOff, systemLook } from "../states";
 import { listed, plain, size, some, span, upper } from "../words";
@@ -101,18 +102,25 @@ export function Load({ system }: { system: Thing }) {
   const series = useSeries("system", system.name);
   const [cpu, memory] = [valuesOf(series, "cpu_percent"), valuesOf(series, "memory_bytes")];
   if (system.state !== "running" || stats.cpu_percent === undefined) return null;
+  const share = memoryShare(system);
   const part = stats.cpu_percent / 100 / (spec.cpus || 1);
   return (
     <div className="loads">
       {series && cpu && memory ? (
         <>
           <Chart small title="CPU" series={series} lines={[{ values: cpu, colour: "var(--ok)" }]} top={100 * (spec.cpus || 1)} say={(value) => `${Math.round(value / (spec.cpus || 1))}%`} />
-          <Chart small title={stats.memory_bytes > spec.memory_bytes ? "Host memory" : "Memory"} series={series} lines={[{ values: memory, colour: "var(--ok)" }]} top={spec.memory_bytes} say={size} />
+          <Chart small {...memoryChart(system, memory)} series={series} lines={[{ values: memory, colour: "var(--ok)" }]} say={size} />
         </>
       ) : (
         <>
           <Meter name="CPU" value={`${Math.round(part * 100)}%`} part={part} />
-          <Meter name="Memory" value={size(stats.memory_bytes)} part={stats.memory_bytes / spec.memory_bytes} />
+          {share === undefined ? (
+            <p className="row top-aligned small">
+              Host memory <span className="s3 end num">{size(stats.memory_bytes)}</span>
+            </p>
+          ) : (
+            <Meter name="Memory" value={size(stats.memory_bytes)} part={share} />
+          )}
         </>
       )}
     </div>

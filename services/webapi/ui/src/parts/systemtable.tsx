@@ -11,6 +11,7 @@ import { addressOf, nextSort, rowKey, type Group, type Grouping, type Row } from
 import { systemLook, type Look } from "../states";
 import { notesOf } from "../tags";
 import { size, some } from "../words";
+import { memoryShare } from "../memory";
 import { Bar, Marked, NodeLink, Tick, Time } from "./bits";
 import { isInDialog, isTyping } from "./do";
 import { Glyph } from "./glyph";
@@ -229,7 +230,7 @@ function SystemRow({ system, look, place, words, backup, hasCurve, isFlat, isSho
         <span className="end">{runs && stats.cpu_percent !== undefined ? `${Math.round(stats.cpu_percent / (spec.cpus || 1))}%` : ""}</span>
       </span>
       <span role="cell" className="optional row gauge">
-        {runs && <Bar part={(stats.memory_bytes ?? 0) / spec.memory_bytes} />}
+        {runs && memoryShare(system) !== undefined && <Bar part={memoryShare(system)!} />}
         <span className={runs ? "num s2 end" : "num s3 end"}>{size(spec.memory_bytes)}</span>
       </span>
       <span role="cell" className="optional num s2 ell"><Marked text={addressOf(system) ?? ""} words={words} /></span>
