@@ -1,6 +1,6 @@
 //! Backups of systems: which systems lack one, and on which days there is one.
 
-import type { Score, Thing } from "./api/shapes";
+import type { Score, Thing, Trouble } from "./api/shapes";
 
 const DAY_MS = 86_400_000;
 /** Days that pages show. */
@@ -12,6 +12,8 @@ const EXPOSED = ["late", "unprotected"];
 const RULES = [...EXPOSED, "damaged", "key"];
 
 export const backupLines = (score: Score | undefined): Score["lines"] => (score?.lines ?? []).filter((line) => RULES.includes(line.rule));
+/** Problems with backups that are not listed with the systems. */
+export const otherLines = (score: Score | undefined): Score["lines"] => backupLines(score).filter((line) => !EXPOSED.includes(line.rule));
 /** Number of systems without a recent backup. */
 export const exposedOf = (score: Score | undefined): number => backupLines(score).filter((line) => EXPOSED.includes(line.rule)).reduce((sum, line) => sum + line.count, 0);
 
@@ -64,6 +66,40 @@ export function protectedSystems(systems: Thing[], copies: Copies[], score: Scor
   const gone = [...of].filter(([name]) => !known.has(name)).map(([name, copies]): Protected => ({ name, copies, isExposed: false }));
   return [...rows.filter((one) => one.isExposed), ...rows.filter((one) => !one.isExposed), ...gone];
 }
+
+/** Systems that lack a recent backup for the same cause. */
+export interface Cause {
+  kind: (typeof KINDS)[number];
+  /** Why backups fail; empty: no failure is known. */
+  reason: string;
+  rows: Protected[];
+  troubles: Trouble[];
+}
+/** The most urgent first. */
+const KINDS = ["late", "unscheduled", "container"] as const;
+
+/** `broken`: the name of a repository that a schedule of the system needs, and that does not work. */
+export function causesOf(rows: Protected[], score: Score | undefined, broken: (system: Thing) => string | undefined = () => undefined): Cause[] {
+  const lines = backupLines(score).filter((line) => EXPOSED.includes(line.rule));
+  const found = new Map(lines.flatMap(({ rule, troubles }) => troubles.map((trouble) => [trouble.name, { rule, trouble }] as const)));
+  const causes = new Map<string, Cause>();
+  for (const row of rows.filter((one) => one.isExposed)) {
+    const { rule, trouble } = found.get(row.name)!;
+    const kind = rule === "late" ? "late" : row.system?.spec.type === "container" ? "container" : "unscheduled";
+    const repository = kind === "late" && row.system && broken(row.system);
+    const reason = repository ? `repository ${repository} is not usable.` : (kind === "late" && row.copies.find((one) => one.reason)?.reason) || "";
+    const cause = causes.get(kind + reason) ?? { kind, reason, rows: [], troubles: [] };
+    cause.rows.push(row);
+    cause.troubles.push(trouble);
+    causes.set(kind + reason, cause);
+  }
+  return [...causes.values()].sort((a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind));
+}
+
+/** More names than this make a filter unreadable. The health report has the same limit. */
+const NAMED_MAX = 5;
+/** Adds systems to the filter of a schedule; `undefined` if the filter is not a list of names, or there are too many. */
+export const widened = (filter: string, names: string[]): string | undefined => (/[ =<>]/.test(filter) || names.length > NAMED_MAX ? undefined : [filter, ...names].join(","));
 
 export const newest = (copies: Copies[]): Copies | undefined => [...copies].sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0))[0];
 

@@ -4,12 +4,14 @@ import { SegmentedControl } from "@mantine/core";
 import { IconFilter } from "@tabler/icons-react";
 import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useState } from "react";
-import { useOthers, useThings } from "../api/live";
-import { backupLines, DAYS, newest, protectedSystems, type Protected } from "../backups";
+import { useIsPhone, useOthers, useThings } from "../api/live";
+import type { Thing } from "../api/shapes";
+import { causesOf, DAYS, newest, otherLines, protectedSystems, type Protected } from "../backups";
 import { matches, parse } from "../filter";
 import { BackUpNow, Days, useCopies } from "../parts/backups";
 import { AskButton } from "../parts/ask";
 import { Marked, Time, Waiting } from "../parts/bits";
+import { CauseHead } from "../parts/causes";
 import { Glyph } from "../parts/glyph";
 import { Page } from "../parts/page";
 import { newRepository, Repositories } from "../parts/repositories";
@@ -19,10 +21,11 @@ import { Bill, useScore } from "../parts/score";
 import type { Search } from "../router";
 import { backupSchedules, nextRun } from "../schedule";
 import { fieldsOf } from "../systems";
-import { count, size, some, Some, when } from "../words";
+import { count, size, some, when } from "../words";
 
 /** Systems that are listed; the filter finds the others. */
 const LISTED = 200;
+const [COLUMNS, PHONE_COLUMNS] = [7, 3];
 const DAY_MS = 86_400_000;
 const NO_NODES: ReadonlySet<string> = new Set();
 
@@ -32,7 +35,7 @@ const isContainer = ({ system }: Protected): boolean => system?.spec.type === "c
 function sentence(rows: Protected[]): string {
   const exposed = rows.filter((one) => one.isExposed).length;
   const safe = rows.filter((one) => !one.isExposed && one.copies.some((copy) => copy.count)).length;
-  const words = [exposed && `${Some(exposed, "system needs", "systems need")} attention.`, safe && `${Some(safe, "system has", "systems have")} backups.`];
+  const words = [exposed && `${some(exposed, "system needs", "systems need")} attention.`, safe && `${some(safe, "system has", "systems have")} backups.`];
   return words.filter(Boolean).join(" ") || "No backups yet.";
 }
 
@@ -49,6 +52,7 @@ export function ProtectionPage() {
   const copies = useCopies();
   const score = useScore();
   const schedules = useOthers("schedule") ?? [];
+  const isPhone = useIsPhone();
   const [part, setPart] = useState("all");
   const { show, of, restore, where = "" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
@@ -68,7 +72,33 @@ export function ProtectionPage() {
   const exposed = rows.filter((one) => one.isExposed);
   const shown = (part === "all" ? rows : exposed).filter((one) => !conditions.length || matches(conditions, one.system ? fieldsOf(one.system, NO_NODES) : { name: one.name }));
   const schedulesOf = backupSchedules(schedules);
-  const lines = backupLines(score);
+  const lines = otherLines(score);
+  const listed = new Set(shown.slice(0, LISTED));
+  const broken = (system: Thing) => repositories.find(({ name, reason }) => reason && schedulesOf(system).some(({ spec }) => spec.backup === name))?.name;
+  const causes = causesOf(shown, score, broken).filter((cause) => cause.rows.some((row) => listed.has(row)));
+  const line = (row: Protected) => {
+    const last = newest(row.copies);
+    const [schedule] = row.system && !isContainer(row) ? schedulesOf(row.system) : [];
+    return (
+      <tr key={row.name} data-shown={row === chosen || undefined} onClick={() => set({ show: row === chosen ? undefined : row.name, of: undefined, restore: undefined })}>
+        <td>
+          <button type="button" className="row">
+            {row.isExposed ? <Glyph shape="warn" title="needs attention" /> : <Glyph shape={last?.count ? "runs" : "stopped"} title={last?.count ? "has backups" : "no backups"} />}
+            <b><Marked text={row.name} words={words} /></b>
+            {!row.system && <span className="tag">deleted</span>}
+          </button>
+        </td>
+        <td className="optional">{last?.taken && <Days days={last.days} />}</td>
+        <td className={row.isExposed ? "warn" : last?.taken ? "" : "s3"}>{last?.taken ? <Time ms={last.taken} /> : "none"}</td>
+        <td className="optional spare s2">{last?.taken && last.repository}</td>
+        <td className="r optional spare num s2">{last?.taken && size(last.stored)}</td>
+        <td className="r s3" title={schedule && `Schedule ${schedule.name}`}>{schedule ? <Time ms={nextRun(schedule.spec, Date.now())} /> : row.system && (isContainer(row) ? "not possible" : "no schedule")}</td>
+        <td className="r optional" onClick={(event) => event.stopPropagation()}>
+          <span className="row-action">{row.system && !isContainer(row) && <BackUpNow name={row.name} repositories={repositories} />}</span>
+        </td>
+      </tr>
+    );
+  };
   return (
     <Page title="Protection" isNow panel={chosen && <RestorePanel row={chosen} repository={of} id={restore} choose={(of, restore) => set({ of, restore })} repositories={repositories} close={close} key={chosen.name} />}>
       <h1 className="say">{sentence(rows)}</h1>
@@ -109,31 +139,17 @@ export function ProtectionPage() {
                   <td className="optional" />
                 </tr>
               </thead>
-              <tbody>
-                {shown.slice(0, LISTED).map((row) => {
-                  const last = newest(row.copies);
-                  const [schedule] = row.system && !isContainer(row) ? schedulesOf(row.system) : [];
-                  return (
-                    <tr key={row.name} data-shown={row === chosen || undefined} data-urgent={row.isExposed || undefined} onClick={() => set({ show: row === chosen ? undefined : row.name, of: undefined, restore: undefined })}>
-                      <td>
-                        <button type="button" className="row">
-                          {row.isExposed ? <Glyph shape="warn" title="needs attention" /> : <Glyph shape={last?.count ? "runs" : "stopped"} title={last?.count ? "has backups" : "no backups"} />}
-                          <b><Marked text={row.name} words={words} /></b>
-                          {!row.system && <span className="tag">deleted</span>}
-                        </button>
-                      </td>
-                      <td className="optional">{last?.taken && <Days days={last.days} />}</td>
-                      <td className={row.isExposed ? "warn" : last?.taken ? "" : "s3"}>{last?.taken ? <Time ms={last.taken} /> : "none"}</td>
-                      <td className="optional spare s2">{last?.taken && last.repository}</td>
-                      <td className="r optional spare num s2">{last?.taken && size(last.stored)}</td>
-                      <td className="r s3" title={schedule && `Schedule ${schedule.name}`}>{schedule ? <Time ms={nextRun(schedule.spec, Date.now())} /> : row.system && (isContainer(row) ? "not possible" : "no schedule")}</td>
-                      <td className="r optional" onClick={(event) => event.stopPropagation()}>
-                        <span className="row-action">{row.system && !isContainer(row) && <BackUpNow name={row.name} repositories={repositories} />}</span>
-                      </td>
-                    </tr>
-                  );
-                })}
-              </tbody>
+              {causes.map((cause) => (
+                <tbody key={cause.kind + cause.reason} className="caused">
+                  <tr>
+                    <td colSpan={isPhone ? PHONE_COLUMNS : COLUMNS}>
+                      <CauseHead cause={cause} schedules={schedules} />
+                    </td>
+                  </tr>
+                  {cause.rows.filter((row) => listed.has(row)).map(line)}
+                </tbody>
+              ))}
+              <tbody>{[...listed].filter((row) => !row.isExposed).map(line)}</tbody>
             </table>
           </div>
           {rows.length > 0 && !shown.length && <p className="nothing">No matches.</p>}

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { Score, Thing } from "../api/shapes";
-import { copiesOf, daysUntil, exposedOf, protectedSystems } from "../backups";
+import { causesOf, copiesOf, daysUntil, exposedOf, protectedSystems, widened } from "../backups";
 
 const DAY = 86_400_000;
 const NOW = 20_000 * DAY + 5;
@@ -28,4 +28,19 @@ test("systems without a recent backup come first, and those that are gone last",
   const score = { score: 99, state: "warning", summary: "", lines: [line] } as unknown as Score;
   expect(protectedSystems(systems, copies, score).map((one) => one.name)).toEqual(["web", "db", "old"]);
   expect([exposedOf(score), exposedOf(undefined)]).toEqual([1, 0]);
+});
+
+test("systems without a recent backup are grouped by the cause", () => {
+  const systems = ["a", "b", "c", "d", "e", "box"].map((name) => thing("system", name, { disks: { root: {} }, type: name === "box" ? "container" : "vm" }));
+  const copies = [["a", "pool is full"], ["b", ""], ["c", "pool is full"]].map(([system, reason]) => copiesOf(thing("backup", `nas/${system}`, {}, { repository: "nas", system, reason }), NOW));
+  const line = (rule: string, ...names: string[]) => ({ rule, troubles: names.map((name) => ({ name })) });
+  const score = { lines: [line("late", "a", "b", "c"), line("unprotected", "box", "d")] } as unknown as Score;
+  const causes = causesOf(protectedSystems(systems, copies, score), score);
+  expect(causes.map(({ kind, reason, rows }) => `${kind} ${reason}: ${rows.map((row) => row.name)}`)).toEqual(["late pool is full: a,c", "late : b", "unscheduled : d", "container : box"]);
+  expect(causesOf(protectedSystems(systems, copies, score), score, () => "nas")[0]).toMatchObject({ reason: "repository nas is not usable.", rows: { length: 3 } });
+});
+
+test("names are only added to a schedule that lists names", () => {
+  expect(widened("web-*,db", ["a", "b"])).toBe("web-*,db,a,b");
+  expect([widened("tag=prod", ["a"]), widened("web-* db-*", ["a"]), widened("db", [..."abcdef"])]).toEqual([undefined, undefined, undefined]);
 });
