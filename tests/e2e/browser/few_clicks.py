@@ -60,6 +60,11 @@ def life_of_a_system(page):
         page.get_by_role("button", name="Move to").click()
         expect(page.get_by_text("completed")).to_be_visible(timeout=BOOT_MS)
     assert spec("daily")["node"] != home
+    # The new node does not have the earlier output.
+    page.reload()
+    expect(page.get_by_text("No output since daily was moved")).to_be_visible()
+    page.get_by_role("button", name="Send Enter").click()
+    expect(page.get_by_text("No output since daily was moved")).to_have_count(0)
     with clicks(page, 2, "take a snapshot"):
         page.get_by_role("button", name="Snapshot", exact=True).click()
         dialog.get_by_role("button", name="Take snapshot").click()
@@ -90,6 +95,20 @@ def screen(page):
         page.get_by_role("button", name="Paste").click()
         expect(page.get_by_text("Typed 9 of 9").or_(page.locator(".mantine-Modal-content"))).to_have_count(0)
         keys.click()
+    desktop = page.viewport_size
+    page.set_viewport_size({"width": 390, "height": 844})
+    at(page, "/systems/daily/console?console=screen")
+    text, control = page.get_by_label("Text to type or paste"), page.get_by_role("button", name="Ctrl", exact=True)
+    for part in page.locator(".tty canvas"), keys, control, text:
+        expect(part).to_be_in_viewport(ratio=0.99)
+    control.click()
+    expect(control).to_have_attribute("aria-pressed", "true")
+    page.get_by_role("button", name="Esc").click()
+    expect(control).to_have_attribute("aria-pressed", "false")
+    text.fill("word")
+    page.get_by_role("button", name="Type", exact=True).click()
+    expect(text).to_have_value("")
+    page.set_viewport_size(desktop)
 
 
 def objects(page):
