@@ -1,5 +1,8 @@
 //! Backups of a running guest, and restores. Each restored disk is compared with the layer that was backed up.
 
+pub(crate) mod files;
+pub(crate) mod instant;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -20,7 +23,7 @@ use crate::{
 /// Sector behind the files of the demo guest's disk.
 const FREE: u32 = 131_000;
 /// ID of the user of the backup service.
-const USER: u32 = 61_017;
+pub(crate) const USER: u32 = 61_017;
 /// Maximum data that a backup reads for a few changed sectors on each of two disks, and the guest's own files.
 const INCREMENT_BYTES_MAX: u64 = 32 << 20;
 

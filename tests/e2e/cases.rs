@@ -10,7 +10,7 @@ use crate::{
 /// Cases of the gate, by the beginning of their names: from each area, those that protect users most. Together they may
 /// take six minutes on two processors, so a new one must replace another. `cargo xtask soak cases` runs every case, and
 /// so does a command that names them.
-const GATE: [&str; 49] = [
+const GATE: [&str; 50] = [
     // A system and its parts: creation, console, changes, deletion.
     "life_cycle::",
     "console::",
@@ -46,6 +46,7 @@ const GATE: [&str; 49] = [
     "nodes::s7_a_guest_",
     "nodes::s7_whoever_dies_one_node_",
     "nodes::s8_",
+    "nodes::replicas_",
     "nodes::an_image_",
     "nodes::a_container_",
     "nodes::a_volume_",
@@ -85,6 +86,7 @@ pub(crate) fn all() -> Cases {
         case("snapshots::a_guest_that_runs_can_have_daily_snapshots_forever", snapshots::one_a_day),
         case("snapshots::a_live_merge_survives_a_crash_at_any_step", snapshots::killed_merges),
         case("backups::a_restored_disk_equals_the_one_that_was_backed_up", backups::whole_life),
+        case("backups::a_guest_boots_from_its_backup_while_processes_die", backups::instant::survives),
         case("cli::every_kind_has_the_same_verbs_in_acpctl_and_rest", cli::kinds_are_alike),
         case("cli::tags_are_found_grouped_and_undone", cli::tags),
         case("cli::lists_are_arrays_of_name_spec_status_age", cli::lists),
@@ -93,6 +95,7 @@ pub(crate) fn all() -> Cases {
         case("cli::a_node_alone_has_keys_and_rest", cli::keys_and_rest),
         case("console::a_terminal_with_several_readers", console::terminal),
         case("containers::from_a_registry_to_its_end", containers::whole_life),
+        case("containers::snapshots_and_backups_are_consistent", containers::protected),
         case("images::invalid_images_are_rejected", images::garbage),
         case("images::a_backing_file_outside_is_refused", images::backing_outside),
         case("images::an_upload_in_parts_over_http", images::in_parts),
@@ -128,6 +131,10 @@ pub(crate) fn all() -> Cases {
     // Cases that need kernel features that this host may lack: `cargo xtask soak nets`.
     if std::env::var_os("ACP_NETS").is_some() {
         cases.extend_from_slice(nets::CASES);
+    }
+    // libguestfs needs a kernel and many packages: `cargo xtask soak files`.
+    if std::env::var_os("ACP_GUESTFS").is_some() {
+        cases.push(case("files::lvm_btrfs_xfs_and_luks_are_read", backups::files::all_file_systems));
     }
     // Booting Debian under emulation takes minutes: `cargo xtask soak systems`.
     if std::env::var_os("ACP_DEBIAN").is_some() {

@@ -16,7 +16,11 @@ use acp_dev_testkit::{
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
-use crate::world::{LIMIT, World};
+use crate::{
+    backups::Repository,
+    failpoints::{Failpoints, Mode},
+    world::{LIMIT, World},
+};
 
 /// Address of the registry, in the node's own network namespace.
 const REGISTRY: &str = "127.0.0.1:5055";
@@ -24,8 +28,58 @@ const REGISTRY: &str = "127.0.0.1:5055";
 /// Program of the container. It counts its starts and serves the count.
 const COMMAND: &str = "sh -c 'echo start >> /srv/starts; echo served by $GREETING; exec httpd -f -h /srv'";
 
+/// Program that appends to a file on each of two disks in turn, without syncing.
+const WRITER: &str = "sh -c 'while :; do echo x >> /a/count; echo x >> /b/count; done'";
+
 /// First of the user IDs that containers have on the host.
 const NAMESPACED: u64 = 0x7000_0000;
+
+/// Snapshots and backups of a container that keeps writing.
+pub(crate) fn protected(world: &World) -> Result<()> {
+    let registry = Registry::start(world)?;
+    let run = |arguments: &[&str]| world.node.run(arguments);
+    run(&["image", "import", "writer", &format!("docker://{REGISTRY}/box:1"), "--allow-local"])?;
+    drop(registry);
+    let nas = Repository::create(world, "boxes", &world.scratch("boxes")?)?;
+    let disks = ["--disk", "a,size=64MiB,mount=/a", "--disk", "b,size=64MiB,mount=/b"];
+    run(&[&["system", "create", "scribe", "--image", "writer", "--command", WRITER, "--start"][..], &disks].concat())?;
+    let inside = |name: &str, script: &str| run(&["system", "exec", name, "--", "sh", "-c", script]);
+    inside("scribe", "echo first > /a/word; busybox chown 33:44 /a/word")?;
+    run(&["system", "snapshot", "scribe", "first"])?;
+    inside("scribe", "echo second > /a/word")?;
+    run(&["backup", "create", "boxes/scribe"])?;
+    inside("scribe", "echo third > /a/word")?;
+
+    // The container continues if the hypervisor dies while it is paused.
+    let points = Failpoints::open(world.node.layout())?;
+    points.arm("hypervisor.snapshot.frozen", Mode::Kill, 1)?;
+    let failed = world.node.acpctl(&["backup", "create", "boxes/scribe"])?;
+    ensure!(failed.status != 0 && nas.list("scribe")?.len() == 1, "{failed:?}");
+    drop(points);
+    wait_for("the container to continue", LIMIT, || {
+        let grows = "a=$(busybox wc -c < /a/count); busybox usleep 200000; [ $a != $(busybox wc -c < /a/count) ]";
+        inside("scribe", grows).map_err(|error| format!("{error:#}"))
+    })?;
+
+    // Both disks are from the same moment, and contain what the container had not synced.
+    let state = "busybox cat /a/word; busybox stat -c %u:%g /a/word; echo $(($(busybox wc -l < /a/count) - $(busybox wc -l < /b/count)))";
+    run(&["backup", "restore", "boxes/scribe", "--as", "copy"])?;
+    run(&["system", "set", "copy", "--command", "busybox sleep 1000"])?;
+    world.start_system("copy")?;
+    let copied = inside("copy", state)?;
+    ensure!(["second\n33:44\n0\n", "second\n33:44\n1\n"].contains(&copied.as_str()), "{copied:?}");
+    run(&["--yes", "system", "revert", "scribe", "first", "--restart"])?;
+    ensure!(inside("scribe", state)?.starts_with("first\n33:44"), "the snapshot differs");
+    run(&["--yes", "backup", "restore", "boxes/scribe", "--start"])?;
+    ensure!(inside("scribe", state)?.starts_with("second\n33:44"), "the backup differs");
+    run(&["system", "clone", "scribe", "twin", "--snapshot", "first"])?;
+    world.start_system("twin")?;
+    ensure!(inside("twin", state)?.starts_with("first\n33:44"), "the clone differs");
+    nas.restic(&["check", "--read-data"])?;
+    run(&["--yes", "system", "delete", "--force", "twin", "scribe", "copy"])?;
+    run(&["--yes", "image", "delete", "writer"])?;
+    run(&["--yes", "repository", "delete", "boxes"]).map(drop)
+}
 
 pub(crate) fn whole_life(world: &World) -> Result<()> {
     let registry = Registry::start(world)?;

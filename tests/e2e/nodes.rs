@@ -1,5 +1,6 @@
 //! Communication between nodes. S1 to S7 are the scenarios in docs/operations/drills.md.
 
+mod backups;
 mod bulk;
 mod frames;
 mod full_disk;
@@ -9,6 +10,7 @@ mod names;
 mod overlay;
 mod peer;
 mod placing;
+mod replicas;
 mod s1_agents;
 mod s2_refused;
 mod s3_floods;
@@ -38,6 +40,8 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         s6_rotation::CASES,
         s7_moves::CASES,
         s8_failover::CASES,
+        replicas::CASES,
+        backups::CASES,
         images::CASES,
         overlay::CASES,
         placing::CASES,

@@ -20,7 +20,7 @@ mod load;
 mod look;
 mod messages;
 mod model;
-mod random;
+pub(crate) mod random;
 mod records;
 mod stop;
 mod tight;

@@ -8,8 +8,18 @@
 use acp_base::{ByteSize, Failure, Name};
 use acp_wire_api::cluster::{Selector, SelectorOp};
 use acp_wire_model::{
-    Kind, device::DeviceStatus, job::Job, message::split_condition, pipeline::SourceStatus, repository::BackupStatus,
-    resource::KindInfo, snapshot::SnapshotStatus, unit::UnitStats, unit::UnitStatus, volume::VolumeStatus,
+    Kind,
+    device::DeviceStatus,
+    job::Job,
+    message::split_condition,
+    pipeline::SourceStatus,
+    replica::{ReplicaStats, ReplicaStatus},
+    repository::BackupStatus,
+    resource::KindInfo,
+    snapshot::SnapshotStatus,
+    unit::UnitStats,
+    unit::UnitStatus,
+    volume::VolumeStatus,
 };
 use zlink::{
     idl::{Field, Type},
@@ -108,6 +118,7 @@ fn parts(kind: Kind) -> Vec<(&'static str, &'static Type<'static>)> {
         (None, Kind::Service) => vec![("status", UnitStatus::TYPE), ("stats", UnitStats::TYPE)],
         (None, Kind::Device) => vec![("status", DeviceStatus::TYPE)],
         (None, Kind::Backup) => vec![("status", BackupStatus::TYPE)],
+        (None, Kind::Replica) => vec![("status", ReplicaStatus::TYPE), ("stats", ReplicaStats::TYPE)],
         (None, Kind::Source) => vec![("status", SourceStatus::TYPE)],
         (None, _) => vec![("status", Job::TYPE)],
     }

@@ -135,7 +135,8 @@ fn name_by_time() -> Name {
 /// Builds the spec of the copy. Disks that are not part of the snapshot are left out.
 fn copy_of(spec: &SystemSpec, frozen: &DiskSnapshot) -> SystemSpec {
     let disk = |(name, disk): (&Name, &DiskSpec)| {
-        let snapshot = Some(frozen.of(disk)?);
+        // The image of a container is a disk without a volume.
+        let snapshot = if disk.volume.is_some() { Some(frozen.of(disk)?) } else { None };
         Some((name.clone(), DiskSpec { volume: None, snapshot, ..disk.clone() }))
     };
     SystemSpec { disks: spec.disks.0.iter().filter_map(disk).collect(), ..without_identity(spec) }

@@ -33,7 +33,9 @@ pub fn view(object: &Object) -> Value {
         let taken = object.slots.iter().filter_map(|slot| slot.data["taken_ms"].as_u64()).max();
         said["taken_ms"] = json!(taken);
     }
-    let is_there = |slot: &&Slot| slot.facet == Facet::Stats && Some(node(slot)) == place;
+    // The node of its system reports the transfers to a replica.
+    let is_anywhere = object.kind == Kind::Replica;
+    let is_there = |slot: &&Slot| slot.facet == Facet::Stats && (is_anywhere || Some(node(slot)) == place);
     let stats: Vec<&Slot> = object.slots.iter().filter(is_there).collect();
     let newest = stats.iter().copied().min_by_key(|slot| slot.age_ms);
     let age_ms = [status, newest].into_iter().flatten().map(|slot| slot.age_ms).min();

@@ -26,10 +26,10 @@ pub struct Objects<'a> {
     pub(crate) connection: &'a Connection,
 }
 
-/// Returns the value of the request field `here`. Snapshots and backups are looked up by the names of their systems, which can be
+/// Returns the value of the request field `here`. Snapshots, backups and replicas are looked up by the names of their systems, which can be
 /// on any node.
 fn here(kind: Kind) -> Option<bool> {
-    matches!(kind, Kind::Snapshot | Kind::Backup).then_some(false)
+    matches!(kind, Kind::Snapshot | Kind::Backup | Kind::Replica).then_some(false)
 }
 
 impl<'a> Objects<'a> {

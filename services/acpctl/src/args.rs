@@ -30,7 +30,10 @@ use clap::{ArgMatches, Args, FromArgMatches as _, Parser, Subcommand, ValueEnum}
 pub use self::{
     alarm::AlarmVerb,
     aliases::command,
-    backup::{BackupName, BackupPattern, BackupVerb, RepositoryVerb, RestoreArgs},
+    backup::{
+        BackupName, BackupPattern, BackupVerb, FilesArgs, FilesSource, ReplicaVerb, RepositoryVerb, RestoreArgs,
+        TestArgs,
+    },
     cluster::ClusterVerb,
     domain::{DomainVerb, TopArgs},
     duration::Span,
@@ -184,6 +187,9 @@ pub enum Command {
     /// Back up and restore systems; backups are named REPOSITORY/SYSTEM
     #[command(subcommand)]
     Backup(BackupVerb),
+    /// Manage replicas: recent copies of systems on other nodes, named NODE/SYSTEM
+    #[command(subcommand)]
+    Replica(ReplicaVerb),
     /// Manage virtual networks, with DHCP and NAT
     #[command(subcommand)]
     Network(NetworkVerb),

@@ -75,6 +75,14 @@ const BACKUP: Columns = &[
     REASON,
 ];
 
+const REPLICA: Columns = &[
+    ("TAKEN", "/status/taken_ms"),
+    ("SENT", "/stats/sent_bytes"),
+    ("ALLOCATED", "/status/allocated_bytes"),
+    ("ERROR", "/stats/error"),
+    REASON,
+];
+
 /// Columns of lists whose items are no objects, by their commands.
 const LISTS: [(&str, Columns); 8] = [
     (
@@ -150,6 +158,7 @@ pub(crate) fn of(kind: Kind) -> Vec<Column> {
         Kind::Source => ("NAME", SOURCE),
         Kind::Device => ("NAME", DEVICE),
         Kind::Backup => ("NAME", BACKUP),
+        Kind::Replica => ("NAME", REPLICA),
         declared => ("NAME", KindInfo::of(declared).map_or(&[][..], |about| about.columns)),
     };
     // The reason is the last column, because it can be long.

@@ -21,6 +21,7 @@ mod node;
 mod object;
 mod password;
 mod pipeline;
+mod replica;
 mod service;
 mod short_id;
 mod snapshot;
@@ -47,7 +48,7 @@ use serde_json::Value;
 
 use self::in_turn::in_turn;
 use crate::{
-    args::{self, BackupVerb, Command, HaVerb, ListFilter, NetworkVerb, RepositoryVerb},
+    args::{self, BackupVerb, Command, HaVerb, ListFilter, NetworkVerb, ReplicaVerb, RepositoryVerb},
     columns, error,
     output::Column,
     session::Session,
@@ -72,6 +73,9 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Repository(RepositoryVerb::Key { name }) => backup::key(session, &name).await,
         Command::Backup(BackupVerb::List { name, which }) => backup::list(session, name, &which).await,
         Command::Backup(BackupVerb::Restore(arguments)) => backup::restore(session, arguments).await,
+        Command::Backup(BackupVerb::Files(arguments)) => backup::files::run(session, arguments).await,
+        Command::Backup(BackupVerb::Test(arguments)) => backup::boot_test::run(session, arguments).await,
+        Command::Replica(ReplicaVerb::Promote { name, no_start }) => replica::promote(session, name, no_start).await,
         Command::System(verb) => system::run(session, verb).await,
         Command::Pipeline(verb) => pipeline::run(session, verb).await,
         Command::Job(verb) => job::run(session, verb).await,

@@ -145,7 +145,8 @@ pub(crate) fn read_file(access: &Access, request: &ReadFileRequest) -> Result<Ow
     written.map_err(WorkerError::io(format!("pass on {}", request.file)))
 }
 
-fn read(repository: &Repository<impl IndexedFull>, node: &Node) -> Result<Vec<u8>, WorkerError> {
+/// Reads a file completely.
+pub(crate) fn read(repository: &Repository<impl IndexedFull>, node: &Node) -> Result<Vec<u8>, WorkerError> {
     let length = usize::try_from(node.meta.size).map_err(|error| WorkerError::Defect(error.to_string()))?;
     let data = repository.read_file_at(&repository.open_file(node)?, 0, length)?;
     let is_whole = data.len() == length;

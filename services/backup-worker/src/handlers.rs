@@ -18,6 +18,7 @@ use crate::{
     lock::{self, Lock, Owner, Purpose},
     maintenance,
     repository::Access,
+    serving,
     source::{Disk, Files, read_files},
     thread::in_thread,
 };
@@ -69,6 +70,12 @@ impl Worker {
         routes.upgrade::<api::Read, _, _, _>(|own, call| answer(own.read(call.request)));
         routes.once_fds::<api::ReadFile, _>(|own, call| {
             answer(own.run(move |access| read_file(access, &call.request).map(|file| (Empty {}, vec![file]))))
+        });
+        routes.once::<api::ServeDisk, _>(|own, mut call| {
+            answer(own.run(move |access| {
+                let missing = || WorkerError::Invalid("the call contains no connection".to_owned());
+                serving::begin(access, &call.request, call.fds.pop().ok_or_else(missing)?).map(|()| Empty {})
+            }))
         });
         routes.once::<api::Forget, _>(|own, call| {
             answer(own.run(move |access| maintenance::forget(access, &call.request.backups).map(|()| Empty {})))
@@ -258,7 +265,8 @@ async fn send(differences: Differences, mut stream: UpgradedStream) {
         stream.flush().await
     };
     let (sent, written): (_, std::io::Result<()>) = tokio::join!(reading, writing);
-    if let Err(error) = sent {
+    // A caller that only wants to know the size disconnects at once.
+    if let (Err(error), Ok(())) = (sent, &written) {
         tracing::warn!(%error, "a disk was not sent completely");
     }
     if let Err(error) = written {

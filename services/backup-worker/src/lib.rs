@@ -13,6 +13,7 @@ mod lock;
 mod maintenance;
 mod repository;
 mod salvage;
+mod serving;
 mod snapshot;
 mod source;
 mod store;

@@ -2,18 +2,19 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use acp_base::{Code, Failure, Name, Uid};
+use acp_base::{Code, Failure, Mutex, Name, Uid};
 use acp_io_client::{Client, Reporter, ServiceClient};
 use acp_io_daemon::Context;
 use acp_io_jobs::Jobs;
 use acp_wire_api::{
     Empty,
+    backup::worker::{Forget, ForgetRequest},
     cluster::{Get, GetRequest, GetStatus, ListRequest, Selector, SelectorOp},
 };
 use acp_wire_model::{Kind, Object, system::SystemSpec};
 use tokio::{sync::watch, time::timeout};
 
-use crate::{Config, parents::Disk, repository::Repository};
+use crate::{Config, parents::Disk, replication::Transfers, repository::Repository};
 
 /// Maximum time that a call waits until the repositories are known after a start.
 const STARTING_LIMIT: Duration = Duration::from_secs(10);
@@ -29,6 +30,17 @@ pub(crate) struct Api {
     pub(crate) jobs: Jobs,
     pub(crate) reporter: Reporter,
     pub(crate) repositories: watch::Receiver<Repositories>,
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// State that all calls and jobs share.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    pub(crate) transfers: Transfers,
+    /// Held while files of a guest are read. One virtual machine at a time keeps the memory use low.
+    pub(crate) reading_files: Arc<tokio::sync::Mutex<()>>,
+    /// Ids of the backups from which systems are running, by the systems.
+    pub(crate) running_from: Mutex<BTreeMap<Uid, String>>,
 }
 
 impl Api {
@@ -107,6 +119,17 @@ impl Api {
         });
         let disks = disks.collect();
         Ok((object, disks))
+    }
+
+    /// Deletes backups, except those from which a system is running.
+    pub(crate) async fn forget(&self, repository: &Repository, mut backups: Vec<String>) -> Result<(), Failure> {
+        backups.retain(|backup| !self.is_running_from(backup));
+        repository.worker().call::<Forget>(ForgetRequest { backups }).await.map(drop)
+    }
+
+    /// Returns whether a system on this node still reads from a backup.
+    pub(crate) fn is_running_from(&self, backup: &str) -> bool {
+        self.shared.running_from.lock().values().any(|used| used == backup)
     }
 
     /// Returns the id of the cluster.

@@ -12,9 +12,9 @@ use acp_io_jobs::JobHandle;
 use acp_wire_api::{
     backup::{
         BackedUpState,
-        worker::{Backup, BackupDisk, BackupRequest, Forget, ForgetRequest, StoredBackup},
+        worker::{Backup, BackupDisk, BackupRequest, StoredBackup},
     },
-    hypervisor::{TakeRestorePoint, TakeRestorePointRequest},
+    hypervisor::TakeRestorePointRequest,
     jobs::StartedJob,
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, OPEN_LAYER_MAX, OpenLayer, OpenLayerRequest, SetBase,
@@ -32,6 +32,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     api::Api,
     files::to_file,
+    freezing,
     maintenance::prune,
     parents::{Disk, common},
     repository::Repository,
@@ -45,9 +46,6 @@ pub(crate) const SYSTEM_FILE: &str = "system.json";
 const OBJECTS_FILE: &str = "objects.json";
 /// File with the UEFI variables.
 pub(crate) const VARIABLES_FILE: &str = "firmware.fd";
-
-/// Time limit for freezing the disks. The hypervisor may have to wait for another operation.
-const FREEZE_LIMIT: Duration = Duration::from_secs(600);
 
 /// Maximum duration of a backup. Data that was marked as unused is deleted after a week, so a backup must have ended by then.
 const BACKUP_LIMIT: Duration = Duration::from_secs(6 * 24 * 3600);
@@ -105,6 +103,8 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     let done = attempt.run().await;
     // The new restore point replaces the last one as the base of the next backup. If the backup has failed, the last one stays.
     let base = if done.is_ok() { Some(attempt.restore_point) } else { attempt.last_base() };
+    // The layer of a container is a full copy, and does not tell what has changed since.
+    let base = base.filter(|_base| !attempt.system.is_container);
     let request = SetBaseRequest { system: order.system, base_for: repository.uid, restore_point: base };
     if let Err(failure) = api.service("storage").call::<SetBase>(request).await {
         tracing::warn!(system = %attempt.system.name, %failure, "cannot release the base of earlier backups; the next backup does it");
@@ -124,9 +124,10 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     }
 }
 
-/// A virtual machine on this node.
+/// A system on this node.
 struct System {
     name: Name,
+    is_container: bool,
     disks: Vec<Disk>,
     /// Its object as people see it, without secrets.
     shown: Object,
@@ -142,14 +143,7 @@ impl System {
         let unreadable = |error: &dyn std::fmt::Display| Failure::internal(format!("system {}: {error}", object.name));
         let name: Name = object.name.parse().map_err(|error| unreadable(&error))?;
         let mut spec: SystemSpec = shown.spec_as().map_err(|error| unreadable(&error))?;
-        if spec.is_container() {
-            return Err(Failure::precondition(format!(
-                "{name} is a container; only virtual machines can be backed up"
-            )));
-        }
-        if disks.is_empty() {
-            return Err(Failure::precondition(format!("system {name} has no disks")));
-        }
+        let is_container = spec.is_container();
         hide_secrets(&mut shown);
         let mut names = Vec::new();
         spec.names(&mut |kind, name| names.push((kind, name.clone())));
@@ -160,7 +154,7 @@ impl System {
             references.extend(api.find(kind, name.as_str()).await?);
         }
         references.iter_mut().for_each(hide_secrets);
-        Ok(Self { name, disks, shown, references })
+        Ok(Self { name, is_container, disks, shown, references })
     }
 }
 
@@ -191,10 +185,7 @@ impl Attempt<'_> {
             base_for: self.repository.uid,
             is_scheduled: self.order.schedule.is_some(),
         };
-        let hypervisor = self.api.service("hypervisor").deadline(FREEZE_LIMIT);
-        let mut hold = hypervisor.stream::<TakeRestorePoint>(request).await?;
-        let lost = || Failure::unavailable("the hypervisor has ended the call");
-        let (_taken, variables) = hold.next_fds().await.unwrap_or_else(|| Err(lost()))?;
+        let (mut hold, variables) = freezing::freeze(self.api, request).await?;
         let taken_ms = wall_now().0;
         point("backup.create.frozen")?;
         // While this call is open, nothing changes the layers.
@@ -209,10 +200,7 @@ impl Attempt<'_> {
         };
         tokio::select! {
             stored = store => stored,
-            ended = hold.next() => match ended {
-                Some(Err(failure)) => Err(failure.context("the backup has given way; it is repeated later")),
-                Some(Ok(_)) | None => Err(lost()),
-            },
+            failure = freezing::ended(&mut hold) => Err(failure.context("the backup has given way; it is repeated later")),
         }
     }
 
@@ -313,7 +301,7 @@ impl Attempt<'_> {
             if backups.is_empty() {
                 return Ok(());
             }
-            self.repository.worker().call::<Forget>(ForgetRequest { backups }).await.map(drop)
+            self.api.forget(self.repository, backups).await
         };
         if let Err::<(), Failure>(failure) = removed.await {
             tracing::warn!(system = %self.system.name, %failure, "cannot delete old backups; trying again after the next one");

@@ -12,13 +12,16 @@ use serde::{Serialize, de::DeserializeOwned};
 
 /// Writes a value as JSON to a file in memory.
 pub(crate) fn to_file(name: &str, value: &impl Serialize) -> Result<OwnedFd, Failure> {
-    let write = || -> io::Result<OwnedFd> {
-        let mut file = File::from(memfd_create(name, MemfdFlags::CLOEXEC)?);
-        file.write_all(&serde_json::to_vec_pretty(value)?)?;
-        file.rewind()?;
-        Ok(file.into())
-    };
-    write().map_err(|error| Failure::unavailable(format!("{name} cannot be passed on: {error}")))
+    let written = serde_json::to_vec_pretty(value).map_err(io::Error::from).and_then(|json| in_memory(name, &json));
+    written.map_err(|error| Failure::unavailable(format!("{name} cannot be passed on: {error}")))
+}
+
+/// Writes bytes to a file in memory.
+pub(crate) fn in_memory(name: &str, bytes: &[u8]) -> io::Result<OwnedFd> {
+    let mut file = File::from(memfd_create(name, MemfdFlags::CLOEXEC)?);
+    file.write_all(bytes)?;
+    file.rewind()?;
+    Ok(file.into())
 }
 
 /// Reads a value from a file with JSON.

@@ -8,9 +8,9 @@ use acp_io_jobs::JobHandle;
 use acp_wire_api::{
     Empty,
     backup::{
-        BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, ListBackups,
-        ListBackupsReply, PlanRestore, RestoreBackup,
-        worker::{Forget, ForgetRequest},
+        BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, DeleteReplica,
+        FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, PlanRestore, ReadFiles, ReceiveVariables,
+        RestoreBackup, SyncReplica,
     },
     jobs::StartedJob,
 };
@@ -18,9 +18,9 @@ use serde_json::Value;
 
 use crate::{
     api::Api,
-    create,
+    create, guest_files, instant,
     plan::plan,
-    restore,
+    replication, restore,
     selection::{Selection, backups, find},
 };
 
@@ -34,6 +34,12 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<RestoreBackup, _>(restore_backup);
     routes.once::<PlanRestore, _>(|api, call| plan(api, call.request));
     routes.once::<DeleteBackup, _>(|api, call| delete(api, call.request));
+    routes.once::<ListFiles, _>(|api, call| guest_files::list(api, call.request));
+    routes.upgrade::<ReadFiles, _, _, _>(|api, call| guest_files::read(api, call.request));
+    routes.once::<FindDiskSocket, _>(|api, call| std::future::ready(instant::find_socket(&api, &call.request)));
+    routes.once::<SyncReplica, _>(|api, call| replication::sync(api, call.request));
+    routes.once::<DeleteReplica, _>(|api, call| replication::delete(api, call.request));
+    routes.upgrade::<ReceiveVariables, _, _, _>(replication::variables::receive);
 }
 
 /// Starts a job again that a restart of the daemon has interrupted.
@@ -47,6 +53,10 @@ pub(crate) async fn resume(api: Api, job: JobHandle, detail: Value) {
         },
         restore::VERB => match serde_json::from_value(detail) {
             Ok(order) => return restore::run(api, job, order).await,
+            Err(error) => Err(unreadable(error)),
+        },
+        replication::VERB => match serde_json::from_value(detail) {
+            Ok(pair) => return replication::run(api, job, pair).await,
             Err(error) => Err(unreadable(error)),
         },
         other => Err(Failure::internal(format!("unknown job {other}"))),
@@ -75,7 +85,8 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJo
         system: backup.state.system,
         backup: backup.id,
         disk: request.disk,
-        restart: request.restart,
+        restart: request.restart || request.start,
+        start: request.start,
         new,
         by,
     };
@@ -85,11 +96,16 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJo
 async fn delete(api: Api, request: DeleteBackupRequest) -> Result<Empty, Failure> {
     let repository = api.repository(&request.repository).await?;
     let (_system, backups) = backups(&api, &repository, &request.system).await?;
-    let backups = match request.at.as_str() {
+    let backups: Vec<String> = match request.at.as_str() {
         ALL => backups.into_iter().map(|backup| backup.id).collect(),
         at => vec![find(&backups, at, &request.system)?.id.clone()],
     };
-    repository.worker().call::<Forget>(ForgetRequest { backups }).await?;
+    if backups.iter().any(|backup| api.is_running_from(backup)) {
+        return Err(Failure::precondition(
+            "a system is still being restored from this backup: wait until that is done",
+        ));
+    }
+    api.forget(&repository, backups).await?;
     repository.shared.has_unused.store(true, Ordering::Relaxed);
     repository.shared.changed.notify_one();
     Ok(Empty {})

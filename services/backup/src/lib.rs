@@ -4,18 +4,25 @@ mod api;
 mod config;
 mod create;
 mod deleted_disks;
+mod disk_socket;
 mod files;
+mod freezing;
+mod guest_files;
 mod handlers;
+mod instant;
 mod maintenance;
 mod monitor;
 mod new_system;
 mod parents;
 mod plan;
+mod replication;
 mod repository;
 mod restore;
 mod schedules;
 mod selection;
 mod service;
+
+use std::os::unix::fs::DirBuilderExt as _;
 
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_io_jobs::Jobs;
@@ -54,14 +61,26 @@ impl Daemon for Backup {
 /// If the state directory cannot be used.
 pub fn start(config: Config, context: &Context) -> Result<(), Fatal> {
     let state = &context.paths.state;
-    std::fs::create_dir_all(state.join("repositories"))
+    // Other users can enter the state directory, for the sockets of disks.
+    let private = |name| std::fs::DirBuilder::new().recursive(true).mode(0o700).create(state.join(name));
+    ["repositories", "jobs"]
+        .into_iter()
+        .try_for_each(private)
         .map_err(|error| Fatal::of_state(format!("the state directory {}: {error}", state.display()), error))?;
     let reporter = context.reporter();
     let (jobs, interrupted) = Jobs::open(&state.join("jobs"), Backup::NOUN, reporter.clone())?;
     let (repositories, known) = watch::channel(None);
-    let api = Api { config, context: context.clone(), jobs: jobs.clone(), reporter, repositories: known };
+    let api = Api {
+        config,
+        context: context.clone(),
+        jobs: jobs.clone(),
+        reporter,
+        repositories: known,
+        shared: std::sync::Arc::default(),
+    };
     context.spawn("service", service::run(api.clone(), repositories));
     context.spawn("schedules", schedules::run(api.clone()));
+    context.spawn("replication", replication::schedules::run(api.clone()));
     for (job, detail) in interrupted {
         context.spawn("resumed job", handlers::resume(api.clone(), job, detail));
     }

@@ -9,7 +9,7 @@ use std::{
 use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_io_daemon::{Pace, wall_settled};
 use acp_wire_api::{
-    backup::worker::{Forget, ForgetRequest, OpenReply, StoredBackup},
+    backup::worker::{OpenReply, StoredBackup},
     cluster::ListRequest,
 };
 use acp_wire_model::{
@@ -204,7 +204,7 @@ async fn remove_expired(api: &Api, repository: &Repository, backups: &[StoredBac
     if backups.is_empty() {
         return Ok(false);
     }
-    repository.worker().call::<Forget>(ForgetRequest { backups }).await.map(|_done| true)
+    api.forget(repository, backups).await.map(|()| true)
 }
 
 fn by_system(backups: &[StoredBackup]) -> BTreeMap<Uid, Vec<StoredBackup>> {

@@ -1,6 +1,6 @@
 //! Creates a system from a backup: a copy, or one that no longer exists.
 //!
-//! **Invariant**: the system is declared when all of its disks are in the pools. No existing volume is changed.
+//! **Invariant**: the system is declared when all of its disks are in the pools, or are marked as being restored. No existing volume is changed.
 
 use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 
@@ -29,6 +29,7 @@ use crate::{
     api::Api,
     create::{SYSTEM_FILE, VARIABLES_FILE},
     files::from_file,
+    instant,
     parents::Disk,
     repository::Repository,
     restore::{JobDetail, fetch_all, name_snapshot},
@@ -97,9 +98,14 @@ async fn declare(
         give_up_taken(api, &mut spec).await?;
     }
     (spec.node, spec.power, spec.made) = (api.context.node(), None, None);
-    spec.disks.0.retain(|name, _disk| backup.disks.0.contains_key(name));
+    if new.is_isolated {
+        (spec.nics, spec.shares) = Default::default();
+        (spec.floating, spec.autostart) = (false, false);
+    }
+    // The image of a container is a disk without a volume.
+    spec.disks.0.retain(|name, disk| disk.volume.is_none() || backup.disks.0.contains_key(name));
     let mut disks = Vec::new();
-    for (name, disk) in &mut spec.disks.0 {
+    for (name, disk) in spec.disks.0.iter_mut().filter(|(_name, disk)| disk.volume.is_some()) {
         disk.pool = new.pool.clone().or(disk.pool.take());
         disk.volume = disk.volume.take().filter(|_same| !new.is_copy);
         let placed = place(api, &new.name, name, disk).await;
@@ -113,11 +119,15 @@ async fn declare(
         })?);
     }
     check_references(api, new, &mut spec).await?;
-    fetch_all(api, job, repository, &disks, (new.uid, &new.name), backup, &[]).await?;
-    let snapshot = name_snapshot(api, repository, new.uid, backup, SNAPSHOT_MS).await?;
-    for disk in &disks {
-        if let Some(spec) = spec.disks.0.get_mut(&disk.name) {
-            spec.snapshot = Some(FrozenVolume { volume: disk.volume.clone(), snapshot: snapshot.clone() });
+    if order.start && !spec.is_container() && !spec.floating {
+        instant::prepare(api, repository, backup, &disks, &mut spec).await?;
+    } else {
+        fetch_all(api, job, repository, &disks, (new.uid, &new.name), backup, &[]).await?;
+        let snapshot = name_snapshot(api, repository, new.uid, backup, SNAPSHOT_MS).await?;
+        for disk in &disks {
+            if let Some(spec) = spec.disks.0.get_mut(&disk.name) {
+                spec.snapshot = Some(FrozenVolume { volume: disk.volume.clone(), snapshot: snapshot.clone() });
+            }
         }
     }
     if spec.firmware() == Firmware::Uefi {
@@ -198,14 +208,14 @@ async fn give_up_taken(api: &Api, spec: &mut SystemSpec) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Checks that everything exists to which the system refers. Only its images are not needed any more.
+/// Checks that everything exists to which the system refers. A virtual machine no longer needs its images.
 async fn check_references(api: &Api, new: &NewSystem, spec: &mut SystemSpec) -> Result<(), Failure> {
     let mut names = Vec::new();
     spec.names(&mut |kind, name| names.push((kind, name.clone())));
     let (mut missing, mut images) = (BTreeSet::new(), BTreeSet::new());
     for (kind, name) in names {
         if api.find(kind, name.as_str()).await?.is_none() {
-            if kind == Kind::Image {
+            if kind == Kind::Image && !spec.is_container() {
                 images.insert(name);
             } else {
                 missing.insert(format!("{kind} {name}"));

@@ -55,7 +55,7 @@ pub(crate) mod tests {
 
     fn layer(volume: &str, restore_point: u128) -> FrozenLayer {
         let label = Label { restore_point: Uid::from_u128(restore_point), ..Label::for_test("base") };
-        FrozenLayer { pool: Uid::from_u128(9), volume: name(volume), size_bytes: ByteSize(1024), label }
+        FrozenLayer { depth: None, pool: Uid::from_u128(9), volume: name(volume), size_bytes: ByteSize(1024), label }
     }
 
     /// Returns a backup whose id and time are the same number.

@@ -11,7 +11,7 @@ use acp_io_jobs::JobHandle;
 use acp_io_pieces::{deliver, pass_changes};
 use acp_wire_api::{
     backup::worker::{Read, ReadReply, ReadRequest, StoredBackup},
-    hypervisor::{RevertSystem, RevertSystemRequest},
+    hypervisor::{RevertSystem, RevertSystemRequest, StartSystem, SystemRequest},
     jobs::{JobRequest, StartedJob, Watch},
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, NameSnapshot, NameSnapshotRequest, WriteLayer, WriteLayerRequest,
@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use crate::{
     api::Api,
     deleted_disks::DeletedDisks,
-    new_system,
+    instant, new_system,
     parents::{Disk, common, has_layer},
     repository::Repository,
     selection::NewSystem,
@@ -74,6 +74,8 @@ pub(crate) struct JobDetail {
     /// The only disk to restore.
     pub(crate) disk: Option<Name>,
     pub(crate) restart: bool,
+    /// Whether to start the system.
+    pub(crate) start: bool,
     /// The system to create; absent: the existing one is restored in place.
     pub(crate) new: Option<NewSystem>,
     /// User who requested the restore.
@@ -112,9 +114,15 @@ pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
 }
 
 async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Failure> {
+    // A system that already runs from its backup depends on this job, whether or not the repository responds now.
+    if let Some(new) = &order.new
+        && instant::is_restoring(api, new.uid).await
+    {
+        return instant::run(api, job, order, new, false).await;
+    }
     let shared = Arc::clone(&api.repository_by_id(order.repository).await?.shared);
     job.step("waiting for another restore", None);
-    let _turn = shared.restoring.lock().await;
+    let turn = shared.restoring.lock().await;
     job.step("comparing with the pool", None);
     let repository = api.repository_by_id(order.repository).await?;
     let list = || async {
@@ -126,9 +134,31 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     let gone = || Failure::not_found(format!("the repository has no backup {} any more", order.backup));
     let backup = stored.iter().find(|backup| backup.id == order.backup).ok_or_else(gone)?;
     if let Some(new) = &order.new {
-        return new_system::create(api, job, &repository, order, new, backup).await;
+        let created = new_system::create(api, job, &repository, order, new, backup).await;
+        if instant::is_restoring(api, new.uid).await {
+            // Other systems must not wait with their start until this one has all its data.
+            drop(turn);
+            return instant::run(api, job, order, new, true).await;
+        }
+        created?;
+    } else {
+        restore_in_place(api, job, &repository, order, backup, &stored).await?;
     }
-    restore_in_place(api, job, &repository, order, backup, &stored).await
+    if order.start {
+        job.step("starting the system", None);
+        start_system(api, order.new.as_ref().map_or(order.system, |new| new.uid), &order.by).await?;
+    }
+    Ok(())
+}
+
+/// Starts a system unless it runs, and waits for that.
+pub(crate) async fn start_system(api: &Api, system: Uid, by: &str) -> Result<(), Failure> {
+    let name = api.disks(system).await?.0.name;
+    let name = name.parse().map_err(|error| Failure::internal(format!("{name}: {error}")))?;
+    match api.service("hypervisor").by(by).call::<StartSystem>(SystemRequest { name }).await?.job {
+        Some(job) => follow(api, job).await,
+        None => Ok(()),
+    }
 }
 
 async fn restore_in_place(
@@ -279,6 +309,7 @@ async fn fetch(
         consistency: Consistency::Crash,
         schedule: None,
         begun_ms: None,
+        replica: None,
     };
     let request = WriteLayerRequest {
         pool: disk.pool.clone(),
@@ -295,7 +326,7 @@ async fn fetch(
 
 /// Fails if the pool has too little space for a disk. Otherwise, other systems would get less and less space before the
 /// restore fails.
-async fn check_space(api: &Api, disk: &Disk, needed: ByteSize) -> Result<(), Failure> {
+pub(crate) async fn check_space(api: &Api, disk: &Disk, needed: ByteSize) -> Result<(), Failure> {
     let Some(pool) = api.find(Kind::Pool, disk.pool.as_str()).await? else { return Ok(()) };
     let reporter = format!("storage@{}", api.context.node());
     let stats = pool.slots.iter().find(|slot| slot.facet == Facet::Stats && slot.reporter == reporter);

@@ -70,12 +70,12 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
     Ok(())
 }
 
-/// Returns whether a system is a virtual machine that may have changed since its last backup.
-fn can_change(system: &Object, newest: Option<WallTime>) -> bool {
-    let is_machine = system.spec_as::<SystemSpec>().is_ok_and(|spec| !spec.is_container() && !spec.disks.is_empty());
+/// Returns whether a system has complete disks that may have changed since this time.
+pub(crate) fn can_change(system: &Object, newest: Option<WallTime>) -> bool {
+    let has_disks = system.spec_as::<SystemSpec>().is_ok_and(|spec| spec.has_volumes() && !spec.is_restoring());
     let status = system.status_as::<SystemStatus>();
     let is_off = status.is_some_and(|status| {
         status.state == SystemState::Stopped && newest.is_some_and(|newest| status.since_ms < newest.0)
     });
-    is_machine && !is_off
+    has_disks && !is_off
 }

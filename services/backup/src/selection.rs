@@ -18,6 +18,8 @@ pub(crate) struct NewSystem {
     pub(crate) pool: Option<Name>,
     /// Whether the original may still exist, so that the new system needs other MAC and IP addresses.
     pub(crate) is_copy: bool,
+    /// Whether it gets no network interfaces and shares.
+    pub(crate) is_isolated: bool,
 }
 
 /// A backup to restore.
@@ -45,12 +47,16 @@ impl Selection {
             uid: new_uid(),
             pool: request.pool.clone(),
             is_copy: request.r#as.is_some(),
+            is_isolated: request.isolated,
         });
+        if request.isolated && request.r#as.is_none() {
+            return Err(Failure::invalid("isolated: only a copy can be isolated; add a name for it with `as`"));
+        }
         if new.is_none() && request.pool.is_some() {
             return Err(Failure::invalid("pool: only a new system can have its disks in another pool; add --as NAME"));
         }
         if new.is_some() && (request.disk.is_some() || request.restart) {
-            return Err(Failure::invalid("disk, restart: a new system gets all disks; start it afterwards"));
+            return Err(Failure::invalid("disk, restart: a new system gets all disks; to start it, use --start"));
         }
         if let Some(new) = &new
             && api.exists(new.name.as_str()).await?

@@ -163,7 +163,8 @@ impl FailoverTask {
         for (to, node, share) in able {
             let term = (one.term > 0).then_some(one.term);
             let why = format!("{cause}; node {to} fits best: {share}");
-            let action = Action::Move { system: one.system, from: one.node, to: node, version, term, why };
+            let action =
+                Action::Move { system: one.system, from: one.node, to: node, version, term, replica: None, why };
             match self.order(&action).await? {
                 None => {
                     tracing::info!(system = %name, %from, %to, "restarting a floating system on another node");

@@ -10,6 +10,7 @@ mod list;
 mod log;
 mod objects;
 mod placement;
+mod promotion;
 mod publish;
 pub(crate) mod secrets;
 mod shares;
@@ -128,6 +129,7 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::Disarm, _>(failover::disarm);
     routes.once::<api::Arm, _>(failover::arm);
     routes.once::<api::Vouch, _>(failover::vouch);
+    routes.once::<api::PromoteReplica, _>(promotion::promote);
     routes.stream::<api::List, _>(list::list);
     routes.stream::<api::ListAt, _>(history::list_at);
     routes.stream::<api::Watch, _>(watch::watch);

@@ -75,6 +75,15 @@ impl Disks {
     }
 }
 
+/// Writes the files of all disks to their volumes.
+pub(crate) fn sync() -> io::Result<()> {
+    let places = (0..).map(|number| format!("{DIRECTORY}/disk{number}")).take_while(|place| Path::new(place).exists());
+    for place in places {
+        syncfs(open(place, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)?;
+    }
+    Ok(())
+}
+
 /// Returns the rest of a path below a directory.
 fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
     let rest = path.strip_prefix(directory.trim_end_matches('/'))?;

@@ -17,7 +17,7 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::{exec, lifecycle::Machine, links};
+use crate::{disks, exec, lifecycle::Machine, links};
 
 /// Maximum length of a command in bytes, the same as in QEMU's clients.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -104,6 +104,7 @@ fn carry_out(
         "query-status" => return Ok(machine.status()),
         "cont" => machine.cont(),
         "stop" => machine.stop(),
+        "sync" => disks::sync()?,
         "system_powerdown" => machine.power_down(),
         "system_reset" => machine.reset(),
         "quit" => machine.quit(),

@@ -38,7 +38,7 @@ pub(crate) fn request(
 ) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
     let (mut files, mut names, mut arguments, mut mounts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let mut image = None;
-    for OpenDisk { disk, fds } in disks {
+    for OpenDisk { disk, fds, .. } in disks {
         // Images and volumes with files have one layer.
         let file = fds.into_iter().next();
         match spec.disks.0.get(&disk.name).and_then(|disk| disk.mount.clone()) {

@@ -18,7 +18,7 @@ use acp_wire_api::{
     cluster::{Get, GetRequest, GetStatus},
     storage::{
         CreateVolume, CreateVolumeRequest, DeleteVolume, DeleteVolumeRequest, ExpandVolume, ExpandVolumeRequest,
-        OpenVolume, OpenVolumeRequest,
+        OpenVolume, OpenVolumeRequest, PACK_MAX,
     },
 };
 use acp_wire_model::{
@@ -197,6 +197,8 @@ async fn make_one(
             let (image, snapshot) = (disk.image.clone(), disk.snapshot.clone());
             let (format, has_files) = (None, disk.mount.is_some());
             let request = CreateVolumeRequest { pool, volume, size_bytes, image, snapshot, format, system, has_files };
+            // For a container, the snapshot is copied.
+            let storage = if has_files && request.snapshot.is_some() { storage.deadline(PACK_MAX) } else { storage };
             storage.call::<CreateVolume>(request).await?.size_bytes
         }
     };

@@ -41,7 +41,7 @@ use crate::{
     entry::LeaseState,
     firmware, images, lease, memory,
     opening::{OpenDisk, OpenNic, incomplete, open_disc, open_disk, open_nic},
-    seed, shares,
+    replicas, seed, shares,
 };
 
 /// Time limit for removing one unit: longer than the framework waits before it kills the process.
@@ -288,6 +288,9 @@ impl StepContext {
         let opening = disks.into_iter().map(|disk| open_disk(&self.client, self.system.uid, disk, is_coming));
         let opened = try_join_all(opening).await;
         let disks = opened.map_err(|failure| disks::not_open(self.system.spec.floating, failure))?;
+        if self.purpose == Purpose::Run && self.by.is_empty() {
+            replicas::check_not_promoted(&self.client, &self.system, &disks).await?;
+        }
         point("hypervisor.start.volumes-opened")?;
         Ok(Outcome::Disks(disks))
     }
@@ -383,7 +386,7 @@ impl StepContext {
             arguments.extend(command_line::INCOMING.map(str::to_owned));
         }
         let (mut names, mut fds) = (Vec::new(), Vec::new());
-        for OpenDisk { disk, fds: layers } in parts.disks {
+        for OpenDisk { disk, fds: layers, .. } in parts.disks {
             names.extend((0..layers.len()).map(|layer| command_line::disk_fd(disk.slot, layer)));
             fds.extend(layers);
         }

@@ -9,7 +9,7 @@ use acp_io_jobs::JobHandle;
 use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
     resource::Named,
-    system::{NicSpec, PowerIntent, SystemSpec, SystemStatus},
+    system::{DiskSpec, NicSpec, PowerIntent, SystemSpec, SystemStatus},
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -284,7 +284,18 @@ impl Entry {
     /// Lists the changed parts that the running guest does not have yet.
     pub(crate) fn pending(&self) -> Vec<String> {
         let (now, then) = (&self.spec, self.run());
-        let disks = different("disk", &now.disks, &then.disks);
+        // The end of a restore needs no restart.
+        let restored = |disks: &Named<DiskSpec>| {
+            Named(
+                disks
+                    .0
+                    .iter()
+                    .map(|(name, disk)| (name.clone(), DiskSpec { restoring: None, ..disk.clone() }))
+                    .collect(),
+            )
+        };
+        let (disks_now, disks_then) = (restored(&now.disks), restored(&then.disks));
+        let disks = different("disk", &disks_now, &disks_then);
         // Changes of firewall rules and port forwarding apply at once.
         let bare = |nics: &Named<NicSpec>| {
             Named(

@@ -13,8 +13,8 @@ use acp_wire_api::{
     Empty, Method,
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::{
-        CarryPart, DeleteSystem, DeleteSystemRequest, FreezePart, GetNode, GetNodeReply, KeepSystem, MoveSystem,
-        MoveSystemRequest, PauseSystem, PlanMove, PlanMoveReply, ReceiveSystem, ResetSystem, RestartSystem,
+        CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks, FreezePart, GetNode, GetNodeReply, KeepSystem,
+        MoveSystem, MoveSystemRequest, PauseSystem, PlanMove, PlanMoveReply, ReceiveSystem, ResetSystem, RestartSystem,
         ResumeSystem, RevertSystem, RevertSystemRequest, SetVariables, ShutdownSystem, ShutdownSystemRequest,
         StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot, TakeSnapshotRequest,
     },
@@ -80,6 +80,9 @@ impl Handlers {
         });
         routes.stream::<TakeRestorePoint, _>(|this, call, sink| this.take_restore_point(call.request, sink));
         routes.once::<SetVariables, _>(|this, call| ready(this.set_variables(call)));
+        routes.stream::<FetchDisks, _>(|this, call, sink| {
+            crate::fetching::fetch(this.context.client.clone(), call.request, sink)
+        });
         routes.once::<RevertSystem, _>(|this, call| this.revert(call.request, call.caller.actor()));
         routes.once::<GetNode, _>(|this, _call| this.node());
         routes.once::<MoveSystem, _>(|this, call| this.move_system(call.request, call.caller.actor()));
@@ -106,7 +109,7 @@ impl Handlers {
         let variables = variables.map_err(|error| Failure::unavailable(format!("the UEFI variables: {error}")))?;
         sink.send_fds(Empty {}, variables.into_iter().collect()).await?;
         reading.cancelled().await;
-        let text = format!("system {name} is being migrated or deleted: repeat the backup afterwards");
+        let text = format!("system {name} is being migrated or deleted: try again afterwards");
         Err(Failure::new(Code::Conflict, text))
     }
 

@@ -116,7 +116,7 @@ impl Plug {
             Change::TakeDisk(slot) => self.apply(change::take_disk(*slot, has), Vec::new()).await?,
             Change::TakeNic(slot) => self.apply(change::take_nic(*slot, has), Vec::new()).await?,
             Change::PlugDisk(name) => {
-                let OpenDisk { disk, mut fds } =
+                let OpenDisk { disk, mut fds, .. } =
                     open_disk(&self.client, self.uid, (name, self.disk(name)?), false).await?;
                 // The layers are listed from the top down, and QEMU adds them from the bottom up.
                 fds.reverse();

@@ -28,7 +28,7 @@ impl DiskChains {
     /// Merges all layers that can be merged, until it is cancelled. Returns the number of removed layers.
     pub(crate) async fn merge(&self) -> Result<u32, Failure> {
         let mut merged = 0;
-        for (slot, pool, volume) in self.disks.iter().filter(|_| self.is_running) {
+        for (slot, pool, volume) in self.disks.iter().filter(|_| self.is_running && !self.system.spec.is_container()) {
             while !self.cancelled.is_cancelled() {
                 match self.while_guest_runs(self.merge_one(*slot, pool, volume)).await {
                     Ok(true) => merged += 1,

@@ -21,6 +21,7 @@ use acp_wire_api::{
     Empty,
     cluster::{Get, GetReply, GetRequest, GetStatus, GiveSystem, GiveSystemRequest},
     hypervisor::{KeepSystem, KeepSystemRequest},
+    storage::{LeaveReplica, LeaveReplicaRequest},
     vmm::{Apply, ApplyRequest, GetProgress, Inspect, Progress, Resume},
 };
 use acp_wire_model::Kind;
@@ -175,10 +176,22 @@ impl OutgoingMigration {
             Action::Locate => return self.locate().await,
             Action::Undo => self.undo().await,
             Action::RemoveUnits => self.remove(&[Step::RemoveUnits]).await,
-            Action::RemoveAll => self.remove(&[Step::RemoveUnits, Step::DeleteVolumes]).await,
+            Action::RemoveAll => self.remove_all().await,
             Action::End(_) => Ok(()),
         };
         Input::Done(done)
+    }
+
+    /// Removes the system from this node. The layers that it shares with a former replica stay, as a replica for the way back.
+    async fn remove_all(&mut self) -> Result<(), Failure> {
+        self.remove(&[Step::RemoveUnits]).await?;
+        if !self.journey.system.spec.floating {
+            let request = LeaveReplicaRequest { system: self.journey.system.uid, superseded: Vec::new() };
+            if let Err(failure) = self.journey.context.client.service("storage").call::<LeaveReplica>(request).await {
+                tracing::info!(system = %self.journey.system.name, %failure, "cannot keep the layers of a migrated system as a replica");
+            }
+        }
+        self.remove(&[Step::DeleteVolumes]).await
     }
 
     /// Migrates a system that is off and has all disks in shared pools: only the log changes.

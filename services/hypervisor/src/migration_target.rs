@@ -29,7 +29,7 @@ use acp_wire_api::{
         ReceiveSystemReply, ReceiveSystemRequest,
     },
 };
-use acp_wire_model::{Kind, resource::Named, system::SystemSpec};
+use acp_wire_model::{Kind, system::SystemSpec};
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ use crate::{
     service::{Change, Message, persist_change},
 };
 
-use incoming::{Calls, IncomingMigration, KeepCall, being_deleted, expected};
+use incoming::{Calls, ExpectedDisks, IncomingMigration, KeepCall, being_deleted, expected};
 pub(crate) use parts::SETTINGS_KEPT;
 
 /// Maximum number of systems that are received at the same time. Each has a QEMU, and they share the network.
@@ -84,7 +84,7 @@ impl IncomingMigrations {
         let arrivals = Self { shared: Arc::new(shared) };
         for record in known {
             let (arrival, calls) =
-                IncomingMigration::new(record, None, (Named::default(), false), CancellationToken::new());
+                IncomingMigration::new(record, None, ExpectedDisks::default(), CancellationToken::new());
             let (own, arrival) = (arrivals.clone(), Arc::new(arrival));
             arrivals.shared.live.lock().insert(arrival.uid, Arc::clone(&arrival));
             arrivals.spawn(async move { own.recover(&arrival, calls).await });
@@ -127,7 +127,11 @@ impl IncomingMigrations {
         };
         let record = expected(&request, object, spec, &disks)?;
         let (here, released) = (self.here().await?, CancellationToken::new());
-        let parts = (disks, request.has_snapshots);
+        let parts = ExpectedDisks {
+            sizes: disks,
+            bases: request.bases.unwrap_or_default(),
+            has_snapshots: request.has_snapshots,
+        };
         let (arrival, calls) = self.begin(record, from, parts, released.clone())?;
         let _caller = released.drop_guard();
         let (ready, is_ready) = oneshot::channel();
@@ -234,7 +238,7 @@ impl IncomingMigrations {
         &self,
         record: Record,
         from: Option<Uid>,
-        parts: (Named<ByteSize>, bool),
+        parts: ExpectedDisks,
         released: CancellationToken,
     ) -> Result<(Arc<IncomingMigration>, Calls), Failure> {
         let mut live = self.shared.live.lock();

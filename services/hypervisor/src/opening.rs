@@ -6,6 +6,7 @@ use acp_base::{Failure, Name, Uid};
 use acp_core_system::command_line::{Disk, DiskLayer, Nic};
 use acp_io_client::{Client, while_passing};
 use acp_wire_api::{
+    backup::{DiskSocketRequest, FindDiskSocket},
     network::{IncomingSystem, OpenTap, OpenTapRequest},
     storage::{ImageRequest, OpenImage, OpenVolume, OpenVolumeRequest},
 };
@@ -23,6 +24,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) struct OpenDisk {
     pub(crate) disk: Disk,
     pub(crate) fds: Vec<OwnedFd>,
+    /// Repositories and nodes that have an earlier state of the disk.
+    pub(crate) bases: Vec<Uid>,
 }
 
 /// Open network interface.
@@ -44,7 +47,8 @@ pub(crate) async fn open_disk(
         let (_empty, fds) = client.service("storage").call_fds::<OpenImage>(request, Vec::new()).await?;
         let layers = vec![DiskLayer { format: DiskFormat::Oci, writable: false }];
         return Ok(OpenDisk {
-            disk: Disk { name: name.clone(), slot: slot.get(), volume: image.to_string(), layers },
+            disk: Disk { name: name.clone(), slot: slot.get(), volume: image.to_string(), layers, backup: None },
+            bases: Vec::new(),
             fds,
         });
     }
@@ -60,8 +64,13 @@ pub(crate) async fn open_disk(
     }
     let layer = |layer: &acp_wire_api::storage::Layer| DiskLayer { format: layer.format, writable: layer.writable };
     let layers = reply.layers.iter().map(layer).collect();
-    let disk = Disk { name: name.clone(), slot: slot.get(), volume: format!("{pool}/{volume}"), layers };
-    Ok(OpenDisk { disk, fds })
+    let mut backup = None;
+    if disk.is_restoring() {
+        let request = DiskSocketRequest { system, disk: name.clone() };
+        backup = Some(client.service("backup").call::<FindDiskSocket>(request).await?.path);
+    }
+    let disk = Disk { name: name.clone(), slot: slot.get(), volume: format!("{pool}/{volume}"), layers, backup };
+    Ok(OpenDisk { disk, fds, bases: reply.bases })
 }
 
 /// Opens an image for the CD drive.

@@ -86,9 +86,9 @@ struct ScheduledSystem {
     disks: Vec<DiskSpec>,
 }
 
-/// Returns whether a system can have snapshots: it must be a virtual machine.
-fn is_machine(system: &Object) -> bool {
-    system.spec_as::<SystemSpec>().is_ok_and(|spec| !spec.is_container())
+/// Returns whether a system can have snapshots.
+fn has_volumes(system: &Object) -> bool {
+    system.spec_as::<SystemSpec>().is_ok_and(|spec| spec.has_volumes())
 }
 
 impl Schedules {
@@ -129,9 +129,9 @@ impl Schedules {
     }
 
     async fn round(&mut self, schedules: &[DeclaredObject<ScheduleSpec>]) -> Result<(), Failure> {
-        // The backup service follows the schedules with a repository.
+        // The backup service follows the schedules for backups and replicas.
         let (backups, schedules): (Vec<_>, Vec<_>) =
-            schedules.iter().partition(|schedule| schedule.spec.backup.is_some());
+            schedules.iter().partition(|schedule| !schedule.spec.takes_snapshots());
         for schedule in backups {
             let status = ScheduleStatus { observed: schedule.version, ..ScheduleStatus::default() };
             self.reporter.put(Kind::Schedule, schedule.uid, None, Facet::Status, &status);
@@ -150,7 +150,7 @@ impl Schedules {
         }
         for (schedule, systems) in found {
             let reason = match systems {
-                Ok(systems) if systems.iter().any(is_machine) => self.keep(schedule, &systems, &disks, &wanted).await,
+                Ok(systems) if systems.iter().any(has_volumes) => self.keep(schedule, &systems, &disks, &wanted).await,
                 Ok(_none) => self.idle(schedule).await?,
                 Err(failure) => failure.message,
             };
@@ -251,20 +251,17 @@ impl Schedules {
         self.list(Kind::System, selectors).await
     }
 
-    /// Explains why a schedule matches no virtual machine in the cluster; empty if it does, or if it is new.
+    /// Explains why a schedule matches no system with volumes in the cluster; empty if it does, or if it is new.
     async fn idle(&mut self, schedule: &DeclaredObject<ScheduleSpec>) -> Result<String, Failure> {
         let systems = self.list(Kind::System, conditions(Kind::System, &schedule.spec.systems)?).await?;
-        if systems.iter().any(is_machine) {
+        if systems.iter().any(has_volumes) {
             self.idle.remove(&schedule.uid);
             return Ok(String::new());
         }
         let name = &schedule.name;
         let change = format!("to change that: acpctl schedule set {name} --systems FILTER");
-        if let Some(container) = systems.first() {
-            return Ok(format!(
-                "takes no snapshots: {} is a container, and containers have no snapshots; {change}",
-                container.name
-            ));
+        if let Some(system) = systems.first() {
+            return Ok(format!("takes no snapshots: {} has no volumes; {change}", system.name));
         }
         // The systems may be created after the schedule.
         let is_new = self.idle.entry(schedule.uid).or_insert_with(Instant::now).elapsed() < IDLE_MAX;
@@ -277,8 +274,8 @@ impl Schedules {
         let (name, spec) = (system.name.parse::<Name>().ok()?, system.spec_as::<SystemSpec>().ok()?);
         let is_known = |(pool, volume): (&Name, &Name)| disks.volumes.contains(&format!("{pool}/{volume}"));
         // Until the storage service has reported all disks, the existing snapshots are unknown.
-        let are_known = spec.disks.0.values().all(|disk| disk.place().is_some_and(is_known));
-        if spec.is_container() || spec.disks.is_empty() || !are_known {
+        let are_known = spec.disks.0.values().filter_map(DiskSpec::place).all(is_known);
+        if !spec.has_volumes() || spec.is_restoring() || !are_known {
             return None;
         }
         let own = disks.snapshots.iter().filter(|status| status.system_uid == system.uid);

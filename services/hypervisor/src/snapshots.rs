@@ -4,6 +4,7 @@
 //! **Invariant**: a layer gets its label only after nobody writes to it any more. If an operation fails earlier, it
 //! leaves layers without a label, which storage removes.
 
+mod files;
 mod reverting;
 
 use std::{collections::BTreeSet, os::fd::OwnedFd, path::Path, sync::Arc, time::Duration};
@@ -19,7 +20,8 @@ use acp_wire_api::{
     cluster::{Get, GetRequest},
     hypervisor::MachineHost,
     storage::{
-        FreezeVolume, FreezeVolumeRequest, KeepLayer, KeepLayerRequest, ListLayers, ListLayersRequest, VolumeRequest,
+        FreezeVolume, FreezeVolumeRequest, KeepLayer, KeepLayerRequest, ListLayers, ListLayersRequest, PACK_MAX,
+        VolumeRequest,
     },
     vmm::{Inspect, SwitchDisks, SwitchDisksRequest},
 };
@@ -112,6 +114,9 @@ impl DiskChains {
                     return Err(Failure::new(Code::AlreadyExists, text));
                 }
                 let label = Label { schedule, ..self.label(Some(snapshot), keep) };
+                if self.system.spec.is_container() {
+                    return self.freeze_files(label).await.map(|()| LayerOutcome::default());
+                }
                 if !self.is_running {
                     return self.freeze(&label, None).await.map(|()| LayerOutcome::default());
                 }
@@ -128,6 +133,7 @@ impl DiskChains {
             LayerOperation::TakeBase { restore_point, base_for, .. } => {
                 let label = Label { restore_point, base_for: [base_for].into(), ..self.label(None, None) };
                 let taken = match self.is_running {
+                    _ if self.system.spec.is_container() => self.freeze_files(label).await,
                     true => self.freeze_or_merge(&label, None).await,
                     false => self.freeze(&label, None).await,
                 };
@@ -138,7 +144,7 @@ impl DiskChains {
                 tracing::warn!(system = %self.name, %failure, "cannot merge unused layers; trying again later");
             }),
             LayerOperation::Revert { snapshot, disk, no_memory } => {
-                self.revert(&snapshot, disk.as_ref(), no_memory).await
+                self.revert(&snapshot, disk.as_ref(), no_memory || self.system.spec.is_container()).await
             }
         }
     }
@@ -157,6 +163,7 @@ impl DiskChains {
             until_ms: keep.map(|keep| now_ms.saturating_add(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX))),
             schedule: None,
             begun_ms: None,
+            replica: None,
         }
     }
 
@@ -281,7 +288,8 @@ impl DiskChains {
         loop {
             let request = FreezeVolumeRequest { until_ms: self.until_ms().await?, ..request.clone() };
             let is_leased = request.until_ms.is_some();
-            match self.storage().call_fds::<FreezeVolume>(request, Vec::new()).await {
+            let storage = if request.has_files { self.storage().deadline(PACK_MAX) } else { self.storage() };
+            match storage.call_fds::<FreezeVolume>(request, Vec::new()).await {
                 Err(failure)
                     if is_leased
                         && failure.code == Code::DeadlineExceeded
@@ -310,6 +318,7 @@ impl DiskChains {
             label: label.cloned(),
             layers_free: label.map(layers_free).unwrap_or_default(),
             is_running: false,
+            has_files: self.system.spec.is_container(),
             memory_bytes: None,
             until_ms: None,
         };
@@ -330,6 +339,7 @@ impl DiskChains {
                 label: None,
                 layers_free: layers_free(label),
                 is_running: true,
+                has_files: false,
                 memory_bytes: machine.map(|machine| machine.memory_bytes),
                 until_ms: None,
             };
@@ -384,6 +394,7 @@ impl DiskChains {
                 label: None,
                 layers_free: 0,
                 is_running: true,
+                has_files: false,
                 memory_bytes: None,
                 until_ms: None,
             };

@@ -83,7 +83,7 @@ pub(crate) async fn nodes(mut reconciler: Reconciler, context: Context, told: wa
 }
 
 /// Kinds without a history whose reports are evaluated as well.
-const OTHERS: [Kind; 4] = [Kind::Service, Kind::Schedule, Kind::Repository, Kind::Backup];
+const OTHERS: [Kind; 5] = [Kind::Service, Kind::Schedule, Kind::Repository, Kind::Backup, Kind::Replica];
 
 /// Time after which a counter without updates is removed.
 const COUNTERS_KEPT: Duration = Duration::from_secs(300);

@@ -154,6 +154,12 @@ impl Api {
         self.client.service("cluster")
     }
 
+    /// Returns the id of this node.
+    pub(crate) async fn own_uid(&self) -> Result<Uid, Failure> {
+        let status = self.cluster().call::<acp_wire_api::cluster::GetStatus>(acp_wire_api::Empty {}).await?;
+        Ok(status.node_uid)
+    }
+
     /// Returns a client for bulk transfers to this service itself.
     pub(crate) fn own(&self) -> ServiceClient {
         self.client.service("storage").bulk()

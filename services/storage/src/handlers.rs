@@ -5,7 +5,7 @@ use std::future::ready;
 use acp_io_daemon::Router;
 use acp_wire_api::storage as wire;
 
-use crate::{api::Api, catalogue, images, restore_points, sending, shares, snapshots, uploads, volumes};
+use crate::{api::Api, catalogue, images, replicas, restore_points, sending, shares, snapshots, uploads, volumes};
 
 pub(crate) fn routes(router: &mut Router, api: &Api) {
     let mut routes = router.with(api);
@@ -30,6 +30,9 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.upgrade::<wire::WriteLayer, _, _, _>(|own, call| restore_points::write(own.for_call(&call.context), call));
     routes.once::<wire::SetBase, _>(|own, call| restore_points::set_base(own.for_call(&call.context), call));
     routes.once::<wire::NameSnapshot, _>(|own, call| restore_points::name(own.for_call(&call.context), call));
+    routes.once::<wire::CompleteReplica, _>(|own, call| replicas::complete(own.for_call(&call.context), call));
+    routes.once::<wire::TrimReplica, _>(|own, call| replicas::trim(own.for_call(&call.context), call));
+    routes.once::<wire::LeaveReplica, _>(|own, call| replicas::leave(own.for_call(&call.context), call));
     routes.once::<wire::ImportImage, _>(|own, call| images::import(own.for_call(&call.context), call));
     routes.upgrade::<wire::UploadImage, _, _, _>(|own, call| images::upload(own.for_call(&call.context), call));
     routes.upgrade::<wire::UploadPart, _, _, _>(|own, call| ready(uploads::part(own.for_call(&call.context), call)));

@@ -176,7 +176,7 @@ pub(crate) async fn open(api: Api, call: Call<OpenImage>) -> Result<(OpenVolumeR
     let worker = api.worker(&spec.pool);
     let order = worker::OpenRequest { file: image_file(uid), is_coming: false, made_for: None, owner: None };
     let (opened, fds) = api.await_reply(&spec.pool, worker.call_fds::<worker::Open>(order, Vec::new())).await?;
-    Ok((OpenVolumeReply { layers: opened.layers }, fds))
+    Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))
 }
 
 /// Checks that the import can become this node's copy of an image that other nodes have: it must have the same content and the same pool.

@@ -11,6 +11,7 @@ mod jobs;
 mod metrics;
 mod persist;
 mod pool_monitor;
+mod replicas;
 mod restore_points;
 mod sending;
 mod service;

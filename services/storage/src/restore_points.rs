@@ -3,7 +3,7 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_storeplan::LayerId;
+use acp_core_storeplan::{CHAIN_LAYERS_MAX, LayerId};
 use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, new_uid};
 use acp_io_pieces::{deliver, pass_changes};
@@ -13,13 +13,14 @@ use acp_wire_api::{
         FrozenLayer, ListLayers, ListLayersReply, NameSnapshot, NameSnapshotReply, NameSnapshotRequest, OPEN_LAYER_MAX,
         OpenLayer, OpenLayerReply, SetBase, SetBaseRequest, WriteLayer, WriteVolumeEnd,
     },
-    worker as worker_api,
+    worker::{self as worker_api, FileInfo, FileRef},
 };
 use acp_wire_model::snapshot::Label;
 
 use crate::{
-    api::Api,
+    api::{Api, volume_file},
     jobs::send_result,
+    replicas,
     sending::TransferFuture,
     snapshots::{labelled, relabel},
     view::View,
@@ -36,16 +37,18 @@ const COMMIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// A labelled layer of a system.
 #[derive(Clone, Debug)]
-struct LabelledLayer {
+pub(crate) struct LabelledLayer {
     /// Name of the pool.
-    pool: Name,
-    volume: Name,
-    layer: LayerId,
-    label: Label,
+    pub(crate) pool: Name,
+    pub(crate) volume: Name,
+    pub(crate) layer: LayerId,
+    pub(crate) label: Label,
+    /// See [`FrozenLayer::depth`].
+    pub(crate) depth: Option<u32>,
 }
 
 /// Returns the view after a new scan of all pools. Pools that cannot be used have the layers of their last scan.
-async fn fresh_view(api: &Api) -> Result<View, Failure> {
+pub(crate) async fn fresh_view(api: &Api) -> Result<View, Failure> {
     for pool in api.synced_view().await?.pools.keys() {
         if let Err(failure) = api.fresh_pool(pool).await {
             tracing::info!(%pool, reason = %failure, "cannot look for new restore points in a pool");
@@ -54,9 +57,11 @@ async fn fresh_view(api: &Api) -> Result<View, Failure> {
     Ok(api.view())
 }
 
-fn layers_of(view: &View, system: Uid) -> Vec<LabelledLayer> {
+/// Returns the labelled layers of a system.
+pub(crate) fn layers_of(view: &View, system: Uid) -> Vec<LabelledLayer> {
     let own = labelled(view).filter(|(_, _, label, _)| label.system == system);
-    let found = own.map(|(pool, _info, label, (volume, layer))| LabelledLayer {
+    let found = own.map(|(pool, info, label, (volume, layer))| LabelledLayer {
+        depth: depth(view.pools[pool].status.files(), &volume, info),
         pool: pool.clone(),
         volume,
         layer,
@@ -65,11 +70,19 @@ fn layers_of(view: &View, system: Uid) -> Vec<LabelledLayer> {
     found.collect()
 }
 
+/// Returns the number of files above a layer, up to its volume, if the volume depends on the layer.
+fn depth(files: &[FileInfo], volume: &Name, layer: &FileInfo) -> Option<u32> {
+    let below = |file: &FileRef| files.iter().find(|info| info.file == *file)?.backing.clone();
+    let chain = std::iter::successors(Some(volume_file(volume)), below).take(CHAIN_LAYERS_MAX);
+    chain.zip(0..).find_map(|(file, depth)| (file == layer.file).then_some(depth))
+}
+
 /// Lists the labelled layers of a system.
 pub(crate) async fn list(api: Api, call: Call<ListLayers>) -> Result<ListLayersReply, Failure> {
     let view = fresh_view(&api).await?;
     let own = labelled(&view).filter(|(_, _, label, _)| label.system == call.request.system);
     let layers = own.map(|(pool, info, label, (volume, _layer))| FrozenLayer {
+        depth: depth(view.pools[pool].status.files(), &volume, info),
         pool: view.pools[pool].uid,
         volume,
         size_bytes: info.virtual_size_bytes,
@@ -98,6 +111,9 @@ pub(crate) async fn write(
 ) -> Result<(Empty, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let request = call.request;
     api.ready_pool(&request.pool).await?;
+    if call.caller.node().is_some() {
+        replicas::check_layer(&api, &call.caller, &request).await?;
+    }
     let order = worker_api::WriteLayerRequest {
         volume: request.volume.to_string(),
         layer: u32::try_from(new_uid().as_u128() & u128::from(u32::MAX)).unwrap_or_default(),
@@ -169,19 +185,19 @@ pub(crate) async fn name(api: Api, call: Call<NameSnapshot>) -> Result<NameSnaps
 }
 
 impl LabelledLayer {
-    async fn relabel(&self, api: &Api, label: Option<Label>) -> Result<(), Failure> {
+    pub(crate) async fn relabel(&self, api: &Api, label: Option<Label>) -> Result<(), Failure> {
         relabel(api, &self.pool, (&self.volume, self.layer), &self.label, label).await
     }
 }
 
 /// Publishes the snapshots in the pools of these layers.
-async fn publish(api: &Api, layers: &[LabelledLayer]) {
+pub(crate) async fn publish(api: &Api, layers: &[LabelledLayer]) {
     let pools: std::collections::BTreeSet<&Name> = layers.iter().map(|found| &found.pool).collect();
     for pool in pools {
         api.changed(pool).await;
     }
 }
 
-fn no_restore_point(restore_point: Uid) -> Failure {
+pub(crate) fn no_restore_point(restore_point: Uid) -> Failure {
     Failure::not_found(format!("the system has no restore point {restore_point} on this node"))
 }

@@ -89,6 +89,7 @@ pub(crate) async fn volume(
 ) -> Result<(ReadReply, impl FnOnce(UpgradedStream) -> TransferFuture + Send), Failure> {
     let VolumeRequest { pool, volume } = call.request;
     api.ready_pool(&pool).await?;
+    crate::volumes::check_restored(&api, &pool, &volume)?;
     let request = ReadRequest { file: volume_file(&volume), offset: 0 };
     let worker = api.worker(&pool).deadline(PACK_MAX);
     let (reply, file) = api.await_reply(&pool, worker.upgrade::<Read>(request)).await?;

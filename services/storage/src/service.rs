@@ -6,7 +6,13 @@ use acp_base::{Name, Uid};
 use acp_io_client::{Change, Mirror, Reporter};
 use acp_io_daemon::{Context, wall_settled};
 use acp_wire_api::worker::Keep;
-use acp_wire_model::{Kind, Object, image::ImageSpec, object::Facet, pool::PoolSpec};
+use acp_wire_model::{
+    Kind, Object,
+    image::ImageSpec,
+    object::Facet,
+    pool::PoolSpec,
+    system::{DiskSpec, SystemSpec},
+};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -14,6 +20,7 @@ use crate::{
     Config, metrics,
     persist::Records,
     pool_monitor::{Finding, PoolMonitor, template},
+    replicas,
     slots::{self, Slots},
     snapshots,
     users::Users,
@@ -112,7 +119,13 @@ impl Service {
                 Err(error) => tracing::error!(image = %name, %error, "cannot read the spec of an image"),
             },
             Kind::System => {
-                self.state.systems.insert(object.uid, name);
+                self.state.restoring.retain(|_volume, system| *system != object.uid);
+                let disks = object.spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default().into_values();
+                let restoring = disks.filter(DiskSpec::is_restoring).filter_map(|disk| disk.pool.zip(disk.volume));
+                self.state.restoring.extend(restoring.map(|volume| (volume, object.uid)));
+                if self.state.systems.insert(object.uid, name).is_none() {
+                    self.adopt_replicas();
+                }
                 self.publish_snapshots();
             }
             Kind::Schedule => {
@@ -228,6 +241,7 @@ impl Service {
 
     fn delete(&mut self, uid: Uid) {
         self.state.systems.remove(&uid);
+        self.state.restoring.retain(|_volume, system| *system != uid);
         if self.state.schedules.remove(&uid) {
             self.publish_snapshots();
         }
@@ -268,6 +282,7 @@ impl Service {
             self.publish(&name);
             self.report_health();
             self.settle_snapshots();
+            self.adopt_replicas();
         }
         // Callers that wait for the finding read the view next.
         self.view.send_replace(self.state.clone());
@@ -299,6 +314,10 @@ impl Service {
 
     fn publish_snapshots(&mut self) {
         self.slots.publish_snapshots(&snapshots::all(&self.state));
+        if let Some(node) = self.context.node_uid() {
+            let replicas = replicas::all(&self.state, &self.slots.users, &self.here());
+            self.slots.publish_replicas(node, &replicas);
+        }
     }
 
     /// Completes or undoes snapshots that were interrupted while their disks were being labelled.
@@ -318,6 +337,22 @@ impl Service {
                     Err(failure) => {
                         tracing::warn!(%pool, volume, layer, %failure, "cannot complete or undo an interrupted snapshot yet")
                     }
+                }
+            });
+        }
+    }
+
+    /// Makes the layers of replicas ordinary ones when their systems have come to this node.
+    fn adopt_replicas(&self) {
+        for (pool, order) in replicas::adopt(&self.state) {
+            let Some(PoolView { uid, kept, monitor, .. }) = self.state.pools.get(&pool) else { continue };
+            let worker = self.context.client.instance(template(kept.driver), &uid.simple());
+            let (worker, monitor) = (worker.deadline(self.config.call_limit()), monitor.clone());
+            self.context.tasks.spawn("replica", async move {
+                match worker.call::<Keep>(order).await {
+                    Ok(_done) => monitor.suspect(),
+                    // This is retried after the next scan of the pool, unless an earlier call has done it.
+                    Err(failure) => tracing::info!(%pool, %failure, "cannot take over a layer of a replica yet"),
                 }
             });
         }

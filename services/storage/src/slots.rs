@@ -11,6 +11,7 @@ use acp_wire_model::{
     image::ImageStatus,
     object::Facet,
     pool::{FULL, PoolState, PoolStatus},
+    replica::{ReplicaStatus, replica_uid},
     snapshot::SnapshotStatus,
     volume::{BackingFile, VolumeStatus},
 };
@@ -29,13 +30,15 @@ pub(crate) struct Slots {
     pub(crate) users: Users,
     volumes: BTreeMap<Uid, BTreeSet<Uid>>,
     snapshots: BTreeSet<Uid>,
+    replicas: BTreeSet<Uid>,
     /// Images whose files have been on this node since the daemon started.
     had: BTreeSet<Uid>,
 }
 
 impl Slots {
     pub(crate) fn new(reporter: Reporter, users: Users) -> Self {
-        Self { reporter, users, volumes: BTreeMap::new(), snapshots: BTreeSet::new(), had: BTreeSet::new() }
+        let (volumes, snapshots, replicas, had) = Default::default();
+        Self { reporter, users, volumes, snapshots, replicas, had }
     }
 
     /// Publishes the status of a pool with its volumes and images.
@@ -69,6 +72,18 @@ impl Slots {
             if !snapshots.contains_key(&gone) {
                 self.reporter.remove(Kind::Snapshot, gone);
             }
+        }
+    }
+
+    /// Does the same for the replicas on this node.
+    pub(crate) fn publish_replicas(&mut self, node: Uid, replicas: &BTreeMap<Uid, ReplicaStatus>) {
+        for (system, status) in replicas {
+            let name = format!("{}/{}", status.node, status.system);
+            self.reporter.put(Kind::Replica, replica_uid(node, *system), Some(name), Facet::Status, status);
+        }
+        let before = std::mem::replace(&mut self.replicas, replicas.keys().copied().collect());
+        for gone in before.difference(&self.replicas) {
+            self.reporter.remove(Kind::Replica, replica_uid(node, *gone));
         }
     }
 

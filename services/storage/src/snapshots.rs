@@ -13,7 +13,7 @@ use acp_wire_api::{
     Empty,
     storage::{
         DeleteSnapshot, DeleteSnapshotRequest, EndMerge, EndMergeRequest, FindMerge, FindMergeReply, FreezeVolume,
-        KeepLayer, OpenMemory, OpenMemoryRequest, OpenVolumeReply, VolumeRequest,
+        KeepLayer, OpenMemory, OpenMemoryRequest, OpenVolumeReply, PACK_MAX, VolumeRequest,
     },
     worker::{self as worker_api, FileInfo, FileRef},
 };
@@ -59,10 +59,15 @@ pub(crate) async fn freeze(api: Api, call: Call<FreezeVolume>) -> Result<(OpenVo
         until_ms: request.until_ms,
     };
     let worker = api.worker(&request.pool);
+    if request.has_files {
+        api.await_reply(&request.pool, worker.deadline(PACK_MAX).call::<worker_api::FreezeFiles>(order)).await?;
+        api.changed(&request.pool).await;
+        return Ok((OpenVolumeReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()));
+    }
     let (opened, fds) =
         api.await_reply(&request.pool, worker.call_fds::<worker_api::Freeze>(order, Vec::new())).await?;
     api.changed(&request.pool).await;
-    Ok((OpenVolumeReply { layers: opened.layers }, fds))
+    Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))
 }
 
 /// Finds the frozen layer of a volume that belongs to a snapshot, of the given system if there is one.
@@ -82,6 +87,7 @@ fn find(
 fn frozen(files: &[FileInfo], volume: &Name, snapshot: &Name, system: Option<Uid>) -> Option<LayerId> {
     let labelled = files.iter().filter_map(|info| Some((info.label.as_ref()?, layer(info)?)));
     let its = labelled.filter(|(label, (frozen, _id))| label.snapshot.as_ref() == Some(snapshot) && frozen == volume);
+    let its = its.filter(|(label, _layer)| label.replica.is_none());
     let of_system = its.filter(|(label, _layer)| system.is_none_or(|system| label.system == system));
     let meant = of_system.max_by_key(|(label, _layer)| label.taken_ms);
     meant.map(|(_label, (_frozen, id))| id)
@@ -93,10 +99,21 @@ pub(crate) async fn file(api: &Api, pool: &Name, frozen: &FrozenVolume) -> Resul
     Ok(FileRef { kind: Kind::Volume, name: format!("{}@{layer}", frozen.volume) })
 }
 
+/// Returns the frozen file of a volume in a restore point of a replica.
+pub(crate) async fn of_replica(api: &Api, pool: &Name, volume: &Name, restore_point: Uid) -> Result<FileInfo, Failure> {
+    let found = api.fresh_pool(pool).await?;
+    let is_it = |info: &&FileInfo| {
+        info.label.as_ref().is_some_and(|label| label.restore_point == restore_point)
+            && layer(info).is_some_and(|(frozen, _id)| frozen == *volume)
+    };
+    let missing = || Failure::precondition(format!("the replica of {}/{volume} was deleted", api.pool_name(pool)));
+    found.status.files().iter().find(is_it).cloned().ok_or_else(missing)
+}
+
 /// Lists the snapshots that contain layers of a volume. They would be deleted together with the volume.
 pub(crate) fn of_volume(pool: &PoolView, volume: &Name) -> Vec<String> {
     let own = pool.status.files().iter().filter(|info| layer(info).is_some_and(|(frozen, _)| frozen == *volume));
-    let labels = own.filter_map(|info| info.label.as_ref());
+    let labels = own.filter_map(|info| info.label.as_ref()).filter(|label| label.replica.is_none());
     labels.filter_map(|label| Some(format!("{}/{}", label.system_name, label.snapshot.as_ref()?))).collect()
 }
 
@@ -184,7 +201,9 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<Empty
     let has_disk_in =
         |pool: &Name| spec.iter().flat_map(|spec| spec.disks.0.values()).any(|disk| disk.pool.as_ref() == Some(pool));
     let view = api.synced_view().await?;
-    let is_its = |label: &Label| label.snapshot.as_ref() == Some(&snapshot) && *system_of(&view, label) == system;
+    let is_its = |label: &Label| {
+        label.replica.is_none() && label.snapshot.as_ref() == Some(&snapshot) && *system_of(&view, label) == system
+    };
     let is_part = |info: &FileInfo| info.label.as_ref().is_some_and(is_its);
     for (pool, found) in view.pools.iter() {
         // A pool that cannot be used matters only if it may contain a part of the snapshot.
@@ -200,7 +219,10 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<Empty
         let mut is_here = false;
         for info in found.status.files() {
             let Some((label, (volume, layer))) = info.label.as_ref().zip(layer(info)) else { continue };
-            if label.snapshot.as_ref() == Some(&snapshot) && *system_of(&view, label) == system {
+            if label.replica.is_none()
+                && label.snapshot.as_ref() == Some(&snapshot)
+                && *system_of(&view, label) == system
+            {
                 relabel(&api, pool, (&volume, layer), label, label.without_snapshot()).await?;
                 is_here = true;
             }
@@ -277,7 +299,7 @@ pub(crate) fn all(view: &View) -> BTreeMap<Uid, SnapshotStatus> {
     let is_orphan = |schedule: Uid| view.is_synced && !view.schedules.contains(&schedule);
     let mut all = BTreeMap::<Uid, SnapshotStatus>::new();
     for (pool, info, label, (volume, _)) in labelled(view) {
-        let (system, Some(snapshot)) = (system_of(view, label), &label.snapshot) else { continue };
+        let (system, Some(snapshot), None) = (system_of(view, label), &label.snapshot, label.replica) else { continue };
         let status = all.entry(snapshot_uid(label)).or_insert_with(|| SnapshotStatus {
             system: system.clone(),
             system_uid: label.system,

@@ -53,6 +53,16 @@ impl Users {
         self.is_whole = true;
     }
 
+    /// Returns whether the specs of all systems have been received.
+    pub(crate) const fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
+    /// Returns the name of a system on any node.
+    pub(crate) fn name_of(&self, system: Uid) -> Option<&Name> {
+        self.names.get(&system)
+    }
+
     /// Updates the disks of a system. Returns the pools of its previous and current volumes.
     pub(crate) fn put(&mut self, object: &Object) -> Vec<Name> {
         let before = self.end(object.uid);

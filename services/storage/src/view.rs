@@ -27,6 +27,8 @@ pub(crate) struct View {
     pub(crate) images: BTreeMap<Uid, ImageView>,
     /// Names of the systems of this node.
     pub(crate) systems: BTreeMap<Uid, Name>,
+    /// Systems by the pools and names of their volumes that are still being restored from a backup.
+    pub(crate) restoring: BTreeMap<(Name, Name), Uid>,
     /// All schedules.
     pub(crate) schedules: BTreeSet<Uid>,
 }

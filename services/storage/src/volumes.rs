@@ -10,7 +10,7 @@ use acp_wire_api::{
     jobs::StartedJob,
     storage::{
         CloneVolume, CopyVolume, CopyVolumeRequest, CreateVolume, CreateVolumeRequest, DeleteVolume, ExpandVolume,
-        OpenVariables, OpenVolume, OpenVolumeReply, OpenVolumeRequest, VolumeReply, VolumeRequest,
+        OpenVariables, OpenVolume, OpenVolumeReply, OpenVolumeRequest, PACK_MAX, VolumeReply, VolumeRequest,
     },
     worker::{self as worker_api, FileInfo, FileRef, FileRequest},
 };
@@ -29,9 +29,9 @@ use crate::{
 
 /// Creates a volume: empty, or as a linked clone of an image or of a disk in a snapshot.
 pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeReply, Failure> {
-    let request = call.request;
+    let mut request = call.request;
     api.ready_pool(&request.pool).await?;
-    let backing = backing(&api, &request).await?;
+    let backing = backing(&api, &mut request).await?;
     let owner = |system| VolumeOwner::new(system, request.image.as_ref(), request.snapshot.as_ref());
     let owner = request.system.map(owner);
     let order = worker_api::CreateRequest {
@@ -43,12 +43,21 @@ pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeR
         owner,
     };
     let worker = api.worker(&request.pool);
+    let worker = if order.has_files && order.backing.is_some() { worker.deadline(PACK_MAX) } else { worker };
     let info = api.await_reply(&request.pool, worker.call::<worker_api::Create>(order)).await?;
     api.changed(&request.pool).await;
     Ok(reply(&info))
 }
 
-async fn backing(api: &Api, request: &CreateVolumeRequest) -> Result<Option<FileRef>, Failure> {
+async fn backing(api: &Api, request: &mut CreateVolumeRequest) -> Result<Option<FileRef>, Failure> {
+    if let Some((frozen, restore_point)) =
+        request.snapshot.as_ref().and_then(|frozen| Some((frozen, frozen.replica()?)))
+    {
+        let found = snapshots::of_replica(api, &request.pool, &frozen.volume, restore_point).await?;
+        // An operator may have enlarged the volume beyond the size in the spec.
+        request.size_bytes = request.size_bytes.max(Some(found.virtual_size_bytes));
+        return Ok(Some(found.file));
+    }
     if let Some(frozen) = &request.snapshot {
         return snapshots::file(api, &request.pool, frozen).await.map(Some);
     }
@@ -65,6 +74,7 @@ pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<StartedJo
     if pool.volume(&request.volume).is_none() {
         return Err(no_volume(&api, &request.pool, &request.volume));
     }
+    check_restored(&api, &request.pool, &request.volume)?;
     if pool.volume(&request.target).is_some() {
         let text = format!("volume {} already exists in pool {}: choose another name", request.target, request.pool);
         return Err(Failure::new(Code::AlreadyExists, text));
@@ -95,6 +105,7 @@ pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<StartedJob,
     if found.volume(&volume).is_none() {
         return Err(no_volume(&api, &pool, &volume));
     }
+    check_restored(&api, &pool, &volume)?;
     let here = api.node();
     let to = to.unwrap_or_else(|| here.clone());
     if (&to, &target_pool, &target) == (&here, &pool, &volume) {
@@ -182,6 +193,19 @@ pub(crate) async fn check_unused(api: &Api, pool: &Name, volume: &Name) -> Resul
     Ok(())
 }
 
+/// Returns a failure if a part of the volume's data is still only in a backup. A copy would lack that part.
+pub(crate) fn check_restored(api: &Api, pool: &Name, volume: &Name) -> Result<(), Failure> {
+    let pool = &api.pool_name(pool);
+    let Some(system) = api.look(|view| {
+        view.restoring.get(&(pool.clone(), volume.clone())).and_then(|uid| view.systems.get(uid).cloned())
+    }) else {
+        return Ok(());
+    };
+    Err(Failure::precondition(format!(
+        "volume {pool}/{volume} is still being restored: let {system} run until that is done"
+    )))
+}
+
 /// Opens a volume and its backing files.
 pub(crate) async fn open(api: Api, call: Call<OpenVolume>) -> Result<(OpenVolumeReply, Vec<OwnedFd>), Failure> {
     let request = call.request;
@@ -190,7 +214,7 @@ pub(crate) async fn open(api: Api, call: Call<OpenVolume>) -> Result<(OpenVolume
     let order = worker_api::OpenRequest { file: volume_file(&request.volume), is_coming, made_for, owner };
     let worker = api.worker(&request.pool);
     let (opened, fds) = api.await_reply(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await?;
-    Ok((OpenVolumeReply { layers: opened.layers }, fds))
+    Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))
 }
 
 /// Opens the file with the UEFI variables next to a volume.

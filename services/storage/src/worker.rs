@@ -12,6 +12,7 @@ mod digest;
 mod directory;
 mod download;
 mod error;
+mod files;
 mod import;
 mod inventory;
 mod layers;
@@ -162,6 +163,8 @@ impl Worker {
         routes.once_fds::<api::OpenVariables, _>(|own, call| answer(own.open_variables(call.request.file, call.fds)));
         routes.once_fds::<api::OpenShare, _>(|own, call| answer(own.open_share(call.request)));
         routes.once_fds::<api::Freeze, _>(|own, call| answer(own.freeze(call.request)));
+        routes.once::<api::FreezeFiles, _>(|own, call| answer(own.freeze_files(call.request)));
+        routes.once::<api::SetAside, _>(|own, call| answer(own.set_aside(call.request)));
         routes.once_fds::<api::OpenMemory, _>(|own, call| answer(own.open_memory(call.request.file)));
         routes.once::<api::Keep, _>(|own, call| answer(own.keep(call.request)));
         routes.once_fds::<api::FindMerge, _>(|own, call| answer(own.find_merge(call.request.file)));

@@ -11,8 +11,8 @@ use acp_wire_api::{
     vmm::{
         Apply, AttachConsole, AttachConsoleReply, AttachConsoleRequest, AttachDisplay, AttachProgram, Execute,
         ExecuteReply, ExecuteRequest, ExtendLease, ExtendLeaseRequest, GetProgress, Inspect, MachineState,
-        MachineStatus, Pause, Powerdown, Quit, ReadConsole, ReadConsoleReply, ReadConsoleRequest, Reset, Resume,
-        ScreenshotReply, SwitchDisks, TakeScreenshot, Watch,
+        MachineStatus, Pause, Powerdown, Quiesce, Quit, ReadConsole, ReadConsoleReply, ReadConsoleRequest, Reset,
+        Resume, ScreenshotReply, SwitchDisks, TakeScreenshot, Watch,
     },
 };
 use acp_wire_model::program::Program;
@@ -52,6 +52,7 @@ pub(crate) fn router(handlers: &Handlers) -> Router {
     let mut router = Router::new();
     let mut routes = router.with(handlers);
     routes.stream::<Watch, _>(|own, _call, sink| watch(own.machine, sink));
+    routes.stream::<Quiesce, _>(|own, _call, sink| quiesce(own.switching, sink));
     routes.once::<Pause, _>(|own, _call| pause(own.machine, own.lease, own.switching));
     routes.once::<Resume, _>(|own, _call| resume(own.machine, own.lease, own.switching));
     routes.once::<SwitchDisks, _>(|own, call| own.switching.switch(call.request, call.fds));
@@ -80,6 +81,15 @@ async fn watch(machine: Machine, sink: Sink<Watch>) -> Result<MachineStatus, Fai
             return Ok(status);
         }
     }
+}
+
+/// Keeps a container paused until the caller ends the call.
+async fn quiesce(switching: DiskSwitcher, sink: Sink<Quiesce>) -> Result<Empty, Failure> {
+    let released = tokio_util::sync::CancellationToken::new();
+    let _call = released.clone().drop_guard();
+    switching.quiesce(released).await?;
+    sink.send(Empty {}).await?;
+    std::future::pending().await
 }
 
 async fn extend(machine: Machine, lease: Lease, request: ExtendLeaseRequest) -> Result<MachineStatus, Failure> {

@@ -145,6 +145,41 @@ impl DiskSwitcher {
         answer.await.map_err(ended)?.map(|consistency| SwitchDisksReply { consistency })
     }
 
+    /// Pauses a container and writes its files to its disks. It continues when `released` is cancelled, unless it was
+    /// paused before.
+    pub(crate) async fn quiesce(self, released: CancellationToken) -> Result<(), Failure> {
+        let (reply, answer) = oneshot::channel();
+        let (tasks, drain) = (self.tasks.clone(), self.drain.clone());
+        tasks.spawn("pause of a container", async move {
+            tokio::select! {
+                () = drain.cancelled() => {}
+                () = self.hold_still(released, reply) => {}
+            }
+        });
+        answer.await.map_err(|_dropped| Failure::unavailable("the vmm is stopping"))?
+    }
+
+    async fn hold_still(&self, released: CancellationToken, reply: oneshot::Sender<Result<(), Failure>>) {
+        let _standing = self.standing.lock().await;
+        let runs = self.machine.watch().borrow().state == MachineState::Running;
+        let paused = async {
+            if runs {
+                self.memory.begin()?;
+                // Most of the data is written while the container still runs.
+                self.machine.execute("sync").await?;
+                self.machine.execute("stop").await?;
+            }
+            Ok(self.machine.execute("sync").await?)
+        };
+        // The caller may have disconnected.
+        drop(reply.send(paused.await));
+        released.cancelled().await;
+        if runs {
+            self.resume_guest().await;
+            self.memory.end();
+        }
+    }
+
     /// Switches the disks. The guest agent freezes the file systems meanwhile, if there is an agent and it answers in
     /// time.
     async fn with_files(&self, request: SwitchDisksRequest, fds: Vec<OwnedFd>, reply: Reply) {

@@ -112,7 +112,7 @@ pub(crate) fn while_it_moves(
 }
 
 /// Starts a counting guest on n1.
-fn begin_to_count(cluster: &Cluster, name: &str) -> Result<()> {
+pub(super) fn begin_to_count(cluster: &Cluster, name: &str) -> Result<()> {
     let disk = ["--image", "demo", "--network", "default", "--disk", "data,size=64MiB"];
     cluster.run(NodeId::N1, &[&["system", "create", name, "--on", "n1"], &disk[..]].concat())?;
     cluster.run(NodeId::N1, &["system", "start", name])?;
@@ -152,7 +152,7 @@ pub(crate) fn volume(cluster: &Cluster, at: NodeId, name: &str) -> Result<Option
     Ok(None)
 }
 
-fn first_line(file: &Path) -> Result<String> {
+pub(super) fn first_line(file: &Path) -> Result<String> {
     let plain = file.with_extension("plain");
     let mut command = Command::new("qemu-img");
     command.args(["dd", "-f", "qcow2", "-O", "raw", "bs=512", "count=1"]);

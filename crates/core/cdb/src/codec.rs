@@ -168,7 +168,15 @@ mod tests {
             Action::Note { kind: Kind::System, uid, text: "started".into() },
             Action::Arming { act: ArmingAct::Disarm { for_ms: 5 } },
             Action::Arming { act: ArmingAct::Vouch { node: uid } },
-            Action::Move { system: uid, from: uid, to: uid, version: 3, term: None, why: "asked".into() },
+            Action::Move {
+                system: uid,
+                from: uid,
+                to: uid,
+                version: 3,
+                term: None,
+                replica: None,
+                why: "asked".into(),
+            },
         ] {
             let entry = entry(action);
             let bytes = encode(&entry);

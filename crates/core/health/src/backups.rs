@@ -11,19 +11,22 @@ const EXPORTED: &str = "key-exported";
 /// Systems, schedules and backups of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Backups {
-    /// Systems with disks.
+    /// Systems with volumes.
     pub(crate) systems: BTreeMap<Uid, System>,
-    /// Schedules that create backups.
+    /// Schedules that create backups or replicas.
     pub(crate) schedules: BTreeMap<Uid, Schedule>,
     /// Newest complete backup, by the name of the repository and the system.
     pub(crate) newest: BTreeMap<(String, Uid), Newest>,
+    /// Replicas, by their names: `NODE/SYSTEM`.
+    pub(crate) replicas: BTreeMap<String, Newest>,
     /// Repositories whose keys nobody has exported.
     pub(crate) unexported: BTreeSet<Uid>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct System {
-    pub(crate) is_container: bool,
+    /// Floating systems and containers have no replicas.
+    pub(crate) can_replicate: bool,
     /// Time since which it has been off, if it is.
     pub(crate) off_ms: Option<u64>,
 }
@@ -33,7 +36,10 @@ pub(crate) struct Schedule {
     pub(crate) name: String,
     /// Filter for the systems.
     pub(crate) filter: String,
+    /// Repository for backups; empty for a schedule of replicas.
     pub(crate) repository: String,
+    /// Nodes for replicas.
+    pub(crate) nodes: Vec<String>,
     pub(crate) every_ms: u64,
     /// Systems that match the filter.
     pub(crate) systems: BTreeSet<Uid>,
@@ -55,20 +61,22 @@ impl Backups {
     /// Adds an object. Reads only a few fields, because there can be many systems.
     pub(crate) fn take(&mut self, object: &Object) {
         let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+        let has_volume = |disk: &serde_json::Value| disk["volume"].is_string();
         match object.kind {
-            Kind::System if object.spec["disks"].as_object().is_some_and(|disks| !disks.is_empty()) => {
+            Kind::System if object.spec["disks"].as_object().is_some_and(|disks| disks.values().any(has_volume)) => {
                 let off = object.status().filter(|slot| slot.data["state"] == "stopped");
                 let system = System {
-                    is_container: object.spec["type"] == "container",
+                    can_replicate: object.spec["floating"] != true && object.spec["type"] != "container",
                     off_ms: off.and_then(|slot| slot.data["since_ms"].as_u64()),
                 };
                 self.systems.insert(object.uid, system);
             }
-            Kind::Schedule if object.spec["backup"].is_string() => {
+            Kind::Schedule if object.spec["backup"].is_string() || object.spec["replicate"].is_array() => {
                 let schedule = Schedule {
                     name: object.name.clone(),
                     filter: text(&object.spec["systems"]),
                     repository: text(&object.spec["backup"]),
+                    nodes: object.spec["replicate"].as_array().into_iter().flatten().map(text).collect(),
                     every_ms: object.spec["every_s"].as_u64().unwrap_or_default().saturating_mul(1_000),
                     systems: BTreeSet::new(),
                 };
@@ -88,6 +96,15 @@ impl Backups {
                         };
                     }
                 }
+            }
+            Kind::Replica => {
+                let field = |facet, name: &str| {
+                    let slots = object.slots.iter().filter(|slot| slot.facet == facet);
+                    slots.min_by_key(|slot| slot.age_ms).map(|slot| slot.data[name].clone()).unwrap_or_default()
+                };
+                let (taken_ms, reason) =
+                    (field(Facet::Status, "taken_ms").as_u64(), text(&field(Facet::Stats, "error")));
+                self.replicas.insert(object.name.clone(), Newest { taken_ms, reason, ..Newest::default() });
             }
             Kind::Repository if object.spec[NOTES]["tags"][EXPORTED].is_null() => {
                 self.unexported.insert(object.uid);

@@ -43,15 +43,19 @@ pub(crate) fn back_up(repository: &str, system: &str) -> Step {
     step(format!("backup create {repository}/{system}"), &format!("backups/{repository}/{system}/create"))
 }
 
+/// Command that updates a replica now.
+pub(crate) fn sync_replica(node: &str, system: &str) -> Step {
+    step(format!("replica sync {node}/{system}"), &format!("replicas/{node}/{system}/sync"))
+}
+
+/// Command that adds a node to a schedule of replicas. The operator has to choose the node.
+pub(crate) fn add_replica_node(schedule: &str, nodes: &str) -> Step {
+    Step { command: format!("acpctl schedule set {schedule} --replicate {nodes},NODE"), host: None, post: None }
+}
+
 /// Command that changes the systems of a schedule. There is no button for it, because backups need space.
 pub(crate) fn protect(schedule: &str, systems: &str) -> Step {
     Step { command: format!("acpctl schedule set {schedule} --systems '{systems}'"), host: None, post: None }
-}
-
-/// Command that suppresses the notifications about one problem of an object.
-pub(crate) fn mute(rule: &str, object: &str) -> Step {
-    let command = format!("acpctl mute create {rule}-{object} --only 'rule={rule} object={object}'");
-    Step { command, host: None, post: None }
 }
 
 /// Command that exports the key of a repository.
@@ -171,7 +175,8 @@ pub fn examples() -> Vec<Step> {
         set_units(&node, &["dns", "ingress"].into()),
         back_up("nas", "web"),
         protect("nightly", "db-*,web"),
-        mute("unprotected", "web"),
+        sync_replica("n2", "web"),
+        add_replica_node("dr", "n2"),
         export_key("nas"),
     ]
 }

@@ -2,6 +2,7 @@
 
 mod backups;
 mod declared;
+mod replicas;
 mod roles;
 mod silent;
 mod unapplied;
@@ -119,6 +120,8 @@ const CLOCK_FAR: Rule = rule("clock", 60, [5, 40]);
 
 /// The newest backup of a system is older than two intervals of its schedule. The hold time is long enough for a backup.
 const LATE: Rule = rule("late", 3_600, [5, 40]);
+/// A replica is older than two intervals of its schedule.
+const REPLICA: Rule = rule("replica", 300, [5, 40]);
 /// A system is in no backup, although others are.
 const UNPROTECTED: Rule = rule("unprotected", 600, [1, 5]);
 /// A repository contains damaged backups.

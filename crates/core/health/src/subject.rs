@@ -146,7 +146,7 @@ fn complaints_of(kind: Kind, slot: &Slot) -> Vec<Complaint> {
         Kind::System => serde_json::from_value(slot.data.clone()).ok().as_ref().and_then(of_system),
         Kind::Service => serde_json::from_value(slot.data.clone()).ok().as_ref().and_then(of_unit),
         // A failed backup is repeated. The rules about backups decide when that has lasted too long.
-        Kind::Backup => None,
+        Kind::Backup | Kind::Replica => None,
         _other => slot.data["reason"].as_str().map(|text| (text.to_owned(), RemedyKind::Unknown)),
     };
     let Some((text, mend)) = found else { return Vec::new() };

@@ -134,6 +134,8 @@ pub struct Disk {
     pub volume: String,
     /// Layers from the top down, never empty.
     pub layers: Vec<DiskLayer>,
+    /// Socket of an NBD server with the backup that lies below the lowest layer, while the disk is being restored.
+    pub backup: Option<String>,
 }
 
 impl Disk {
@@ -360,7 +362,11 @@ impl Line {
             self.option("-add-fd", format!("fd={{fd:{node}}},set={fdset},opaque={}", disk.file_name(depth)));
             self.option("-blockdev", file_node(&node, *fdset, *layer).to_string());
             let below = disk.layers.get(depth + 1).map(|_| disk_fd(slot, depth + 1));
-            self.option("-blockdev", format_node(&node, *layer, below.as_deref()).to_string());
+            let mut format = format_node(&node, *layer, below.as_deref());
+            if let (None, Some(socket)) = (below, &disk.backup) {
+                format["backing"] = crate::fetch::backup_node(slot, socket);
+            }
+            self.option("-blockdev", format.to_string());
             *fdset += 1;
         }
     }

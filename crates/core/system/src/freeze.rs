@@ -41,7 +41,7 @@ pub fn layers(has: &Hardware, slot: u32) -> Vec<&BlockNode> {
 pub fn steps(disks: &[(u32, String)], has: &Hardware) -> Option<Vec<Step>> {
     let (mut steps, mut actions, mut closed) = (Vec::new(), Vec::new(), Vec::new());
     for (slot, volume) in disks {
-        let present = top(has, *slot)?.name.as_str();
+        let present = top(has, *slot).filter(|_top| !crate::fetch::is_incomplete(has, *slot))?.name.as_str();
         // The top layer at the start of the machine has the number 0, and layers above it have negative numbers.
         let number = layer(present) - 1;
         let node = format!("disk{slot}.{number}");

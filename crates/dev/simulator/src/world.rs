@@ -276,7 +276,7 @@ impl World {
                 continue;
             };
             let (version, term, why) = (record.version, (term > 0).then_some(term), "its node is gone".to_owned());
-            actions.push(Action::Move { system, from: node, to: uid_of(to), version, term, why });
+            actions.push(Action::Move { system, from: node, to: uid_of(to), version, term, replica: None, why });
             self.summary.failovers += 1;
             if let Some(seat) = &mut self.nodes[leader].seat {
                 seat.failover.moved(one, clock);

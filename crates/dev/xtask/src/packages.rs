@@ -21,6 +21,9 @@ pub(crate) const MACHINES: &[&str] = &["openssh-client", "e2fsprogs", "kmod"];
 /// Packages for a file server with a pool. Virtual machines of a lab use the host's programs.
 pub(crate) const SERVER_OF_FILES: &[&str] = &["nfs-kernel-server", "python3"];
 
+/// Packages for reading single files of backups. libguestfs builds its appliance from a kernel in `/boot`.
+pub(crate) const GUEST_FILES: &[&str] = &["guestfish", "libguestfs-xfs", "btrfs-progs", "linux-image-amd64"];
+
 /// Packages for reading the health of disks. Virtual machines of a lab use the host's programs.
 pub(crate) const DISKS: &[&str] = &["smartmontools"];
 

@@ -64,6 +64,8 @@ enum SoakKind {
     Package,
     /// Backs up and restores a guest while processes are killed and the repository is full, in rounds.
     Backup,
+    /// Restores single files from LVM, btrfs, XFS and LUKS, once.
+    Files,
 }
 
 /// Build profile of the programs.
@@ -128,7 +130,8 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
         }
-        (SoakKind::Cases | SoakKind::Move | SoakKind::Ha | SoakKind::Backup, _) | (_, Programs::Debug) => {
+        (SoakKind::Cases | SoakKind::Move | SoakKind::Ha | SoakKind::Backup | SoakKind::Files, _)
+        | (_, Programs::Debug) => {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins", "--tests"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
         }
@@ -155,6 +158,10 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         SoakKind::Seeds => return seeds(options.rounds),
         SoakKind::Package => return package::soak(options.release.as_deref()),
         SoakKind::Backup => at_random(&mut command, "backup", rounds(options), options),
+        SoakKind::Files => {
+            packages::install(packages::GUEST_FILES)?;
+            command.env("ACP_GUESTFS", "1").args(["--", "files::"]);
+        }
         SoakKind::Machines => drop(command.env("ACP_MACHINES", "1").args(["--", "quick_start::a_lab_of_machines"])),
         SoakKind::Nets => {
             packages::install(packages::DISKS)?;

@@ -13,8 +13,8 @@ use crate::{
     handshake::{self, Export, HAS_FLUSH, HAS_WRITE_ZEROES, take},
 };
 
-const REQUEST_MAGIC: u32 = 0x2560_9513;
-const REPLY_MAGIC: u32 = 0x6744_6698;
+pub(crate) const REQUEST_MAGIC: u32 = 0x2560_9513;
+pub(crate) const REPLY_MAGIC: u32 = 0x6744_6698;
 
 /// Maximum size of the data in one request. Every server must support 32 MiB; smaller requests keep its memory use low.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;

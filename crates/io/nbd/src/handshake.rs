@@ -4,22 +4,22 @@ use std::io::{Read, Write};
 
 use crate::NbdError;
 
-const INITIAL_MAGIC: &[u8; 16] = b"NBDMAGICIHAVEOPT";
-const OPTION_MAGIC: &[u8; 8] = b"IHAVEOPT";
-const REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
+pub(crate) const INITIAL_MAGIC: &[u8; 16] = b"NBDMAGICIHAVEOPT";
+pub(crate) const OPTION_MAGIC: &[u8; 8] = b"IHAVEOPT";
+pub(crate) const REPLY_MAGIC: u64 = 0x0003_e889_0455_65a9;
 
 /// Flag of both sides: replies to options have a length.
-const FIXED_NEWSTYLE: u16 = 1;
+pub(crate) const FIXED_NEWSTYLE: u16 = 1;
 /// Option: select a disk and begin.
-const GO: u32 = 7;
+pub(crate) const GO: u32 = 7;
 /// Reply: the selection is complete.
-const ACK: u32 = 1;
+pub(crate) const ACK: u32 = 1;
 /// Reply: a property of the disk.
-const INFO: u32 = 3;
+pub(crate) const INFO: u32 = 3;
 /// Bit of all replies that are errors.
-const ERROR: u32 = 1 << 31;
+pub(crate) const ERROR: u32 = 1 << 31;
 /// Property: size and flags of the disk.
-const EXPORT: u16 = 0;
+pub(crate) const EXPORT: u16 = 0;
 
 /// Maximum size of a reply: a disk's properties have up to 14 bytes, and error messages up to 4,096.
 const REPLY_BYTES_MAX: u32 = 8 * 1024;

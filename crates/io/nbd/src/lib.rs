@@ -1,7 +1,7 @@
-//! Client for NBD, the protocol over which QEMU's tools serve disks.
+//! Client and read-only server for NBD, the protocol over which QEMU's tools serve disks.
 //!
 //! The socket is already connected when the client gets it, so that neither side needs a path or permissions for it.
-//! Calls block their thread. Deliberately not here: structured replies, TLS, and the server side.
+//! Calls block their thread. Deliberately not here: TLS, and structured replies in the client.
 //!
 //! **Invariants**: the server cannot make the client allocate more than it has asked for. After an error of the
 //! connection or the protocol, every later request fails, so that a late reply is never taken for another one.
@@ -9,6 +9,8 @@
 mod client;
 mod error;
 mod handshake;
+mod server;
 
 pub use client::{Client, REQUEST_BYTES_MAX};
 pub use error::NbdError;
+pub use server::{ReadError, ServedDisk, serve};

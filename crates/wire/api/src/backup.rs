@@ -1,12 +1,16 @@
-//! `acp.backup`: repositories and the backups in them.
+//! `acp.backup`: repositories, the backups in them, and replicas.
 
 pub mod worker;
 
 use acp_base::{ByteSize, Name, Uid};
+use acp_wire_model::resource::Secret;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use crate::jobs::StartedJob;
+
+/// Step of a restore job while its new system already runs.
+pub const STEP_RUNNING: &str = "fetching the disks while the system runs";
 
 interface! {
     /// Backups of the systems on this node. Repositories are declared objects; the backups of a system in a repository are
@@ -28,6 +32,22 @@ interface! {
     /// Deletes a backup.
     Once DeleteBackup(DeleteBackupRequest) -> crate::Empty, Write, [], backup repository system
         => POST deleteBackup "/backups/{repository}/{system}/delete" "--yes backup delete";
+    /// Lists a directory in a backup or a snapshot. A small virtual machine reads the disks, which needs libguestfs.
+    Once ListFiles(FilesRequest) -> ListFilesReply, Write, [], system system => POST listFiles "/systems/{name}/files";
+    /// Sends a file of a backup or a snapshot, or a directory as a tar archive, in the format of `acp-io-pieces` for changes.
+    /// The mark of the end is missing if not everything could be read.
+    Upgrade ReadFiles(FilesRequest) -> ReadFilesReply, Write, [], system system;
+    /// Returns the socket at which a system that is being restored reads a disk of its backup.
+    Once FindDiskSocket(DiskSocketRequest) -> DiskSocketReply, Internal, ["hypervisor"];
+    /// Sends the changes of a system to its replica on another node now. The first transfer creates the replica.
+    Once SyncReplica(ReplicaRequest) -> StartedJob, Write, [], replica target system
+        => POST syncReplica "/replicas/{target}/{system}/sync" "replica sync";
+    /// Deletes a replica. A schedule that includes the system creates it again.
+    Once DeleteReplica(ReplicaRequest) -> crate::Empty, Write, [], replica target system
+        => DELETE deleteReplica "/replicas/{target}/{system}" "--yes replica delete";
+    /// Receives the UEFI variables for a replica from the node of its system, as their length in 4 bytes and the content. The last
+    /// message is the same as for `acp.storage.WriteVolume`.
+    Upgrade ReceiveVariables(crate::hypervisor::SetVariablesRequest) -> crate::Empty, Internal, ["backup", "node"];
 }
 
 /// See [`CreateBackup`].
@@ -89,6 +109,12 @@ pub struct RestoreBackupRequest {
     /// error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
+    /// Whether to start the system. A new virtual machine starts at once, and fetches its data while it runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub start: bool,
+    /// Whether a copy is created without network interfaces and shares, to test the backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
 }
 
 /// See [`PlanRestore`].
@@ -150,6 +176,79 @@ pub struct DeleteBackupRequest {
     /// Beginning of the backup's id or time, like `2026-12-20`. If it fits several backups, only the newest of them is
     /// deleted.
     pub at: String,
+}
+
+/// A replica.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ReplicaRequest {
+    /// The node that stores the replica.
+    pub target: Name,
+    /// The system.
+    pub system: Name,
+}
+
+/// A path in a backup or a snapshot.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct FilesRequest {
+    /// The system.
+    pub system: Name,
+    /// The repository with the backup. Give either this or a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repository: Option<Name>,
+    /// Beginning of the backup's id or time, like `2026-12-20`; absent: the newest backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
+    /// The snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Name>,
+    /// Absolute path in the guest, like `/etc/nginx`.
+    pub path: String,
+    /// The only file system to read, like `/dev/sdb1`; absent: those that the guest's operating system mounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filesystem: Option<String>,
+    /// Passphrase of encrypted disks (LUKS).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passphrase: Option<Secret>,
+}
+
+/// See [`ListFiles`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ListFilesReply {
+    /// The files, in the format of `ls -la`.
+    pub lines: Vec<String>,
+    /// Parts of the disks that were not read, as sentences.
+    pub notes: Vec<String>,
+}
+
+/// See [`ReadFiles`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct ReadFilesReply {
+    /// Whether a tar archive follows. Otherwise, it is the content of a single file.
+    pub is_archive: bool,
+    /// Parts of the disks that were not read, as sentences.
+    pub notes: Vec<String>,
+}
+
+/// See [`FindDiskSocket`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct DiskSocketRequest {
+    /// Id of the system.
+    pub system: Uid,
+    /// Name of the disk in its spec.
+    pub disk: Name,
+}
+
+/// See [`FindDiskSocket`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct DiskSocketReply {
+    /// Path of a socket of an NBD server. It only accepts the QEMU of the system.
+    pub path: String,
 }
 
 /// State of a system that a backup contains.

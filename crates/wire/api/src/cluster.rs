@@ -19,7 +19,7 @@ pub use domain::{
     AskRelayRequest, DatagramRoute, Domain, DomainLink, DomainPeer, RejectedDatagrams, RelayPosition, RelayReply,
     RelayRequest,
 };
-pub use failover::{DisarmRequest, Failover, FloatingSystem, UnheardNode, VouchRequest};
+pub use failover::{DisarmRequest, Failover, FloatingSystem, PromoteReplicaRequest, UnheardNode, VouchRequest};
 pub use history::{GetAtReply, GetAtRequest, ListAtReply, ListAtRequest, PastObject, UndoRequest};
 pub use log::{LogEntry, ReadLogReply, ReadLogRequest, VerifyLogReply};
 pub use placement::{
@@ -102,6 +102,10 @@ interface! {
     /// Confirms that a node without contact is powered off. Its leases end, and its floating systems start on other
     /// nodes, which damages their disks if the node still runs them.
     Once Vouch(VouchRequest) -> Empty, Admin, [], node node => POST vouchNode "/nodes/{node}/vouch" "--yes ha vouch";
+    /// Assigns a system whose node has failed to a node with a replica of it. Changes since the time of the replica are
+    /// lost. The caller confirms that the failed node is off; otherwise the system runs twice. Start the system afterwards.
+    Once PromoteReplica(PromoteReplicaRequest) -> Empty, Admin, [], cluster
+        => POST promoteReplica "/replicas/{target}/{system}/promote";
     /// Returns the identity of the node, its log position and statistics.
     Once GetStatus(Empty) -> Status, Read, [], node => GET getDatabase "/database";
 }

@@ -140,8 +140,9 @@ pub const DAEMONS: &[Daemon] = &[
     },
     Daemon {
         noun: "backup",
-        purpose: "backups: repositories, backups and restores of systems; one worker process per repository",
+        purpose: "backups: repositories, backups, restores and replicas of systems; one worker process per repository",
         user: 17,
+        state_mode: "0711",
         after: &["storage", "hypervisor"],
         has_objects: true,
         has_jobs: true,

@@ -15,7 +15,7 @@ interface! {
     /// Virtual machines and containers of a node. Read them as objects of kind `system`.
     "acp.hypervisor";
     /// Starts a system. It also starts again with its node.
-    Once StartSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST startSystem "/systems/{name}/start" "system start";
+    Once StartSystem(SystemRequest) -> StartedJob, Operate, ["backup"], system name => POST startSystem "/systems/{name}/start" "system start";
     /// Powers off a system at once, like pulling the plug. Data that the guest has not written to its disks is lost.
     Once StopSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "--yes system stop";
     /// Shuts down a system, by asking its guest to power off.
@@ -40,8 +40,11 @@ interface! {
     /// be read until the caller ends the call, or until the call fails because something else needs the system. If the
     /// system has UEFI variables, the reply contains a file descriptor for reading them.
     Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
-    /// Stores the UEFI variables for a system that is about to be created. The call contains a file descriptor with them.
+    /// Stores the UEFI variables for a system that is not on this node yet. The call contains a file descriptor with them.
     Once SetVariables(SetVariablesRequest) -> Empty, Internal, ["backup"];
+    /// Makes a running system copy the data that its disks still read from a backup, and reports the progress. The last
+    /// reply says that all data is on disk.
+    Stream FetchDisks(FetchDisksRequest) -> FetchDisksReply, Internal, ["backup"];
     /// Reverts the disks of a system to a snapshot. The current state is kept as `before-revert` for seven days. If the
     /// snapshot contains the guest's memory, this also starts the system, which continues at that moment.
     Once RevertSystem(RevertSystemRequest) -> StartedJob, Write, ["backup"], system name
@@ -142,6 +145,25 @@ pub struct SetVariablesRequest {
     pub system: Uid,
 }
 
+/// See [`FetchDisks`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct FetchDisksRequest {
+    /// Id of the system.
+    pub system: Uid,
+    /// Slots of the disks.
+    pub slots: Vec<u32>,
+}
+
+/// See [`FetchDisks`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct FetchDisksReply {
+    /// Progress, 0 to 100.
+    pub percent: u32,
+    /// Whether all data is on disk.
+    pub is_done: bool,
+}
+
 /// See [`RevertSystem`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -217,6 +239,9 @@ pub struct ReceiveSystemRequest {
     /// Whether snapshots are migrated too. The frozen layers of each disk are sent before the disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_snapshots: bool,
+    /// Restore points of a replica on the target, by the names of the disks. Only the changes since then are sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bases: Option<Named<Uid>>,
 }
 
 /// Properties of a running QEMU. Only a QEMU with the same ones can take over the guest.

@@ -82,7 +82,7 @@ impl Target {
         match self {
             Self::Object { kind, fields: [first, rest @ ..] } => match (kind.as_bytes(), rest) {
                 (b"system" | b"snapshot", _) => Some(first),
-                (b"backup", [system, ..]) => Some(system),
+                (b"backup" | b"replica", [system, ..]) => Some(system),
                 _ => None,
             },
             Self::Object { .. } | Self::Internal | Self::Cluster | Self::Rows => None,

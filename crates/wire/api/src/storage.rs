@@ -22,8 +22,9 @@ pub use image::{
     UploadImageRequest, UploadPartEnd, UploadPartRequest,
 };
 pub use layer::{
-    FrozenLayer, ListLayersReply, ListLayersRequest, NameSnapshotReply, NameSnapshotRequest, OPEN_LAYER_MAX,
-    OpenLayerReply, OpenLayerRequest, SetBaseRequest, WriteLayerRequest,
+    CompleteReplicaRequest, FrozenLayer, LeaveReplicaRequest, ListLayersReply, ListLayersRequest, NameSnapshotReply,
+    NameSnapshotRequest, OPEN_LAYER_MAX, OpenLayerReply, OpenLayerRequest, SetBaseRequest, TrimReplicaRequest,
+    WriteLayerRequest,
 };
 
 /// Time limit for combining a volume and the files that it depends on, such as an image, into one file before it is
@@ -83,12 +84,19 @@ interface! {
     Once OpenLayer(OpenLayerRequest) -> OpenLayerReply, Internal, ["backup"];
     /// Creates a frozen layer from the changes since another restore point, which follow in the format of
     /// `acp-io-pieces`. The layer appears when all changes are on disk. The last message is the same as for
-    /// `WriteVolume`.
+    /// `WriteVolume`. Another node can only write replicas of its own systems.
     Upgrade WriteLayer(WriteLayerRequest) -> Empty, Internal, ["backup", "node"];
     /// Makes a restore point the base for the next backup or replica, in place of the last one.
-    Once SetBase(SetBaseRequest) -> Empty, Internal, ["backup", "node"];
+    Once SetBase(SetBaseRequest) -> Empty, Internal, ["backup"];
     /// Makes a restore point a snapshot, to which the system can be reverted.
-    Once NameSnapshot(NameSnapshotRequest) -> NameSnapshotReply, Internal, ["backup", "node"];
+    Once NameSnapshot(NameSnapshotRequest) -> NameSnapshotReply, Internal, ["backup"];
+    /// Makes a restore point that has arrived completely the state of a replica, and deletes its outdated layers. Only
+    /// the node of the system may call it.
+    Once CompleteReplica(CompleteReplicaRequest) -> Empty, Internal, ["backup", "hypervisor", "node"];
+    /// Deletes a replica, or the remains of interrupted transfers. Another node may only call it for its own systems.
+    Once TrimReplica(TrimReplicaRequest) -> Empty, Internal, ["backup", "node"];
+    /// Keeps the layers of a system that has left this node as a replica, if its new node has their restore point too.
+    Once LeaveReplica(LeaveReplicaRequest) -> Empty, Internal, ["hypervisor"];
     /// Imports an image: from `url`, by name from the node's catalogue, or from a snapshot. A call on the same node can also
     /// contain a file descriptor. The job detects the format, rejects invalid images and those that refer to files outside
     /// the pool, and declares the image at its end.
@@ -143,7 +151,7 @@ pub struct CreateVolumeRequest {
     /// File format; absent: `qcow2`. A linked clone is always `qcow2`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<DiskFormat>,
-    /// Whether to create an empty file system, for containers. The format is then `raw`.
+    /// Whether the volume is for a container: an empty file system, or a full copy of the snapshot. The format is then `raw`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_files: bool,
     /// The system that the volume is created for. Storage records it as the owner, so that a repeated call for the same
@@ -307,6 +315,9 @@ pub struct OpenVolumeRequest {
 /// See [`OpenVolume`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 pub struct OpenVolumeReply {
+    /// Repositories and nodes that have an earlier state of the volume. Its layer may have been left behind by a revert.
+    #[serde(default)]
+    pub bases: Vec<Uid>,
     /// The layers from top to bottom, in the order of the file descriptors.
     pub layers: Vec<Layer>,
 }
@@ -342,6 +353,10 @@ pub struct FreezeVolumeRequest {
     /// for writing, and the frozen layer for reading. The system writes to the frozen layer until it receives both.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_running: bool,
+    /// Whether the volume contains the file system of a container. The layer is then a copy, and the volume remains a
+    /// single raw file. The call fails if the volume is written to meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_files: bool,
     /// Size of the guest's memory, if it is stored with the layer. The reply then contains another file descriptor for
     /// writing it. [`KeepLayer`] with a matching label keeps the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]

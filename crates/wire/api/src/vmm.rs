@@ -28,6 +28,9 @@ interface! {
     /// memory is written, or the guest agent freezes the file systems if there is one. The guest continues in any case,
     /// even if a step, the caller or this service fails.
     Once SwitchDisks(SwitchDisksRequest) -> SwitchDisksReply, Internal, ["hypervisor"];
+    /// Pauses a container, and writes its files to its disks. Replies when the disks can be copied. The container continues
+    /// when the caller ends the call, even if the caller or this service fails.
+    Stream Quiesce(Empty) -> Empty, Internal, ["hypervisor"];
     /// Returns the progress of copying disks and of the migration, as reported by QEMU.
     Once GetProgress(Empty) -> Progress, Internal, ["hypervisor"];
     /// Extends the lease of the system. Before the first call, a system runs without a lease. Afterwards, its

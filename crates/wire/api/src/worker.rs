@@ -41,6 +41,10 @@ interface! {
     Once OpenVariables(FileRequest) -> Empty, Internal, ["storage"];
     /// Freezes a volume: its content becomes a read-only layer, and a new, empty one on top gets its name.
     Once Freeze(FreezeRequest) -> OpenReply, Internal, ["storage"];
+    /// Does the same for the volume of a container, by copying it.
+    Once FreezeFiles(FreezeRequest) -> Empty, Internal, ["storage"];
+    /// Renames an unused volume if it was last a disk of this system. Otherwise does nothing.
+    Once SetAside(SetAsideRequest) -> Empty, Internal, ["storage"];
     /// Opens the guest memory that is stored with a frozen layer, for reading. The reply contains the file descriptor.
     Once OpenMemory(FileRequest) -> Empty, Internal, ["storage"];
     /// Sets or removes the label of a frozen layer.
@@ -201,6 +205,18 @@ pub struct CopyReply {
     pub done: Option<FileInfo>,
 }
 
+/// See [`SetAside`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct SetAsideRequest {
+    /// The volume's name.
+    pub name: String,
+    /// Its new name.
+    pub to: String,
+    /// Id of the system.
+    pub system: Uid,
+}
+
 /// See [`Expand`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
@@ -214,6 +230,9 @@ pub struct ExpandRequest {
 /// See [`Open`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 pub struct OpenReply {
+    /// Repositories and nodes that have an earlier state of the volume.
+    #[serde(default)]
+    pub bases: Vec<Uid>,
     /// The layers from top to bottom, in the order of the file descriptors.
     pub layers: Vec<Layer>,
 }

@@ -1,4 +1,4 @@
-//! A schedule: regular snapshots or backups of systems.
+//! A schedule: regular snapshots, backups or replicas of systems.
 
 use acp_base::Name;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,10 @@ pub struct ScheduleSpec {
     /// Repository for backups; absent: the schedule takes snapshots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Name>,
+    /// Nodes that get replicas of the systems, instead of snapshots or backups. A system that is on the only listed node
+    /// is replicated to the node that it came from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicate: Option<Vec<Name>>,
     /// Interval, for example `1h` or `1d`.
     #[serde(default = "day")]
     pub every_s: BoundedU32<60, 31_536_000>,
@@ -47,6 +51,11 @@ const fn week() -> Keep {
 }
 
 impl ScheduleSpec {
+    /// Returns whether the schedule takes snapshots, and neither backups nor replicas.
+    pub const fn takes_snapshots(&self) -> bool {
+        self.backup.is_none() && self.replicate.is_none()
+    }
+
     /// Returns the minute of the day, if the schedule has a time.
     pub fn minute(&self) -> Option<u32> {
         let (hour, minute) = self.at.split_once(':')?;
@@ -81,13 +90,14 @@ impl Resource for ScheduleSpec {
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("SYSTEMS", "/spec/systems"),
         ("BACKUP", "/spec/backup"),
+        ("REPLICATE", "/spec/replicate"),
         ("EVERY", "/spec/every_s"),
         ("AT", "/spec/at"),
         ("KEEP", "/spec/keep"),
         ("LAST", "/status/taken_ms"),
         ("REASON", "/status/reason"),
     ];
-    const LEAVES: &'static str = "the snapshots and backups that it created stay";
+    const LEAVES: &'static str = "the snapshots, backups and replicas that it created stay";
 
     fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {
         self.backup.iter_mut().for_each(|repository| each(Kind::Repository, repository));

@@ -6,7 +6,10 @@ use acp_base::{ByteSize, Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::text::written_as_text;
+use crate::{replica::ReplicaPart, text::written_as_text};
+
+/// Beginning of the name under which the state of a replica can be used like a snapshot.
+const REPLICA: &str = "replica-";
 
 /// Consistency of a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Type)]
@@ -59,6 +62,9 @@ pub struct Label {
     /// label. As soon as one label lacks this field, all disks have a label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begun_ms: Option<u64>,
+    /// Role in a replica; absent: the layer is no part of one. The snapshots of a replica are not listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<ReplicaPart>,
 }
 
 impl Label {
@@ -76,13 +82,14 @@ impl Label {
             consistency: Consistency::Crash,
             schedule: None,
             begun_ms: None,
+            replica: None,
         }
     }
 
     /// Returns whether no snapshot needs the layer, only the next backup or replica. Without the layer, that one has to
     /// read the whole disk.
     pub const fn is_only_base(&self) -> bool {
-        self.snapshot.is_none()
+        self.snapshot.is_none() && self.replica.is_none()
     }
 
     /// Returns the label without its snapshot, or `None` if nothing else needs the layer.
@@ -103,8 +110,13 @@ impl Label {
         label.if_needed()
     }
 
+    /// Returns the label with another role in a replica, or `None` if nothing needs the layer.
+    pub fn with_replica(&self, replica: Option<ReplicaPart>) -> Option<Self> {
+        Self { replica, ..self.clone() }.if_needed()
+    }
+
     fn if_needed(self) -> Option<Self> {
-        let is_needed = self.snapshot.is_some() || !self.base_for.is_empty();
+        let is_needed = !self.is_only_base() || !self.base_for.is_empty();
         is_needed.then_some(self)
     }
 }
@@ -151,6 +163,19 @@ pub struct FrozenVolume {
     pub volume: Name,
     /// Name of the snapshot.
     pub snapshot: Name,
+}
+
+impl FrozenVolume {
+    /// Refers to a volume in a restore point of a replica.
+    pub fn of_replica(volume: Name, restore_point: Uid) -> Self {
+        let snapshot = format!("{REPLICA}{restore_point}").parse().expect("a word and an id form a name");
+        Self { volume, snapshot }
+    }
+
+    /// Returns the restore point, if this refers to a replica.
+    pub fn replica(&self) -> Option<Uid> {
+        self.snapshot.as_str().strip_prefix(REPLICA)?.parse().ok()
+    }
 }
 
 /// Error: a text is not a valid [`FrozenVolume`].

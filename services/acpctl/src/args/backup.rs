@@ -1,11 +1,11 @@
 //! Commands for repositories and backups.
 
-use std::{fmt, str::FromStr};
+use std::{fmt, path::PathBuf, str::FromStr};
 
 use acp_base::Name;
 use clap::{Args, Subcommand};
 
-use super::{ListFilter, Wait};
+use super::{ListFilter, Span, Wait};
 
 /// Commands for repositories. Others are the same for all kinds.
 #[derive(Clone, Debug, Subcommand)]
@@ -31,6 +31,96 @@ pub enum BackupVerb {
     },
     /// Restore a system from a backup: in place, or as a new system
     Restore(RestoreArgs),
+    /// List or download files of a backup or a snapshot
+    Files(FilesArgs),
+    /// Start a copy of a backup without a network, check that its guest responds, and delete the copy
+    Test(TestArgs),
+}
+
+/// Commands for replicas. Others are declared with their methods.
+#[derive(Clone, Debug, Subcommand)]
+pub enum ReplicaVerb {
+    /// Start a system from its replica after its node has failed; changes since the time of the replica are lost
+    Promote {
+        /// The replica
+        #[arg(value_name = "NODE/SYSTEM", value_parser = replica_name)]
+        name: (Name, Name),
+        /// Leave the system off
+        #[arg(long)]
+        no_start: bool,
+    },
+}
+
+fn replica_name(text: &str) -> Result<(Name, Name), String> {
+    let (node, system) =
+        text.split_once('/').ok_or_else(|| format!("replicas are named NODE/SYSTEM, like n2/{text}"))?;
+    Ok((part("node", node)?, part("system", system)?))
+}
+
+/// Arguments of `backup files`.
+#[derive(Clone, Debug, Args)]
+pub struct FilesArgs {
+    /// The backups of a system, or a snapshot as SYSTEM@SNAPSHOT
+    #[arg(value_name = "REPOSITORY/SYSTEM")]
+    pub source: FilesSource,
+    /// File or directory in the guest
+    #[arg(default_value = "/")]
+    pub path: String,
+    /// Download to this new file; a directory becomes a tar archive
+    #[arg(long, value_name = "FILE")]
+    pub to: Option<PathBuf>,
+    /// Beginning of the backup's time or id, like 2026-12-20 [default: the newest one]
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<String>,
+    /// Read only this file system, like /dev/sdb1 [default: those that the guest mounts]
+    #[arg(long, value_name = "DEVICE")]
+    pub filesystem: Option<String>,
+    /// File with the passphrase of encrypted disks (LUKS)
+    #[arg(long, value_name = "FILE")]
+    pub passphrase_file: Option<PathBuf>,
+}
+
+/// The disks whose files are read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FilesSource {
+    /// A backup.
+    Backup(BackupName),
+    /// A system and its snapshot.
+    Snapshot(Name, Name),
+}
+
+impl FromStr for FilesSource {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.split_once('@') {
+            Some((system, snapshot)) => Ok(Self::Snapshot(part("system", system)?, part("snapshot", snapshot)?)),
+            None => text.parse().map(Self::Backup),
+        }
+    }
+}
+
+/// Arguments of `backup test`.
+#[derive(Clone, Debug, Args)]
+pub struct TestArgs {
+    /// The backed up system
+    #[arg(value_name = "REPOSITORY/SYSTEM")]
+    pub name: BackupName,
+    /// Beginning of the backup's time or id, like 2026-12-20 [default: the newest one]
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<String>,
+    /// Text that the guest must print on its console [default: its agent answers, or it shows a prompt]
+    #[arg(long, value_name = "TEXT")]
+    pub expect: Option<String>,
+    /// Time that the guest gets [default: 5m]
+    #[arg(long, value_name = "DURATION")]
+    pub within: Option<Span>,
+    /// Save the screen of the guest as a PNG file
+    #[arg(long, value_name = "FILE")]
+    pub screenshot: Option<PathBuf>,
+    /// Node for the copy [default: this one]
+    #[arg(long, value_name = "NODE")]
+    pub on: Option<Name>,
 }
 
 /// Arguments of `backup restore`.
@@ -51,6 +141,9 @@ pub struct RestoreArgs {
     /// Stop the system first if it runs, and start it again afterwards
     #[arg(long)]
     pub restart: bool,
+    /// Start the system; a new virtual machine starts at once, and fetches its data while it runs
+    #[arg(long)]
+    pub start: bool,
     /// Create a new system with this name, and with its own MAC and IP addresses
     #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["disk", "restart"])]
     pub new_name: Option<Name>,

@@ -1,8 +1,14 @@
 //! `acpctl repository` and `acpctl backup`.
 
-use acp_base::{Failure, Name};
+pub(super) mod boot_test;
+pub(super) mod files;
+
+use acp_base::{Failure, Name, Uid};
 use acp_client::Connection;
-use acp_wire_api::backup::{BackupsRequest, DiskAction, ListBackups, PlanRestore, RestoreBackup, RestoreBackupRequest};
+use acp_wire_api::{
+    backup::{BackupsRequest, DiskAction, ListBackups, PlanRestore, RestoreBackup, RestoreBackupRequest, STEP_RUNNING},
+    jobs::{JobRequest, Watch},
+};
 use acp_wire_model::{Kind, Object, notes::NOTES, repository::BackupStatus, resource::CONCEALED};
 use serde_json::json;
 
@@ -70,9 +76,19 @@ async fn all_in(session: &mut Session, repository: &Name) -> Result<Vec<BackupNa
 }
 
 async fn restore_one(session: &mut Session, name: &BackupName, arguments: RestoreArgs) -> Result<u8, Failure> {
-    let RestoreArgs { names: _, plan, at, disk, restart, new_name, on, pool, wait } = arguments;
+    let RestoreArgs { names: _, plan, at, disk, restart, start, new_name, on, pool, wait } = arguments;
     let BackupName { repository, system } = name.clone();
-    let request = RestoreBackupRequest { repository, system: system.clone(), at, disk, restart, r#as: new_name, pool };
+    let request = RestoreBackupRequest {
+        repository,
+        system: system.clone(),
+        at,
+        disk,
+        restart,
+        start,
+        isolated: false,
+        r#as: new_name,
+        pool,
+    };
     if let Some(node) = &on {
         session.go_to(node).await?;
     }
@@ -87,18 +103,47 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
         return Ok(crate::DONE);
     }
     if !planned.is_new {
-        session.confirm(&format!("replace disks of system {system} by those of backup {name}"))?;
+        let stop = if restart || start { ", and power it off first if it runs" } else { "" };
+        session.confirm(&format!("replace disks of system {system} by those of backup {name}{stop}"))?;
     }
     // Exactly the planned backup is restored, even if there is a newer one by now.
     let request = RestoreBackupRequest { at: Some(planned.backup), ..request };
     let started = acp.call::<RestoreBackup>(BACKUP, request).await?;
+    if let Some(job) = started.job.filter(|_job| start && planned.is_new && !wait.no_wait)
+        && !until_running(&acp, job).await?
+    {
+        let (name, follow) = (&planned.system, wait::how_to_follow(&acp, job));
+        let sentence = format!("system {name} is running, and fetches the rest of its data from the backup; {follow}");
+        session.out.done(&sentence, &json!({ "job": job }))?;
+        return Ok(crate::DONE);
+    }
     let mut done = match planned.is_new {
+        _ if start => format!("system {} is restored and running", planned.system),
         true => format!("system {0} is created from the backup; to start it: acpctl system start {0}", planned.system),
         false => format!("system {system} is restored"),
     };
     let skipped = planned.disks.iter().filter(|disk| disk.action == DiskAction::Skip);
     done.extend(skipped.map(|disk| format!("\ndisk {} is not restored: {}", disk.disk, disk.reason)));
     wait::conclude_there(session, &acp, BACKUP, started, wait, &done).await
+}
+
+/// Waits until the system of a restore job runs. Returns whether the job is complete.
+async fn until_running(acp: &Connection, id: Uid) -> Result<bool, Failure> {
+    let mut states = acp.service(BACKUP)?.stream::<Watch>(JobRequest { id }).await?;
+    while let Some(state) = states.next().await {
+        let job = state?.job;
+        if job.state.is_final() {
+            return job.error.map_or(Ok(true), |error| Err(error.to_failure()));
+        }
+        if job.step == STEP_RUNNING {
+            return Ok(false);
+        }
+        // The job does not end, because the system needs it as soon as it can start.
+        if let Some(reason) = job.step.strip_prefix("waiting: the restore continues when the system runs; ") {
+            return Err(Failure::precondition(format!("the system was created, but did not start: {reason}")));
+        }
+    }
+    Err(Failure::unavailable(format!("the backup service has restarted; {}", wait::how_to_follow(acp, id))))
 }
 
 /// Prints the key of a repository.

@@ -28,7 +28,7 @@ impl Column {
             _ if path.starts_with("/spec/notes/") => Style::Plain,
             "state" => Style::State,
             "nodes" => Style::Nodes,
-            "told" | "takes" | "served_by" | "units" | "requires" | "bootstrap" => Style::Joined,
+            "replicate" | "told" | "takes" | "served_by" | "units" | "requires" | "bootstrap" => Style::Joined,
             "until_ms" | "expires_ms" => Style::Until,
             "sha256" => Style::Digest,
             "age_ms" => Style::Age,

@@ -105,7 +105,7 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
         let request = call.request;
         let label = Label { restore_point: request.restore_point, ..Label::for_test("base") };
         let pool = request.pool.as_str().parse().expect("specs refer to pools by their ids");
-        let layer = FrozenLayer { pool, volume: request.volume, size_bytes: ByteSize(1 << 20), label };
+        let layer = FrozenLayer { depth: None, pool, volume: request.volume, size_bytes: ByteSize(1 << 20), label };
         let mut state = own.lock();
         let is_known = |since| state.layers.iter().any(|layer| layer.label.restore_point == since);
         assert!(state.is_held && request.since.is_none_or(is_known), "{:?}", request.since);

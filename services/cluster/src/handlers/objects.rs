@@ -81,6 +81,15 @@ pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<WriteRep
     check_patch_keys(kind, &patch)?;
     check_size(&patch)?;
     check_first_boot(kind, &patch)?;
+    let mut disks = patch["disks"].as_object().into_iter().flatten();
+    if let Some((name, _disk)) = disks.find(|(_name, disk)| disk.get("restoring").is_some())
+        && call.caller.daemon() != Some("backup")
+    {
+        return Err(Failure::precondition(format!(
+            "disks.{name}: restoring: only the restore changes this, because the disk lacks data until it is done; to give \
+             up the restore, delete the system"
+        )));
+    }
     let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
     if changes(&["cpus", "memory_bytes", "machine", "node", "of", "when", "systems"]) {
         // If the object does not exist, the log rejects the entry.
@@ -128,7 +137,7 @@ pub(super) async fn give_system(app: Arc<App>, call: Call<GiveSystem>) -> Result
     });
     let (from, term) = known.await?;
     let from = from.ok_or_else(|| Failure::unavailable("the cluster log does not contain this node yet"))?;
-    app.propose(&call, &Action::Move { system, from, to, version, term, why }).await.map(write_reply)
+    app.propose(&call, &Action::Move { system, from, to, version, term, replica: None, why }).await.map(write_reply)
 }
 
 pub(super) async fn get(app: Arc<App>, call: Call<Get>) -> Result<GetReply, Failure> {

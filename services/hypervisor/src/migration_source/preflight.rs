@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use acp_base::{ByteSize, Failure};
+use acp_base::{ByteSize, Failure, Uid};
 use acp_io_client::{Client, Replies, ServiceClient};
 use acp_wire_api::{
     cluster::ListRequest,
@@ -49,7 +49,7 @@ impl MigrationPlan {
                 staying.join(" ")
             )
         });
-        let (_call, reply) = self.ask(None, false).await?;
+        let (_call, reply) = self.ask(None, false, None).await?;
         let halfway = self.system.check_reverted().err().map(|failure| failure.message);
         Ok(kept.into_iter().chain(halfway).chain(reply.obstacles).collect())
     }
@@ -60,10 +60,11 @@ impl MigrationPlan {
         &self,
         disks: Option<Named<ByteSize>>,
         has_snapshots: bool,
+        bases: Option<Named<Uid>>,
     ) -> Result<(ReceiveCall, ReceiveSystemReply), Failure> {
         let machine = if self.is_running { Some(accelerator::machine_host(&self.system.verdict).await?) } else { None };
         let (system, version) = (self.system.uid, self.version);
-        let request = ReceiveSystemRequest { system, version, machine, disks, has_snapshots };
+        let request = ReceiveSystemRequest { system, version, machine, disks, has_snapshots, bases };
         let mut receiving = self.there().stream::<ReceiveSystem>(request).await?;
         let late = || Failure::unavailable(format!("{} did not answer within {READY_MAX:?}", self.to));
         let reply = timeout(READY_MAX, receiving.next()).await.map_err(|_elapsed| late())?;

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, os::fd::OwnedFd, pin::pin, time::Duration};
 
-use acp_base::{ByteSize, Code, Failure, Name};
+use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_core_system::{freeze, migrate};
 use acp_io_client::while_passing;
 use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
     hypervisor::{CarryPart, CarryPartRequest, FreezePart, FreezePartRequest, MachineHost, Part, ReceiveSystemReply},
+    storage::{CompleteReplica, CompleteReplicaRequest, ListLayers, ListLayersRequest},
     vmm::{Apply, ApplyRequest, Hardware, Inspect, MachineState, Step, Watch},
 };
 use acp_wire_model::{resource::Named, snapshot::Label};
@@ -24,6 +25,7 @@ use crate::{
     effects::{Purpose, StepContext},
     images, migration_stream,
     migration_target::{BUSY_RECEIVING, SETTINGS_KEPT},
+    replicas,
 };
 
 /// Interval between two progress checks while the guest is paused.
@@ -65,10 +67,11 @@ impl OutgoingMigration {
         }
         let has = self.vmm().call::<Inspect>(Empty {}).await?;
         self.job.step(&format!("reserving space on {}", self.journey.to), None);
-        let frozen = self.frozen(&has).await?;
+        let mut frozen = self.frozen(&has).await?;
+        let bases = self.skip_replicated(&mut frozen).await;
         let (sizes, begun) = (self.sizes(&has)?, Instant::now());
         let (mut receiving, reply) = loop {
-            match self.journey.ask(Some(sizes.clone()), !frozen.is_empty()).await {
+            match self.journey.ask(Some(sizes.clone()), !frozen.is_empty(), bases.clone()).await {
                 // Several nodes may be drained at the same time.
                 Err(failure) if failure.busy_with.as_deref() == Some(BUSY_RECEIVING) && begun.elapsed() < TURN_MAX => {
                     self.job.step(&format!("reserving space on {} after other migrations", self.journey.to), None);
@@ -189,14 +192,41 @@ impl OutgoingMigration {
         Ok(frozen)
     }
 
+    /// Removes the layers that a replica on the target has from the list. Returns the restore points on which the rest is
+    /// based. If anything fails here, all layers are copied.
+    async fn skip_replicated(&self, frozen: &mut FrozenLayers) -> Option<Named<Uid>> {
+        let (system, storage) = (self.journey.system.uid, self.journey.at_target().service("storage"));
+        let mut labels = frozen.values().flat_map(|(_name, labels)| labels.iter().flatten());
+        labels.find(|label| label.base_for.contains(&self.ends.target))?;
+        let there = storage.call::<ListLayers>(ListLayersRequest { system }).await.ok()?.layers;
+        let base = |(slot, (name, labels)): (&u32, &(Name, Vec<Option<Label>>))| {
+            let at = replicas::base(labels, self.journey.system.spec.disks.0[name].volume.as_ref()?, &there)?;
+            Some((*slot, at, labels[at].as_ref()?.restore_point))
+        };
+        let mut bases: Vec<(u32, usize, Uid)> = frozen.iter().filter_map(base).collect();
+        let restore_point = bases.first()?.2;
+        bases.retain(|base| base.2 == restore_point);
+        // Snapshots may have been deleted since the last transfer.
+        let labels =
+            bases.iter().flat_map(|(slot, at, _point)| frozen[slot].1[*at..].iter().flatten()).cloned().collect();
+        storage.call::<CompleteReplica>(CompleteReplicaRequest { system, restore_point, labels }).await.ok()?;
+        let skip = |(slot, at, point): (u32, usize, Uid)| {
+            let (name, labels) = frozen.get_mut(&slot)?;
+            labels.truncate(at);
+            Some((name.clone(), point))
+        };
+        Some(bases.into_iter().filter_map(skip).collect())
+    }
+
     /// Copies the layers below the disks, from the lowest to the highest. The target creates the same snapshots from
     /// them.
     async fn copy_frozen(&self, has: &Hardware, frozen: &FrozenLayers) -> Result<(), Failure> {
         for (slot, (disk, labels)) in frozen {
-            let layers = freeze::layers(has, *slot).into_iter().zip(labels).skip(1).rev();
-            for (at, (layer, label)) in layers.enumerate() {
-                self.apply_with(migrate::copy_layer(*slot, layer, at == 0), self.open_stream(Part::Frozen).await?)
-                    .await?;
+            let all = freeze::layers(has, *slot);
+            let has_base = labels.len() < all.len();
+            for (at, (layer, label)) in all.into_iter().zip(labels).skip(1).rev().enumerate() {
+                let steps = migrate::copy_layer(*slot, layer, at == 0 && !has_base);
+                self.apply_with(steps, self.open_stream(Part::Frozen).await?).await?;
                 self.wait_for_copies("concluded", "snapshots").await?;
                 self.forget_copies().await?;
                 let Some(label) = label.clone() else { continue };

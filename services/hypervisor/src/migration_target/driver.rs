@@ -137,7 +137,7 @@ impl IncomingMigrations {
 
     async fn make_room(&self, arrival: &IncomingMigration) -> Result<(), Failure> {
         let record = arrival.known()?;
-        let missing = missing(&record.spec, &arrival.sizes);
+        let missing = missing(&record.spec, &arrival.disks);
         let (made, result) = disks::make(&self.shared.context.client, None, &missing).await;
         disks::note(&mut arrival.record().made, made);
         result?;

@@ -7,6 +7,7 @@ use acp_wire_api::hypervisor::ReceiveSystemRequest;
 use acp_wire_model::{
     Object,
     resource::Named,
+    snapshot::FrozenVolume,
     system::{DiskSpec, PowerIntent, SystemSpec},
 };
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -59,6 +60,15 @@ pub(super) struct Calls {
     pub(super) released: CancellationToken,
 }
 
+/// The disks that the source is going to send.
+#[derive(Debug, Default)]
+pub(super) struct ExpectedDisks {
+    pub(super) sizes: Named<ByteSize>,
+    /// Restore points of a replica on this node, on which the sent data is based.
+    pub(super) bases: Named<Uid>,
+    pub(super) has_snapshots: bool,
+}
+
 /// State of an incoming migration.
 #[derive(Debug)]
 pub(super) struct IncomingMigration {
@@ -67,8 +77,7 @@ pub(super) struct IncomingMigration {
     pub(super) from: Option<Uid>,
     /// Memory size of the guest, for a live migration.
     pub(super) memory: Option<ByteSize>,
-    /// Sizes of the system's disks.
-    pub(super) sizes: Named<ByteSize>,
+    pub(super) disks: ExpectedDisks,
     /// Record of the system. It is written when the migration begins, when all data has arrived, and when the log has
     /// given the system to this node.
     record: Mutex<Record>,
@@ -91,7 +100,7 @@ impl IncomingMigration {
     pub(super) fn new(
         record: Record,
         from: Option<Uid>,
-        (sizes, has_snapshots): (Named<ByteSize>, bool),
+        disks: ExpectedDisks,
         released: CancellationToken,
     ) -> (Self, Calls) {
         let (keep, calls) = mpsc::channel(1);
@@ -100,8 +109,8 @@ impl IncomingMigration {
             uid: record.uid,
             from,
             memory: is_running.then_some(record.spec.memory_bytes),
-            sizes,
-            takes_frozen: tokio::sync::Mutex::new(has_snapshots && is_running),
+            takes_frozen: tokio::sync::Mutex::new(disks.has_snapshots && is_running),
+            disks,
             record: Mutex::new(record),
             declared: Mutex::default(),
             keep,
@@ -130,11 +139,13 @@ pub(super) fn being_deleted() -> Failure {
     Failure::unavailable("the received data of the system is being deleted")
 }
 
-/// Lists the volumes to create for the disks: with the sizes on the source, and without a backing file.
-pub(super) fn missing(spec: &SystemSpec, sizes: &Named<ByteSize>) -> Vec<MissingDisk> {
+/// Lists the volumes to create for the disks: with the sizes on the source, and based on a replica or on nothing.
+pub(super) fn missing(spec: &SystemSpec, expected: &ExpectedDisks) -> Vec<MissingDisk> {
     let disk = |(name, disk): (&Name, &DiskSpec)| {
-        let size_bytes = sizes.0.get(name).copied();
-        let disk = DiskSpec { size_bytes, image: None, snapshot: None, ..disk.clone() };
+        let size_bytes = expected.sizes.0.get(name).copied();
+        let base = disk.volume.clone().zip(expected.bases.0.get(name));
+        let snapshot = base.map(|(volume, restore_point)| FrozenVolume::of_replica(volume, *restore_point));
+        let disk = DiskSpec { size_bytes, image: None, snapshot, ..disk.clone() };
         MissingDisk { name: name.clone(), disk, task: Task::Make }
     };
     spec.disks.0.iter().filter(|_disk| !spec.floating).map(disk).collect()

@@ -6,17 +6,15 @@ use acp_wire_api::{
     hypervisor::ReceiveSystemRequest,
 };
 use acp_wire_model::{
-    Kind, Object,
-    image::ImageSpec,
-    node::NodeSpec,
-    pool::PoolSpec,
-    resource::{Named, Resource as _},
-    share::ShareSpec,
+    Kind, Object, image::ImageSpec, node::NodeSpec, pool::PoolSpec, resource::Resource as _, share::ShareSpec,
     system::SystemSpec,
 };
 use tokio::sync::oneshot;
 
-use super::{IncomingMigrations, incoming::missing};
+use super::{
+    IncomingMigrations,
+    incoming::{ExpectedDisks, missing},
+};
 use crate::{accelerator, disks, names::name_of, service::Message};
 
 impl IncomingMigrations {
@@ -68,7 +66,7 @@ impl IncomingMigrations {
         self.shared.owner.send(asked).await.map_err(|_closed| ending())?;
         obstacles.extend(answer.await.map_err(|_dropped| ending())?.map(|why| format!("{here}: {why}")));
         // If the volumes exist, they belong to somebody else. This also applies if both nodes use the same directory.
-        let volumes = missing(spec, &Named::default());
+        let volumes = missing(spec, &ExpectedDisks::default());
         if obstacles.is_empty()
             && let Err(failure) = disks::look(&self.shared.context.client, None, &volumes).await
         {

@@ -100,7 +100,13 @@ impl Owner {
             }
             Effect::Finish { task, result } => finish(entry, &self.notes, task, result),
             Effect::Report(report) => self.reported(uid, report),
-            Effect::Forget => self.forget(uid),
+            Effect::Forget => {
+                let left = self.entries.get(&uid).filter(|entry| !entry.system.durable().deleting);
+                if let Some(spec) = left.map(|entry| entry.spec.clone()).filter(|spec| !spec.floating) {
+                    self.context.spawn("superseded disks", crate::replicas::supersede(self.client.clone(), uid, spec));
+                }
+                self.forget(uid);
+            }
         }
     }
 

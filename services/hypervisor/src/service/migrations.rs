@@ -251,6 +251,9 @@ fn obstacles(entry: &Entry) -> Vec<String> {
     }
     let mut obstacles = Vec::new();
     let state = entry.report.as_ref().map(|report| report.state);
+    if entry.spec.is_restoring() {
+        obstacles.push(format!("{name} is still being restored: wait until that is done"));
+    }
     if entry.disks.have_trouble() {
         obstacles.push(format!("{name} does not have all of its disks: {}", entry.disks.trouble()));
     }

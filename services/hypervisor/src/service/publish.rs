@@ -101,6 +101,9 @@ impl Owner {
             false => reason(report, &entry.lease.borrow().reason),
         };
         let trouble = match entry.disks.trouble() {
+            "" if entry.spec.is_restoring() && report.state == SystemState::Stopped => {
+                "its disks are not completely restored: start it to continue the restore"
+            }
             "" => entry.plugging.trouble(),
             trouble => trouble,
         };

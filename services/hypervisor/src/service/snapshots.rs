@@ -96,8 +96,19 @@ impl Owner {
         let entry = self.entries.get(&uid).ok_or_else(|| Failure::internal("the system was deleted meanwhile"))?;
         let name = &entry.name;
         if entry.spec.is_container() {
+            if matches!(deed, LayerOperation::Take { memory: true, .. }) {
+                return Err(Failure::precondition(format!("{name} is a container: leave out --memory")));
+            }
+            if !entry.spec.has_volumes() {
+                return Err(Failure::precondition(format!(
+                    "container {name} has no disk besides its image; to keep what it writes: acpctl system set {name} \
+                     --disk own,size=5GiB,mount=/"
+                )));
+            }
+        }
+        if entry.spec.is_restoring() {
             return Err(Failure::precondition(format!(
-                "system {name} is a container, and containers have no snapshots"
+                "system {name} is still being restored: wait until that is done"
             )));
         }
         let runs = entry.report.as_ref().is_some_and(|report| report.state == SystemState::Running);

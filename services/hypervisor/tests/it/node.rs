@@ -151,7 +151,10 @@ impl Node {
     /// Adds a `Move` entry to the log. If both nodes are the same, only the version of the spec changes.
     pub(crate) fn assign(&self, system: Uid, from: Uid, to: Uid) {
         let (version, why) = (self.system(system).version, "a test".to_owned());
-        self.world.cluster.order(Action::Move { system, from, to, version, term: None, why }).expect("it can move");
+        self.world
+            .cluster
+            .order(Action::Move { system, from, to, version, term: None, replica: None, why })
+            .expect("it can move");
     }
 
     /// Reports a snapshot of a system with these volumes of the pool `default`.

@@ -127,7 +127,7 @@ impl Worker {
             blocking(move || staged.put_over(&top, &top.file_name(DiskFormat::Qcow2))).await?;
         }
         if !request.is_running {
-            return Ok((OpenReply { layers: Vec::new() }, Vec::new()));
+            return Ok((OpenReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()));
         }
         let written = volume::open_for_writing(&directory, &top, DiskFormat::Qcow2).await?;
         let read = volume::open_file(&directory, &frozen, format, OFlags::RDONLY).await?;
@@ -137,7 +137,7 @@ impl Worker {
         if request.memory_bytes.is_some() {
             fds.push(blocking(move || directory.begin_memory(&frozen)).await?.into());
         }
-        Ok((OpenReply { layers }, fds))
+        Ok((OpenReply { bases: Vec::new(), layers }, fds))
     }
 
     /// Sets or removes the label of a layer.
@@ -183,7 +183,10 @@ impl Worker {
     /// Removes the labels of a volume's layers, so that they can be deleted unless other files depend on them.
     pub(super) async fn forget_layers(&self, directory: &Directory, name: &Name) -> Result<(), WorkerError> {
         let labels = self.inventory(directory).await?.labels;
-        let own = labels.into_keys().filter(|place| place.volume_name() == Some(name)).collect::<Vec<_>>();
+        // A replica does not depend on the volume.
+        let own =
+            labels.into_iter().filter(|(place, label)| place.volume_name() == Some(name) && label.replica.is_none());
+        let own: Vec<PoolFile> = own.map(|(place, _label)| place).collect();
         let directory = directory.clone();
         blocking(move || own.iter().try_for_each(|place| directory.remove_label(place))).await
     }
@@ -224,7 +227,7 @@ impl Worker {
         let is_over = |label: &Label| label.until_ms.zip(now).is_some_and(|(until, now)| until <= now.0);
         let over = inventory.labels.iter().filter(|(_place, label)| is_over(label));
         let is_full = self.is_full.load(Ordering::Relaxed);
-        let rest = |label: &Label| label.without_snapshot().filter(|_base| !is_full);
+        let rest = |label: &Label| label.without_snapshot().filter(|rest| !is_full || rest.replica.is_some());
         let mut changes: Vec<_> = over.map(|(place, label)| (place.clone(), rest(label))).collect();
         let is_base = |place: &PoolFile| inventory.is_only_base(place) && !self.readers.need(place);
         for base in spare_bases(&inventory.files, |place| self.needs(inventory, place), is_base, is_full) {

@@ -39,6 +39,19 @@ pub(super) async fn make_files(staged: &StagedFile) -> Result<(), WorkerError> {
     command.run_ok().await.map(drop).map_err(|error| failed("making a file system", error))
 }
 
+/// Copies a raw file to the staged file. With `is_shared`, both files share their data, which only some file systems support.
+pub(super) async fn copy(
+    from: OwnedFd,
+    staged: &StagedFile,
+    is_shared: bool,
+    limit: Duration,
+) -> Result<(), WorkerError> {
+    let mut command = Command::new("cp").time_limit(limit);
+    let (source, target) = (path(command.inherit(from)), path(command.inherit(staged.descriptor()?)));
+    let how = if is_shared { "--reflink=always" } else { "--sparse=always" };
+    command.arg(how).arg(source).arg(target).run_ok().await.map(drop).map_err(|error| failed("copying the disk", error))
+}
+
 /// Enlarges a qcow2 disk, which is the first layer. `qemu-img` also needs the layers below, because the relative names in the headers
 /// cannot be resolved from a descriptor.
 pub(super) async fn resize(layers: Vec<(OwnedFd, DiskFormat)>, size: ByteSize) -> Result<(), ResizeError> {

@@ -13,7 +13,10 @@ use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
     storage::Layer,
-    worker::{Copy, CopyReply, CopyRequest, CreateRequest, ExpandRequest, FileInfo, FileRef, OpenReply, OpenRequest},
+    worker::{
+        Copy, CopyReply, CopyRequest, CreateRequest, ExpandRequest, FileInfo, FileRef, OpenReply, OpenRequest,
+        SetAsideRequest,
+    },
 };
 use acp_wire_model::{image::DiskFormat, system::VolumeOwner};
 use rustix::fs::OFlags;
@@ -39,6 +42,9 @@ struct NewVolume {
 impl Worker {
     /// Creates a volume. If it already exists with the same properties, returns it.
     pub(super) async fn create(self, request: CreateRequest) -> Result<FileInfo, WorkerError> {
+        if let Some(layer) = request.backing.clone().filter(|_layer| request.has_files) {
+            return self.create_files(request, &layer).await;
+        }
         let changing = self.change().await?;
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
@@ -173,6 +179,30 @@ impl Worker {
         blocking(move || directory.remove(&place)).await
     }
 
+    /// Renames an unused volume if it was last a disk of this system.
+    pub(super) async fn set_aside(self, request: SetAsideRequest) -> Result<Empty, WorkerError> {
+        let (place, to) = (PoolFile::Volume(name(&request.name)?), PoolFile::Volume(name(&request.to)?));
+        let _changing = self.change().await?;
+        let _using = self.use_files().await?;
+        let directory = self.directory().await?;
+        let inventory = self.inventory(&directory).await?;
+        let Some(format) = inventory.files.get(&place).map(|facts| facts.format) else { return Ok(Empty {}) };
+        if inventory.files.get(&to).is_some() {
+            return Err(WorkerError::Exists { place: to, difference: "and is not overwritten".into() });
+        }
+        inventory.files.check_remove(&place)?;
+        check_free(&directory, &inventory, &place, format).await?;
+        blocking(move || {
+            if directory.owner(&place)?.is_some_and(|owner| owner.system == request.system) {
+                tracing::warn!(%place, %to, "a system continues from its replica; keeping its superseded volume under another name");
+                directory.replace(&place, &to, format)?;
+                directory.remove(&place)?;
+            }
+            Ok(Empty {})
+        })
+        .await
+    }
+
     /// Opens a volume for writing and its backing files for reading. Images are opened for reading.
     pub(super) async fn open(self, request: OpenRequest) -> Result<(OpenReply, Vec<OwnedFd>), WorkerError> {
         let place = inventory::place(&request.file)?;
@@ -186,7 +216,7 @@ impl Worker {
         let chain = inventory.files.check_write(&place)?;
         if let Some(owner) = request.made_for {
             check_owner(&directory, &place, owner).await?;
-            return Ok((OpenReply { layers: Vec::new() }, Vec::new()));
+            return Ok((OpenReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()));
         }
         let (top, below) = (chain.0[0].clone(), Chain(chain.0[1..].to_vec()));
         let written = match request.is_coming {
@@ -209,7 +239,9 @@ impl Worker {
             Layer { format: *format, writable: depth == 0, label }
         });
         let layers = layers.collect();
-        Ok((OpenReply { layers }, files))
+        let own = inventory.labels.iter().filter(|(layer, _label)| layer.volume_name() == top.0.volume_name());
+        let bases = own.flat_map(|(_layer, label)| &label.base_for).copied().collect();
+        Ok((OpenReply { bases, layers }, files))
     }
 
     /// Opens the UEFI variables next to a volume.
@@ -232,7 +264,10 @@ impl Worker {
         let directory = self.directory().await?;
         let format = self.inventory(&directory).await?.info(&place)?.format;
         let file = open_file(&directory, &place, format, OFlags::RDONLY).await?;
-        Ok((OpenReply { layers: vec![Layer { format, writable: false, label: None }] }, vec![file.into()]))
+        Ok((
+            OpenReply { bases: Vec::new(), layers: vec![Layer { format, writable: false, label: None }] },
+            vec![file.into()],
+        ))
     }
 
     /// Moves a complete file into place. This continues if the caller is gone. It holds the lock on changes, so the next operation waits
@@ -330,7 +365,11 @@ fn wanted(request: &CreateRequest, inventory: &Inventory) -> Result<NewVolume, W
 }
 
 /// Returns an error if an existing volume does not belong to this disk of the system, now or last.
-async fn check_owner(directory: &Directory, place: &PoolFile, owner: VolumeOwner) -> Result<(), WorkerError> {
+pub(super) async fn check_owner(
+    directory: &Directory,
+    place: &PoolFile,
+    owner: VolumeOwner,
+) -> Result<(), WorkerError> {
     let (directory, volume) = (directory.clone(), place.clone());
     if blocking(move || directory.owner(&volume)).await? == Some(owner) {
         return Ok(());

@@ -337,6 +337,7 @@ pub(crate) async fn node_with_snapshot() -> Node {
     node.pool_state("default", "ready").await;
     node.create_volume("a", None).await.expect("made");
     let request = FreezeVolumeRequest {
+        has_files: false,
         pool: name("default"),
         volume: name("a"),
         layer: 1,

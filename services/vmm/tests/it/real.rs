@@ -121,7 +121,13 @@ async fn a_disk_is_plugged_into_a_machine_that_runs_and_what_fails_is_undone() {
         let path = folder.path().join(format!("data-{slot}"));
         File::create(&path).and_then(|file| file.set_len(1 << 20)).expect("a disk");
         let layers = vec![DiskLayer { format: DiskFormat::Raw, writable: true }];
-        let disk = Disk { name: "data".parse().expect("a name"), slot, volume: format!("default/{slot}"), layers };
+        let disk = Disk {
+            backup: None,
+            name: "data".parse().expect("a name"),
+            slot,
+            volume: format!("default/{slot}"),
+            layers,
+        };
         let mut steps = change::plug_disk(&disk);
         steps.last_mut().expect("a device").command.arguments["bus"] = bus.into();
         let file: OwnedFd = File::options().read(true).write(true).open(&path).expect("there").into();

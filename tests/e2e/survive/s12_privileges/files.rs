@@ -85,7 +85,8 @@ const RULES: &[Rule] = &[
     Rule("state/storage/**", '*', Is(STORAGE), Is(STORAGE), &[]),
     Rule("state/storage-worker", 'd', Is(STORAGE), Is(STORAGE), &[0o700]),
     Rule("state/storage-worker/**", '*', Is(STORAGE), Is(STORAGE), &[]),
-    Rule("state/backup", 'd', Is(BACKUP), Is(BACKUP), &[0o700]),
+    // Guests that are being restored connect to sockets there.
+    Rule("state/backup", 'd', Is(BACKUP), Is(BACKUP), &[0o711]),
     Rule("state/backup/**", '*', Is(BACKUP), Is(BACKUP), &[]),
     Rule("state/backup-worker", 'd', Is(BACKUP), Is(BACKUP), &[0o700]),
     Rule("state/backup-worker/**", '*', Is(BACKUP), Is(BACKUP), &[]),
@@ -156,8 +157,14 @@ const OTHERS_PASS: u32 = 0o001;
 const OTHERS_WRITE: u32 = 0o002;
 
 /// Files that every user of the host can read. No other files of the state directory and no logs are readable.
-const PUBLIC: &[&str] =
-    &["state/network/dhcp", "state/network/incarnation", "state/network/uplinks.cards", "state/dns/", "state/ingress/"];
+const PUBLIC: &[&str] = &[
+    "state/backup/incarnation",
+    "state/network/dhcp",
+    "state/network/incarnation",
+    "state/network/uplinks.cards",
+    "state/dns/",
+    "state/ingress/",
+];
 
 pub(super) fn every_file(world: &World) -> Result<()> {
     world.create("files")?;

@@ -54,7 +54,7 @@ pub(super) fn complete(state: &State, subject: Subject<'_>, spec: &mut SystemSpe
     Ok(())
 }
 
-/// Checks that each disk except the image is created empty and has a mount point of its own.
+/// Checks that each disk except the image has a mount point of its own.
 fn admit_disks(spec: &SystemSpec) -> Result<(), Refusal> {
     let mut taken = BTreeSet::new();
     for (name, disk) in spec.disks.0.iter().filter(|(name, _disk)| name.as_str() != ROOT) {
@@ -75,8 +75,8 @@ fn admit_disks(spec: &SystemSpec) -> Result<(), Refusal> {
         if !taken.insert(path) {
             return refuse(format!("mount: another disk is already mounted at {path}"));
         }
-        if disk.image.is_some() || disk.snapshot.is_some() {
-            return refuse("a container's disk is created empty: omit the image, snapshot or volume".to_owned());
+        if disk.image.is_some() {
+            return refuse("a container's disk is created empty or from a snapshot: omit the image".to_owned());
         }
         // A disk without a size uses an existing volume.
         if let Some(size) = disk.size_bytes.filter(|size| *size < DISK_MIN) {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Name, Uid};
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, entry::NodeStanding, snapshot::FrozenVolume};
 use serde_json::{Value, json};
 
 use super::{EntryEffects, Record, State};
@@ -24,6 +24,7 @@ impl State {
         (from, to): (Uid, Uid),
         version: u64,
         term: Option<u64>,
+        replica: Option<Uid>,
     ) -> Result<EntryEffects, Refusal> {
         let old = Arc::clone(self.living(Kind::System, system)?);
         let (source, target) = (self.node_of(from)?.name.clone(), self.node_of(to)?.name.clone());
@@ -39,7 +40,11 @@ impl State {
             return Err(Refusal::precondition(format!("{object} is on node {there}, not on {source}")));
         }
         let is_leased = self.gives_lease(system, from, term)?;
-        let asked = self.moved(&old, &target);
+        let mut asked = self.moved(&old, &target);
+        if let Some(restore_point) = replica {
+            self.check_promotion(system, (from, to), (&source, &target))?;
+            use_replica(&mut asked, restore_point);
+        }
         let spec = Spec::read(Kind::System, &asked)?;
         if from == to {
             // The spec stays valid even if the objects that it refers to have changed. A guest may be waiting for this
@@ -55,6 +60,22 @@ impl State {
             self.note_start_elsewhere(system);
         }
         Ok(self.put(Kind::System, old.name.clone(), system, value, spec))
+    }
+
+    /// Checks that a system may continue from a replica: it is pinned, and its node does not respond.
+    fn check_promotion(&self, system: Uid, (from, to): (Uid, Uid), names: (&Name, &Name)) -> Result<(), Refusal> {
+        let ((source, target), object) = (names, self.describe(system));
+        let why = if from == to {
+            format!("{object} is on {target} already")
+        } else if self.floats(system) {
+            format!("{object} is floating, and fails over by itself")
+        } else if matches!(self.verdict(from), NodeStanding::Online | NodeStanding::Isolated) {
+            let name = self.get(system).map(|record| record.name.to_string()).unwrap_or_default();
+            format!("node {source} is online; to switch over without losing data: acpctl system move {name} {target}")
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::precondition(why))
     }
 
     /// Returns the version of the spec with which a system left its previous node, or 0 if it has always been on the
@@ -129,5 +150,14 @@ impl State {
             spec["cloud"] = json!({});
         }
         spec
+    }
+}
+
+/// Makes a restore point of a replica the source of all disks.
+fn use_replica(spec: &mut Value, restore_point: Uid) {
+    for disk in spec["disks"].as_object_mut().into_iter().flat_map(|disks| disks.values_mut()) {
+        if let Some(volume) = disk["volume"].as_str().and_then(|volume| volume.parse().ok()) {
+            disk["snapshot"] = json!(FrozenVolume::of_replica(volume, restore_point));
+        }
     }
 }

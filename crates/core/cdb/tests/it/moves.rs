@@ -5,7 +5,7 @@ use acp_core_cdb::{EntryEffects, Refusal, State};
 use acp_core_membership::Command;
 use acp_wire_model::{
     Kind,
-    entry::{Action, LeaseAct},
+    entry::{Action, LeaseAct, NodeStanding},
 };
 use serde_json::json;
 
@@ -30,7 +30,7 @@ fn order(
     term: Option<u64>,
 ) -> Result<EntryEffects, Refusal> {
     let (from, to, why) = (uid(from), uid(to), "asked".to_owned());
-    decided(world.order(Action::Move { system, from, to, version, term, why }))
+    decided(world.order(Action::Move { system, from, to, version, term, replica: None, why }))
 }
 
 #[test]
@@ -44,6 +44,7 @@ fn a_pinned_system_goes_with_all_it_has_when_its_own_node_says_so() {
         to: uid(2),
         version: web.version,
         term: None,
+        replica: None,
         why: String::new(),
     };
     assert_eq!(world.state().may_propose(uid(1), &action(1)), Ok(()));
@@ -145,4 +146,23 @@ fn the_state_tells_with_which_version_a_system_left_its_previous_node() {
     assert_eq!((&restored, restored.left_version(db.uid)), (world.state(), db.version));
     world.delete(Kind::System, db.uid).expect("nobody runs it");
     assert_eq!((left(&world, db.uid), world.state().verify()), (0, Ok(())));
+}
+
+#[test]
+fn a_replica_is_promoted_only_by_a_controller_and_while_its_source_is_down() {
+    let mut world = of_level_1();
+    let web = world.create(Kind::System, "web", guest("n2", "web")).expect("free").record;
+    let (system, version, replica) = (web.uid, web.version, Some(uid(77)));
+    let promote = Action::Move { system, from: uid(2), to: uid(1), version, term: None, replica, why: String::new() };
+    assert_eq!(world.state().may_propose(uid(1), &promote), Ok(()));
+    let refused = world.state().may_propose(uid(2), &promote).expect_err("it is no controller");
+    assert_eq!(refused.code, Code::PermissionDenied);
+    assert_eq!(decided(world.order(promote.clone())).expect_err("it is online").code, Code::FailedPrecondition);
+    let down = Action::Verdict { node: uid(2), standing: NodeStanding::Down, evidence: String::new(), unsaid: 0 };
+    decided(world.order(down)).expect("a member");
+    decided(world.order(promote)).expect("it is down");
+    let spec = world.spec_of(Kind::System, "web");
+    let disks = spec["disks"].as_object().expect("it has disks");
+    let source = format!("@replica-{}", uid(77));
+    assert!(disks.values().all(|disk| disk["snapshot"].as_str().is_some_and(|it| it.ends_with(&source))), "{spec}");
 }

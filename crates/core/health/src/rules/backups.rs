@@ -20,13 +20,14 @@ const NAMED_MAX: usize = 5;
 /// Returns the findings about backups.
 pub(super) fn backups(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     let mut found = late(now, known);
+    found.extend(super::replicas::late(now, known));
     found.extend(unprotected(known));
     found.extend(damaged(known));
     found.extend(keys(known));
     found
 }
 
-fn finding(rule: Rule, subject: &Subject, text: String) -> Finding {
+pub(super) fn finding(rule: Rule, subject: &Subject, text: String) -> Finding {
     Finding {
         rule,
         strength: Strength::Raises,
@@ -53,7 +54,7 @@ fn late(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
         // The first backup is expected from the time at which both exist.
         let from = taken.unwrap_or_else(|| created_ms(*system_uid).max(created_ms(*schedule_uid)));
         let due = from.saturating_add(schedule.every_ms.saturating_mul(2));
-        (has_changed && !about.is_container && due <= now.0).then(|| {
+        (has_changed && due <= now.0).then(|| {
             let found = finding(LATE, system, describe(now, schedule, newest));
             let mut lies_on = found.lies_on.clone();
             lies_on.push((Kind::Repository, schedule.repository.clone()));
@@ -61,7 +62,8 @@ fn late(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
             (due, Finding { since_ms: Some(due), lies_on, remedy, ..found })
         })
     };
-    let pairs = backups.schedules.iter().flat_map(|(uid, schedule)| {
+    let own = backups.schedules.iter().filter(|(_uid, schedule)| schedule.nodes.is_empty());
+    let pairs = own.flat_map(|(uid, schedule)| {
         let systems = schedule.systems.iter().filter_map(|system| known.subjects.get(system));
         systems.map(move |system| (system, system.uid, schedule, *uid))
     });
@@ -84,13 +86,14 @@ fn describe(now: WallTime, schedule: &Schedule, newest: Option<&Newest>) -> Stri
 }
 
 /// Returns when an object was created, which its ID contains.
-fn created_ms(uid: Uid) -> u64 {
+pub(super) fn created_ms(uid: Uid) -> u64 {
     u64::try_from(uid.as_u128() >> 80).unwrap_or_default()
 }
 
-fn age(ms: u64) -> String {
+pub(super) fn age(ms: u64) -> String {
     match ms / 3_600_000 {
-        hours @ ..48 => format!("{hours} h"),
+        ..2 => format!("{} min", ms / 60_000),
+        hours @ 2..48 => format!("{hours} h"),
         hours => format!("{} days", hours / 24),
     }
 }
@@ -98,12 +101,12 @@ fn age(ms: u64) -> String {
 /// Finds systems that no schedule backs up. Without any schedule for backups, nobody expects them.
 fn unprotected(known: &RuleInput<'_>) -> Vec<Finding> {
     let backups = &known.measured.backups;
-    let Some(first) = backups.schedules.values().min_by_key(|schedule| &schedule.name) else { return Vec::new() };
-    let is_covered = |uid: &Uid| backups.schedules.values().any(|schedule| schedule.systems.contains(uid));
-    let all = backups.systems.iter().filter_map(|(uid, about)| Some((known.subjects.get(uid)?, about.is_container)));
-    let (containers, others): (Vec<_>, Vec<_>) =
-        all.filter(|(system, is_container)| *is_container || !is_covered(&system.uid)).partition(|(_, is)| *is);
-    let names: Vec<&str> = others.iter().map(|(system, _)| system.name.as_str()).collect();
+    let schedules = || backups.schedules.values().filter(|schedule| schedule.nodes.is_empty());
+    let Some(first) = schedules().min_by_key(|schedule| &schedule.name) else { return Vec::new() };
+    let is_covered = |uid: &&Uid| schedules().any(|schedule| schedule.systems.contains(uid));
+    let others: Vec<_> =
+        backups.systems.keys().filter(|uid| !is_covered(uid)).filter_map(|uid| known.subjects.get(uid)).collect();
+    let names: Vec<&str> = others.iter().map(|system| system.name.as_str()).collect();
     // The same command for each of them, so that nobody undoes one with the next.
     let is_list = !first.filter.contains([' ', '=', '>', '<']);
     let systems = match names.len() {
@@ -111,18 +114,11 @@ fn unprotected(known: &RuleInput<'_>) -> Vec<Finding> {
         _ => "*".to_owned(),
     };
     let remedy = remedy::protect(&first.name, &systems);
-    let others = others.into_iter().map(|(system, _)| {
+    let others = others.into_iter().map(|system| {
         let found = finding(UNPROTECTED, system, "no schedule backs it up".to_owned());
         Finding { remedy: vec![remedy.clone()], ..found }
     });
-    let containers = containers.into_iter().map(|(system, _)| {
-        let text = "its disks are not backed up, because it is a container: copy the data to another place".to_owned();
-        Finding {
-            remedy: vec![remedy::mute(UNPROTECTED.name.as_ref(), &system.name)],
-            ..finding(UNPROTECTED, system, text)
-        }
-    });
-    others.chain(containers).collect()
+    others.collect()
 }
 
 fn damaged(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {

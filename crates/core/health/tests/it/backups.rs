@@ -131,8 +131,30 @@ fn systems_without_a_schedule_are_reported_with_one_command_for_all() {
     assert_eq!(said.matches(remedy).count(), 2, "{said}");
     schedule(&mut world, "*");
     assert_eq!(world.says(1), "100");
-    system(&mut world, "box", "container", "running", START);
-    assert!(world.says(700).contains("| box; its disks are not backed up"));
+}
+
+#[test]
+fn an_old_replica_is_reported_in_both_directions() {
+    let mut world = World::new(2);
+    system(&mut world, "web", "vm", "running", START);
+    let schedule = |world: &mut World, node: &str| {
+        let spec = json!({"systems": "*", "replicate": [node], "every_s": 300});
+        world.put(Kind::Schedule, created(START, 1), "dr", spec, "hypervisor@n1", json!({"observed": 7}));
+    };
+    schedule(&mut world, "n1");
+    let said = world.says(1_000);
+    assert!(said.contains("it is on the only node that schedule dr names") && !said.contains("backs it up"), "{said}");
+    let replica = |world: &mut World, seconds: u64| {
+        let status = json!({"node": "n2", "system": "web", "taken_ms": START + seconds * 1_000});
+        world.put(Kind::Replica, created(START, 3), "n2/web", Value::Null, "storage@n2", status);
+    };
+    // After a failover, the node that the system came from has the replica.
+    replica(&mut world, 1_000);
+    assert_eq!(world.says(100), "100");
+    schedule(&mut world, "n2");
+    assert_eq!(world.says(400), "100");
+    let said = world.says(500);
+    assert!(said.contains("its replica on n2 is 16 min old") && said.contains("acpctl replica sync n2/web"), "{said}");
 }
 
 #[test]

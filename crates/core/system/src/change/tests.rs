@@ -92,8 +92,13 @@ fn disks_are_detached_from_the_top_and_attached_from_the_bottom() {
         ]
     );
     let layer = |writable| DiskLayer { format: DiskFormat::Qcow2, writable };
-    let disk =
-        Disk { name: name("data"), slot: 2, volume: "default/data".into(), layers: vec![layer(true), layer(false)] };
+    let disk = Disk {
+        backup: None,
+        name: name("data"),
+        slot: 2,
+        volume: "default/data".into(),
+        layers: vec![layer(true), layer(false)],
+    };
     let steps = plug_disk(&disk);
     assert_eq!(
         commands(&steps),

@@ -5,6 +5,7 @@ use super::*;
 fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<String> {
     let name = |text: &str| -> Name { text.parse().expect("a name") };
     let disk = |(slot, layers): (u32, &Vec<DiskLayer>)| Disk {
+        backup: None,
         name: name("a-name-that-is-longer-than-a-serial"),
         slot,
         volume: format!("default/demo-{slot}"),
@@ -70,7 +71,7 @@ fn a_linked_clone_is_based_on_its_image() {
 #[test]
 fn qemu_for_disks_only_has_no_machine() {
     let name: Name = "demo".parse().expect("a name");
-    let disk = Disk { name: name.clone(), slot: 3, volume: "default/demo".to_owned(), layers: vec![TOP] };
+    let disk = Disk { backup: None, name: name.clone(), slot: 3, volume: "default/demo".to_owned(), layers: vec![TOP] };
     let spec = SystemSpec::on(name.clone());
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Kvm);
     let line = disks_alone(&Machine { name: &name, uid, spec: &spec, accelerator, disks: &[disk], nics: &[] });
@@ -131,7 +132,13 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
     });
     let spec: SystemSpec = serde_json::from_value(spec).expect("a spec");
     let name: Name = "old".parse().expect("a name");
-    let disks = [1, 2, 16].map(|slot| Disk { name: name.clone(), slot, volume: String::new(), layers: vec![TOP] });
+    let disks = [1, 2, 16].map(|slot| Disk {
+        backup: None,
+        name: name.clone(),
+        slot,
+        volume: String::new(),
+        layers: vec![TOP],
+    });
     let nics = [Nic { slot: 1, mac: "00:50:56:00:00:01".to_owned() }];
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
     let line = arguments(&Machine { name: &name, uid, spec: &spec, accelerator, disks: &disks, nics: &nics });

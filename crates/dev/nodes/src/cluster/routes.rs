@@ -40,7 +40,10 @@ impl ClusterStandIn {
         });
         routes.once::<GiveSystem, _>(|own, call| {
             let GiveSystemRequest { uid, to, version, why } = call.request;
-            own.write::<GiveSystem>(uid, Action::Move { system: uid, from: Self::NODE, to, version, term: None, why })
+            own.write::<GiveSystem>(
+                uid,
+                Action::Move { system: uid, from: Self::NODE, to, version, term: None, replica: None, why },
+            )
         });
         routes.once::<Delete, _>(|own, call| async move {
             let DeleteRequest { kind, uid } = call.request;

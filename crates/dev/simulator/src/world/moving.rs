@@ -272,7 +272,7 @@ impl World {
         if !end.is_asked {
             end.is_asked = true;
             let (term, why) = (node.state.lease(system).map(|lease| lease.term), "asked".to_owned());
-            node.orders.push(Action::Move { system, from, to, version, term, why });
+            node.orders.push(Action::Move { system, from, to, version, term, replica: None, why });
             return None;
         }
         match location(&node.state, system) {

@@ -34,6 +34,8 @@ interface! {
     /// Sends the content of a disk, or the differences between two backups of it, in the format of `acp-io-pieces` for
     /// changes.
     Upgrade Read(ReadRequest) -> ReadReply, Internal, ["backup"];
+    /// Serves a disk of a backup over NBD, read-only, until the client disconnects. The call contains the connection.
+    Once ServeDisk(ServeDiskRequest) -> Empty, Internal, ["backup"];
     /// Returns a file of a backup that is no disk, such as `system.json`. The reply contains a file descriptor with its
     /// content.
     Once ReadFile(ReadFileRequest) -> Empty, Internal, ["backup"];
@@ -184,6 +186,16 @@ pub struct ReadReply {
     pub size_bytes: ByteSize,
     /// Data that is sent, at most.
     pub changed_bytes: ByteSize,
+}
+
+/// See [`ServeDisk`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ServeDiskRequest {
+    /// Id of the backup.
+    pub backup: String,
+    /// Name of the disk.
+    pub disk: Name,
 }
 
 /// See [`ReadFile`].

@@ -1,6 +1,6 @@
 //! Failover of systems, and how to disable it.
 
-use acp_base::Name;
+use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -21,6 +21,20 @@ pub struct DisarmRequest {
 pub struct VouchRequest {
     /// The node that is powered off.
     pub node: Name,
+}
+
+/// See [`PromoteReplica`](super::PromoteReplica).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PromoteReplicaRequest {
+    /// The node with the replica.
+    pub target: Name,
+    /// The system.
+    pub system: Name,
+    /// The expected restore point of the replica; absent: any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_point: Option<Uid>,
 }
 
 /// See [`GetFailover`](super::GetFailover).

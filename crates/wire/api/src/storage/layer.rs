@@ -36,6 +36,9 @@ pub struct FrozenLayer {
     pub size_bytes: ByteSize,
     /// Its label, with its restore point.
     pub label: Label,
+    /// Number of files above it, up to its volume; absent: the volume does not depend on it, or does not exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub depth: Option<u32>,
 }
 
 /// See [`OpenLayer`](super::OpenLayer).
@@ -114,4 +117,39 @@ pub struct NameSnapshotRequest {
 pub struct NameSnapshotReply {
     /// Name of the snapshot. If the restore point was a snapshot already, it has kept its name.
     pub snapshot: Name,
+}
+
+/// See [`CompleteReplica`](super::CompleteReplica).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct CompleteReplicaRequest {
+    /// Id of the system.
+    pub system: Uid,
+    /// The new state of the replica.
+    pub restore_point: Uid,
+    /// Labels of this restore point and of all older ones that stay, as they are on the node of the system.
+    pub labels: Vec<Label>,
+}
+
+/// See [`TrimReplica`](super::TrimReplica).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct TrimReplicaRequest {
+    /// Id of the system.
+    pub system: Uid,
+    /// Restore points whose incomplete transfers can still be used. Complete ones stay in any case; absent: the whole
+    /// replica is deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Vec<Uid>>,
+}
+
+/// See [`LeaveReplica`](super::LeaveReplica).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct LeaveReplicaRequest {
+    /// Id of the system.
+    pub system: Uid,
+    /// Its volumes, if the system continues from a replica. They contain changes that the replica lacks, and are renamed
+    /// to `VOLUME-superseded-TIME`.
+    pub superseded: Vec<super::VolumeRequest>,
 }

@@ -51,9 +51,17 @@ pub struct DiskSpec {
     /// Controller: `virtio`, or `sata` for guests without virtio drivers. Default: `virtio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bus: Option<DiskBus>,
+    /// Repository from which `backup restore --start` is still fetching the data. Only the restore changes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restoring: Option<Name>,
 }
 
 impl DiskSpec {
+    /// Whether a part of its data is still only in a backup.
+    pub const fn is_restoring(&self) -> bool {
+        self.restoring.is_some()
+    }
+
     /// Whether it is connected to a SATA controller.
     pub fn is_sata(&self) -> bool {
         self.bus == Some(DiskBus::Sata)

@@ -57,7 +57,7 @@ pub(crate) fn router(world: &World) -> Router {
         // Running guests get the new top layer and the previous one.
         let open = || std::fs::File::open("/dev/null").expect("it is always there").into();
         let fds = if call.request.is_running { vec![open(), open()] } else { Vec::new() };
-        Ok((OpenVolumeReply { layers: Vec::new() }, fds))
+        Ok((OpenVolumeReply { bases: Vec::new(), layers: Vec::new() }, fds))
     });
     routes.once::<KeepLayer, _>(|world, call| async move {
         let label =
@@ -67,7 +67,7 @@ pub(crate) fn router(world: &World) -> Router {
     routes.once::<ListLayers, _>(|_world, _call| {
         // Another node has taken this snapshot, so only a new scan of the pool finds it.
         let (volume, label) = ("demo-root".parse().expect("a name"), Label::for_test("elsewhere"));
-        let layer = FrozenLayer { pool: Uid::from_u128(1), volume, size_bytes: ByteSize::mib(1), label };
+        let layer = FrozenLayer { depth: None, pool: Uid::from_u128(1), volume, size_bytes: ByteSize::mib(1), label };
         std::future::ready(Ok(ListLayersReply { layers: vec![layer] }))
     });
     routes.once::<DeleteSnapshot, _>(|world, _call| async move {
@@ -87,7 +87,7 @@ pub(crate) fn router(world: &World) -> Router {
     routes.once::<EndMerge, _>(|world, _call| async move { world.called::<EndMerge>("").await.map(|()| Empty {}) });
     router.once_fds::<OpenImage, _, _>(|_call| {
         let image = std::fs::File::open("/dev/null").expect("it is always there").into();
-        std::future::ready(Ok((OpenVolumeReply { layers: Vec::new() }, vec![image])))
+        std::future::ready(Ok((OpenVolumeReply { bases: Vec::new(), layers: Vec::new() }, vec![image])))
     });
     let mut routes = router.with(world);
     routes.once_fds::<OpenVolume, _>(|world, call| async move {
@@ -99,14 +99,18 @@ pub(crate) fn router(world: &World) -> Router {
         if let Some(owner) = call.request.made_for {
             let is_own = world.lock().owners.get(&name) == Some(&Some(owner.system));
             let taken = || Failure::new(Code::AlreadyExists, format!("volume {name} exists already"));
-            return if is_own { Ok((OpenVolumeReply { layers: Vec::new() }, Vec::new())) } else { Err(taken()) };
+            return if is_own {
+                Ok((OpenVolumeReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()))
+            } else {
+                Err(taken())
+            };
         }
         if let Some(owner) = call.request.owner {
             world.change(|state| state.owners.insert(name, Some(owner.system)));
         }
         let open = || std::fs::File::open("/dev/null").expect("it is always there").into();
         let layer = |writable| Layer { format: DiskFormat::Qcow2, writable, label: None };
-        Ok((OpenVolumeReply { layers: vec![layer(true), layer(false)] }, vec![open(), open()]))
+        Ok((OpenVolumeReply { bases: Vec::new(), layers: vec![layer(true), layer(false)] }, vec![open(), open()]))
     });
     router
 }

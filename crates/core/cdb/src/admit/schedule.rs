@@ -1,0 +1,25 @@
+//! Validation of schedules.
+
+use acp_wire_model::{Kind, schedule::ScheduleSpec};
+
+use super::Subject;
+use crate::{refusal::Refusal, spec::Spec, state::State};
+
+/// Maximum number of replicas of a system by one schedule. Each needs a layer of every disk.
+const REPLICAS_MAX: usize = 4;
+
+/// Checks the nodes for replicas. They are not references, so that a failed node can be removed from the cluster.
+pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &ScheduleSpec) -> Result<(), Refusal> {
+    let Some(nodes) = &spec.replicate else { return Ok(()) };
+    if spec.backup.is_some() {
+        return Err(Refusal::invalid("replicate: a schedule makes either backups or replicas; create one for each"));
+    }
+    if !(1..=REPLICAS_MAX).contains(&nodes.len()) {
+        return Err(Refusal::invalid(format!("replicate: give 1 to {REPLICAS_MAX} nodes")));
+    }
+    let before = match subject.old {
+        Some(Spec::Schedule(old)) => old.replicate.as_deref().unwrap_or_default(),
+        _ => &[],
+    };
+    nodes.iter().filter(|node| !before.contains(node)).try_for_each(|node| state.require(Kind::Node, node).map(drop))
+}

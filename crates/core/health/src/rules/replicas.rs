@@ -1,0 +1,67 @@
+//! Replicas that are too old. Like the rules about backups, this ignores the results of jobs.
+
+use acp_base::{Uid, WallTime};
+use acp_wire_model::Kind;
+
+use super::{
+    Finding, REPLICA, RuleInput,
+    backups::{age, created_ms, finding},
+};
+use crate::{Subject, backups::Schedule, remedy};
+
+/// Finds systems with a replica that is older than two intervals of its schedule. The oldest replica counts.
+pub(super) fn late(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
+    let mut all = Vec::new();
+    let schedules = known.measured.backups.schedules.iter().filter(|(_uid, schedule)| !schedule.nodes.is_empty());
+    for (uid, schedule) in schedules {
+        for system in schedule.systems.iter().filter_map(|system| known.subjects.get(system)) {
+            all.extend(of_system(now, known, (*uid, schedule), system));
+        }
+    }
+    all.sort_by_key(|finding| (finding.uid, finding.since_ms));
+    all.dedup_by_key(|finding| finding.uid);
+    all
+}
+
+fn of_system(
+    now: WallTime,
+    known: &RuleInput<'_>,
+    (uid, schedule): (Uid, &Schedule),
+    system: &Subject,
+) -> Vec<Finding> {
+    let backups = &known.measured.backups;
+    if backups.systems.get(&system.uid).is_none_or(|about| !about.can_replicate) {
+        return Vec::new();
+    }
+    let is_other = |node: &&str| system.home.as_ref().is_none_or(|home| home.as_str() != *node);
+    let mut nodes: Vec<&str> = schedule.nodes.iter().map(String::as_str).filter(is_other).collect();
+    if nodes.is_empty() {
+        let suffix = format!("/{}", system.name);
+        nodes.extend(backups.replicas.keys().filter_map(|name| name.strip_suffix(&suffix)).filter(is_other));
+    }
+    // The first replica is expected from the time at which both exist.
+    let due = |taken: Option<u64>| {
+        let from = taken.unwrap_or_else(|| created_ms(system.uid).max(created_ms(uid)));
+        Some(from.saturating_add(schedule.every_ms.saturating_mul(2))).filter(|due| *due <= now.0)
+    };
+    if nodes.is_empty() {
+        let text = format!("it has no replica, because it is on the only node that schedule {} names", schedule.name);
+        let remedy = vec![remedy::add_replica_node(&schedule.name, &schedule.nodes.join(","))];
+        return Vec::from_iter(due(None).map(|_due| Finding { remedy, ..finding(REPLICA, system, text) }));
+    }
+    let on_node = |node: &str| {
+        let replica = backups.replicas.get(&format!("{node}/{}", system.name)).cloned().unwrap_or_default();
+        let since_ms = Some(due(replica.taken_ms)?);
+        let mut text = match replica.taken_ms {
+            Some(taken) => format!("its replica on {node} is {} old", age(now.0.saturating_sub(taken))),
+            None => format!("it has no replica on {node} yet"),
+        };
+        if !replica.reason.is_empty() {
+            text = format!("{text}; the last attempt failed: {}", replica.reason);
+        }
+        let mut found = finding(REPLICA, system, text);
+        found.lies_on.push((Kind::Node, node.to_owned()));
+        Some(Finding { since_ms, remedy: vec![remedy::sync_replica(node, &system.name)], ..found })
+    };
+    nodes.into_iter().filter_map(on_node).collect()
+}

@@ -1,0 +1,153 @@
+//! Replicas of the systems of this node: the commands, and the state of the transfers.
+//!
+//! The storage service of the other node keeps a replica and reports its age. `round` transfers the changes.
+
+mod round;
+pub(crate) mod schedules;
+pub(crate) mod variables;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use acp_base::{ByteSize, Code, Failure, Mutex, Name, Uid};
+use acp_io_jobs::JobHandle;
+use acp_wire_api::{
+    Empty,
+    backup::ReplicaRequest,
+    cluster::{Get, GetRequest},
+    jobs::StartedJob,
+    storage::{SetBase, SetBaseRequest, TrimReplica, TrimReplicaRequest},
+};
+use acp_wire_model::{
+    Kind,
+    object::Facet,
+    replica::{ReplicaStats, ReplicaStatus, replica_uid},
+};
+use serde::{Deserialize, Serialize};
+use tokio::{sync::Semaphore, time::Instant};
+
+use crate::api::Api;
+
+pub(crate) const VERB: &str = "replica-sync";
+
+/// Maximum number of transfers at the same time. They share the network.
+const TRANSFERS_MAX: usize = 4;
+
+/// A system, and the node with its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Pair {
+    system: Uid,
+    node: Uid,
+}
+
+/// Transfers to replicas.
+#[derive(Debug)]
+pub(crate) struct Transfers {
+    turns: Semaphore,
+    /// Locks of the replicas whose last transfer is reported. A transfer or a deletion holds the lock.
+    known: Mutex<BTreeMap<Pair, Arc<tokio::sync::Mutex<()>>>>,
+    /// Names of these replicas, and the results. A report that is not repeated counts as a sign of a failed service.
+    results: Mutex<BTreeMap<Pair, (String, ReplicaStats)>>,
+}
+
+impl Default for Transfers {
+    fn default() -> Self {
+        Self { turns: Semaphore::new(TRANSFERS_MAX), known: Mutex::default(), results: Mutex::default() }
+    }
+}
+
+impl Transfers {
+    fn lock_of(&self, pair: Pair) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(self.known.lock().entry(pair).or_default())
+    }
+}
+
+/// Starts the job that updates a replica.
+pub(crate) async fn sync(api: Api, request: ReplicaRequest) -> Result<StartedJob, Failure> {
+    let pair = Pair {
+        system: api.system(request.system.as_str()).await?.uid,
+        node: node(&api, request.target.as_str()).await?.0,
+    };
+    let detail = serde_json::to_value(pair).map_err(|error| Failure::internal(error.to_string()))?;
+    let job = api.jobs.begin(VERB, Kind::Replica, &format!("{}/{}", request.target, request.system), detail, true)?;
+    let started = StartedJob { job: Some(job.id()), ..StartedJob::default() };
+    api.context.spawn("replica", run(api.clone(), job, pair));
+    Ok(started)
+}
+
+/// Performs the job.
+pub(crate) async fn run(api: Api, job: JobHandle, pair: Pair) {
+    let result = tokio::select! {
+        () = job.cancelled() => Err(Failure::new(Code::Cancelled, "the transfer was cancelled; the replica has its previous state")),
+        result = transfer(&api, pair, Some(&job)) => result,
+    };
+    job.finish(result);
+}
+
+/// Updates a replica, and reports the result. Transfers of schedules have no job.
+async fn transfer(api: &Api, pair: Pair, job: Option<&JobHandle>) -> Result<(), Failure> {
+    job.inspect(|job| job.step("waiting for other transfers", None));
+    let _alone = api.shared.transfers.lock_of(pair).lock_owned().await;
+    let _turn = api.shared.transfers.turns.acquire().await;
+    let ((system, disks), (_uid, target)) = (api.disks(pair.system).await?, node(api, &pair.node.to_string()).await?);
+    let (name, begun) = (format!("{target}/{}", system.name), Instant::now());
+    let sent = round::perform(api, pair, (&system, &disks), &target, job).await;
+    // Giving way to a migration or a deletion is no problem of the replica, nor is a mistyped node.
+    if !sent.as_ref().is_err_and(|failure| matches!(failure.code, Code::Conflict | Code::InvalidArgument)) {
+        let stats = ReplicaStats {
+            sent_bytes: sent.as_ref().map_or(ByteSize(0), |sent| *sent),
+            duration_ms: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX),
+            error: sent.as_ref().err().map(|failure| failure.message.clone()).unwrap_or_default(),
+        };
+        api.shared.transfers.results.lock().insert(pair, (name, stats));
+        report(api);
+    }
+    sent.map(drop)
+}
+
+/// Reports the results of the last transfers.
+fn report(api: &Api) {
+    for (pair, (name, stats)) in api.shared.transfers.results.lock().iter() {
+        api.reporter.put(Kind::Replica, replica_uid(pair.node, pair.system), Some(name.clone()), Facet::Stats, stats);
+    }
+}
+
+/// Ends the reports about a replica.
+fn withdraw(api: &Api, pair: Pair) {
+    api.shared.transfers.results.lock().remove(&pair);
+    api.reporter.remove(Kind::Replica, replica_uid(pair.node, pair.system));
+}
+
+/// Deletes a replica. Only the node of its system may do that, or the node that stores it if the system no longer exists.
+pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<Empty, Failure> {
+    let ReplicaRequest { target, system: name } = request;
+    let found = GetRequest { here: Some(false), ..GetRequest::named(Kind::Replica, format!("{target}/{name}")) };
+    let found = api.service("cluster").call::<Get>(found).await?.object;
+    let system = match found.status_as::<ReplicaStatus>() {
+        Some(status) => status.system_uid,
+        None => api.system(name.as_str()).await?.uid,
+    };
+    let (is_here, exists) = (target == api.context.node(), api.exists(&system.to_string()).await?);
+    if !exists && !is_here {
+        return Err(Failure::precondition(format!(
+            "system {name} no longer exists; to delete its replica: acpctl --node {target} replica delete {target}/{name}"
+        )));
+    }
+    if exists {
+        api.disks(system).await?;
+    }
+    let pair = Pair { system, node: node(&api, target.as_str()).await?.0 };
+    let busy = |_locked| Failure::new(Code::Conflict, format!("replica {target}/{name} is being updated: try again"));
+    let _alone = api.shared.transfers.lock_of(pair).try_lock_owned().map_err(busy)?;
+    let storage = api.client().on(Some(&target).filter(|_target| !is_here)).service("storage");
+    storage.call::<TrimReplica>(TrimReplicaRequest { system, keep: None }).await?;
+    withdraw(&api, pair);
+    api.service("storage").call::<SetBase>(SetBaseRequest { system, base_for: pair.node, restore_point: None }).await
+}
+
+/// Returns the id and the name of a node.
+async fn node(api: &Api, node: &str) -> Result<(Uid, Name), Failure> {
+    let request = GetRequest { here: Some(true), ..GetRequest::named(Kind::Node, node) };
+    let found = api.service("cluster").call::<Get>(request).await?.object;
+    let name = found.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", found.name)))?;
+    Ok((found.uid, name))
+}

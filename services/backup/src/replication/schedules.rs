@@ -1,0 +1,106 @@
+//! Starts the transfers that schedules request for the systems of this node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use acp_base::{Code, Failure, WallTime};
+use acp_client::conditions;
+use acp_core_system::schedule::{is_due, last};
+use acp_io_client::Mirror;
+use acp_io_daemon::{Pace, wall_now};
+use acp_wire_api::cluster::ListRequest;
+use acp_wire_model::{Kind, Object, object::DeclaredObject, replica::ReplicaStatus, schedule::ScheduleSpec};
+use tokio::time::Instant;
+
+use super::{Pair, node, report, transfer, withdraw};
+use crate::{api::Api, schedules::can_change};
+
+/// Interval between two checks. The shortest interval of a schedule is a minute.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// Minimum time between the beginnings of two transfers to a replica, for example after a failure.
+const PAUSE: Duration = Duration::from_secs(25);
+
+/// Runs until the daemon shuts down.
+pub(crate) async fn run(api: Api) {
+    let mut schedules = Mirror::new(api.client().clone(), vec![Kind::Schedule]);
+    let mut rounds = api.context.reconciler("scheduled replicas", Pace::every(PERIOD).retry(PERIOD, PERIOD));
+    let mut begun = BTreeMap::new();
+    while rounds.due_on(&mut schedules).await {
+        rounds.done(start_due(&api, &schedules.all(), &mut begun).await);
+    }
+}
+
+async fn start_due(
+    api: &Api,
+    schedules: &[DeclaredObject<ScheduleSpec>],
+    begun: &mut BTreeMap<Pair, Instant>,
+) -> Result<(), Failure> {
+    begun.retain(|_pair, begun| begun.elapsed() < PAUSE);
+    let schedules: Vec<_> = schedules.iter().filter(|schedule| schedule.spec.replicate.is_some()).collect();
+    if schedules.is_empty() && api.shared.transfers.known.lock().is_empty() {
+        return Ok(());
+    }
+    let request = ListRequest { kind: Some(Kind::Replica), selectors: Vec::new(), min_index: None, here: Some(false) };
+    let replicas: Vec<ReplicaStatus> =
+        api.service("cluster").list(request).await?.iter().filter_map(Object::status_as).collect();
+    let (here, mut scheduled) = (api.context.node(), BTreeSet::new());
+    for schedule in schedules {
+        let systems = api.systems(conditions(Kind::System, &schedule.spec.systems)?).await?;
+        // A floating system has its disks in shared pools, and a container has no layers.
+        for system in
+            systems.iter().filter(|system| system.spec["floating"] != true && system.spec["type"] != "container")
+        {
+            let own = || replicas.iter().filter(|replica| replica.system_uid == system.uid);
+            let mut targets: Vec<_> = schedule.spec.replicate.iter().flatten().filter(|node| **node != here).collect();
+            if targets.is_empty() {
+                targets.extend(own().map(|replica| &replica.node).filter(|node| **node != here));
+            }
+            for target in targets {
+                let pair = match node(api, target.as_str()).await {
+                    Ok((node, _name)) => Pair { system: system.uid, node },
+                    // The node was removed. The rule about replicas reports that.
+                    Err(failure) if failure.code == Code::NotFound => continue,
+                    Err(failure) => return Err(failure),
+                };
+                scheduled.insert(pair);
+                let taken = own().filter(|replica| replica.node == *target).filter_map(|replica| replica.taken_ms);
+                let now = wall_now();
+                let newest = last(now, taken.map(WallTime));
+                let is_idle = !begun.contains_key(&pair) && api.shared.transfers.lock_of(pair).try_lock().is_ok();
+                // The disks of a system that is off can change too, for example by a revert.
+                if is_idle && is_due(&schedule.spec, now, newest) && can_change(system, None) {
+                    begun.insert(pair, Instant::now());
+                    start(api, pair);
+                }
+            }
+        }
+    }
+    forget_others(api, &scheduled, &replicas).await
+}
+
+fn start(api: &Api, pair: Pair) {
+    let own = api.clone();
+    api.context.spawn("replica", async move {
+        if let Err(failure) = transfer(&own, pair, None).await {
+            tracing::info!(system = %pair.system, node = %pair.node, %failure, "cannot update a replica; trying again later");
+        }
+    });
+}
+
+/// Removes the reports about systems that have left this node, and about replicas that neither exist nor are scheduled.
+async fn forget_others(api: &Api, scheduled: &BTreeSet<Pair>, replicas: &[ReplicaStatus]) -> Result<(), Failure> {
+    let here: BTreeSet<_> = api.systems(Vec::new()).await?.iter().map(|system| system.uid).collect();
+    api.shared.transfers.known.lock().retain(|pair, lock| {
+        let exists = here.contains(&pair.system) && replicas.iter().any(|replica| replica.system_uid == pair.system);
+        let stays = exists || scheduled.contains(pair) || std::sync::Arc::strong_count(lock) > 1;
+        if !stays {
+            withdraw(api, *pair);
+        }
+        stays
+    });
+    report(api);
+    Ok(())
+}

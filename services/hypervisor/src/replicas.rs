@@ -1,0 +1,134 @@
+//! Systems that have replicas on other nodes: which data a migration can skip, and what happens here after a failover.
+//!
+//! The backup service transfers replicas, and the storage service keeps them.
+
+use std::time::Duration;
+
+use acp_base::{Code, Failure, Name, Uid};
+use acp_client::conditions;
+use acp_io_client::{Client, while_passing};
+use acp_wire_api::{
+    cluster::{Get, GetRequest, ListRequest},
+    storage::{FrozenLayer, LeaveReplica, LeaveReplicaRequest, VolumeRequest},
+};
+use acp_wire_model::{
+    Kind,
+    replica::ReplicaPart,
+    schedule::ScheduleSpec,
+    snapshot::Label,
+    system::{DiskSpec, SystemSpec},
+};
+use tokio::time::{Instant, timeout};
+
+use crate::{disks, effects::Subject, opening::OpenDisk};
+
+/// Time for which superseded disks are tried to be renamed, and the pause between two attempts. The node has just started.
+const SUPERSEDE_MAX: Duration = Duration::from_secs(600);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Maximum time that a start waits for the list of schedules.
+const SCHEDULES_MAX: Duration = Duration::from_secs(2);
+
+/// Lets a system with a replica start by itself only if a quorum confirms that it is still on this node. While this node was
+/// off, an operator may have started it from the replica.
+pub(crate) async fn check_not_promoted(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<(), Failure> {
+    let name = &system.name;
+    let confirmed = async {
+        match !system.spec.floating && may_have_replica(client, system, disks).await? {
+            true => disks::are_others(client, system.uid).await,
+            false => Ok(false),
+        }
+    };
+    match confirmed.await {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(Failure::unavailable(format!("system {name} is on another node by now"))),
+        Err(failure) => Err(Failure::unavailable(format!(
+            "it may be running from its replica on another node, and the cluster cannot be asked ({}); if it is not: \
+             acpctl system start {name}",
+            failure.message
+        ))),
+    }
+}
+
+/// Returns whether another node has a restore point of the disks, or a schedule replicates the system. A full pool gives up
+/// its restore points, and a replica can be made without a schedule.
+async fn may_have_replica(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<bool, Failure> {
+    let cluster = client.service("cluster");
+    for base in disks.iter().flat_map(|disk| &disk.bases) {
+        match cluster.call::<Get>(GetRequest { here: Some(true), ..GetRequest::of(Kind::Node, *base) }).await {
+            Ok(_node) => return Ok(true),
+            Err(failure) if failure.code == Code::NotFound => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    let list =
+        |kind, selectors| cluster.list(ListRequest { kind: Some(kind), selectors, min_index: None, here: Some(true) });
+    // Other systems must be able to start while the cluster service restarts.
+    let schedules =
+        timeout(SCHEDULES_MAX, list(Kind::Schedule, Vec::new())).await.ok().and_then(Result::ok).unwrap_or_default();
+    let specs = schedules.iter().filter_map(|schedule| schedule.spec_as::<ScheduleSpec>().ok());
+    for spec in specs.filter(|spec| spec.replicate.is_some() && !system.spec.is_container()) {
+        let mut selectors = conditions(Kind::System, &spec.systems)?;
+        selectors.extend(conditions(Kind::System, system.name.as_str())?);
+        if !list(Kind::System, selectors).await?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Renames the volumes of a pinned system that continues from a replica on another node, so that it can return later. Does
+/// nothing if the system was deleted.
+pub(crate) async fn supersede(client: Client, system: Uid, spec: SystemSpec) {
+    let places = spec.disks.0.values().filter_map(DiskSpec::place);
+    let superseded: Vec<_> =
+        places.map(|(pool, volume)| VolumeRequest { pool: pool.clone(), volume: volume.clone() }).collect();
+    let storage = client.service("storage");
+    let leave = || async {
+        let request = GetRequest { here: Some(true), ..GetRequest::of(Kind::System, system) };
+        client.service("cluster").call::<Get>(request).await?;
+        let left = storage.call::<LeaveReplica>(LeaveReplicaRequest { system, superseded: superseded.clone() }).await;
+        // A pool may not be ready yet.
+        left.map_err(|failure| Failure::unavailable(failure.message))
+    };
+    match while_passing(Instant::now() + SUPERSEDE_MAX, RETRY_PAUSE, "storage to rename superseded disks", leave).await
+    {
+        Err(failure) if failure.code != Code::NotFound => {
+            tracing::warn!(%system, %failure, "cannot rename the disks of a system that continues on another node");
+        }
+        Ok(_) | Err(_) => {}
+    }
+}
+
+/// Returns the position of the layer from which a migration can continue: the state of the replica on the target, if that also
+/// has all older snapshots. `labels` describes the layers of the disk from the top down.
+pub(crate) fn base(labels: &[Option<Label>], volume: &Name, there: &[FrozenLayer]) -> Option<usize> {
+    let part = |label: &Label| {
+        let is_it = |layer: &&FrozenLayer| layer.volume == *volume && layer.label.restore_point == label.restore_point;
+        there.iter().find(is_it).and_then(|layer| layer.label.replica)
+    };
+    let at = labels.iter().position(|label| label.as_ref().and_then(part) == Some(ReplicaPart::Newest))?;
+    let mut snapshots = labels[at..].iter().flatten().filter(|label| label.snapshot.is_some());
+    snapshots.all(|label| part(label).is_some()).then_some(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use acp_base::ByteSize;
+
+    use super::*;
+
+    #[test]
+    fn a_migration_continues_from_the_replica_only_if_no_snapshot_is_lost() {
+        let volume: Name = "web-root".parse().expect("a name");
+        let layer = |name: &str, part| {
+            let label = Label { replica: Some(part), ..Label::for_test(name) };
+            FrozenLayer { pool: Uid::from_u128(1), volume: volume.clone(), size_bytes: ByteSize(1), label, depth: None }
+        };
+        let labels = [None, Some("later"), Some("base"), None, Some("early")].map(|name| name.map(Label::for_test));
+        let (newest, early) = (layer("base", ReplicaPart::Newest), layer("early", ReplicaPart::Older));
+        assert_eq!(base(&labels, &volume, &[newest.clone(), early.clone()]), Some(2));
+        assert_eq!(base(&labels, &volume, &[newest]), None, "the target lacks a snapshot");
+        assert_eq!(base(&labels, &volume, &[layer("base", ReplicaPart::Incomplete), early]), None);
+    }
+}
