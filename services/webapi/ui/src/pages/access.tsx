@@ -35,14 +35,13 @@ export function AccessPage() {
   const browsers = (keys.data?.items ?? []).filter((key) => browserSince(key.name));
   const list = (keys.data?.items ?? []).filter((key) => !browserSince(key.name));
   const ending = list.filter((key) => key.expires_ms && key.expires_ms < Date.now() + 7 * 86_400_000).length;
-  const says = [asked.length && some(asked.length, "pending join request"), ending && `${some(ending, "key expires", "keys expire")} within a week`].filter(Boolean).join(" · ");
   const isAdmin = may(identity?.scope, "admin");
   return (
     <Page title="Access" isNow>
       <div className="columns access">
         <div>
           <div className="row">
-            <h1 className="say grow">{says || (keys.data ? "No pending join requests" : "Access")}</h1>
+            <h1 className="say grow">{keys.data ? some(list.length, "API key") : "API keys"}</h1>
             {isAdmin && (
               <button type="button" className="btn" aria-haspopup="dialog" onClick={() => setNew(true)}>
                 Create key
@@ -50,13 +49,14 @@ export function AccessPage() {
             )}
           </div>
           <p className="s2 small" style={{ marginBottom: 8 }}>
-            {keys.data && `${some(list.length, "API key")}, valid on every node.`} Each scope includes those to its left.
+            {ending > 0 && <span className="warn">{some(ending, "key expires", "keys expire")} within a week.</span>} Keys are valid on every node. Each scope includes those to its left.
           </p>
           {keys.error && !keys.data ? <Failed error={keys.error} retry={() => void keys.refetch()} /> : !keys.data ? <Waiting rows={6} /> : <Keys keys={list} made={made?.name} again={again} />}
           <Roles roles={roles?.items ?? []} again={again} />
         </div>
         <div className="stack">
           {made && <Secret {...made} close={() => setMade(undefined)} />}
+          {asked.length > 0 && <Head title={some(asked.length, "pending join request")} />}
           {asked.map((one) => (
             <Joining key={one.request} asked={one} again={again} />
           ))}
