@@ -3,6 +3,7 @@
 //! A job only has its current progress, so the course begins when the page is opened.
 
 import { timeLeft, type Progress } from "./jobs";
+import { span } from "./words";
 
 /** The steps in their order, each with a word that the job's step contains. */
 export const STEPS: [word: RegExp, title: string, about: string][] = [
@@ -67,4 +68,26 @@ export function estimate(points: Progress[], now: number): { percentPerS: number
   const first = pass.findLast((one) => last.ms - one.ms >= WINDOW_MS && last.percent - one.percent >= WINDOW_PERCENT) ?? pass[0]!;
   const leftMs = timeLeft(first, last);
   return leftMs === undefined ? undefined : { percentPerS: ((last.percent - first.percent) * 1000) / (last.ms - first.ms), leftMs };
+}
+
+/** The remaining time that was shown at a moment. */
+export interface Shown {
+  ms: number;
+  leftMs: number;
+}
+/** Time in which the shown value covers about two thirds of the way to a new estimate. */
+const SMOOTHING_MS = 15_000;
+
+/** Follows the estimate slowly, because the rate changes with each run of empty or compressible pages. */
+export function smoothed(before: Shown | undefined, leftMs: number, ms: number): Shown {
+  if (!before) return { ms, leftMs };
+  const passed = ms - before.ms;
+  const expected = Math.max(0, before.leftMs - passed);
+  return { ms, leftMs: expected + (leftMs - expected) * (1 - Math.exp(-passed / SMOOTHING_MS)) };
+}
+
+/** The remaining time, rounded to what an estimate can tell. */
+export function leftInWords(ms: number): string {
+  if (ms < 7_500) return "A few seconds left";
+  return `About ${ms < 55_000 ? `${Math.round(ms / 10_000) * 10} s` : ms < 90_000 ? "1 min" : span(ms)} left`;
 }

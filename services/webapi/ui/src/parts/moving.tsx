@@ -7,7 +7,7 @@ import { cancelJob } from "../actions";
 import { useClock, useNow } from "../api/live";
 import { nodeOf, statusOf, type Thing } from "../api/shapes";
 import type { Progress } from "../jobs";
-import { advance, DISKS, durationOf, estimate, MEMORY, NO_COURSE, STEPS, SWITCH, type Course } from "../migration";
+import { advance, DISKS, durationOf, estimate, leftInWords, MEMORY, NO_COURSE, smoothed, STEPS, SWITCH, type Course, type Shown } from "../migration";
 import { rate, size, sizeOf, span, upper } from "../words";
 import { Age, Bar, Head, NodeLink } from "./bits";
 import { Do } from "./do";
@@ -27,6 +27,9 @@ export function Moving({ job, system }: { job: Thing; system: Thing }) {
   // The job reports a percentage. Only the size of the memory is known, not how much of the disks has to be copied.
   const bytes: number | undefined = course.at === MEMORY ? system.spec.memory_bytes : undefined;
   const guess = estimate(course.points, now);
+  const shown = useRef<Shown>(undefined);
+  // Each step and each pass begins without an estimate.
+  const leftMs = (shown.current = guess && smoothed(shown.current, guess.leftMs, now))?.leftMs;
   const figures = [
     isCopying && (bytes ? sizeOf((bytes * percent) / 100, bytes) : `${percent}%`),
     guess && (bytes ? rate((bytes * guess.percentPerS) / 100) : `${Number(guess.percentPerS.toPrecision(2))}% a second`),
@@ -37,22 +40,22 @@ export function Moving({ job, system }: { job: Thing; system: Thing }) {
         <Host name={from} role="source" />
         <div className="migration-progress">
           <div className="row wrap">
-            <h2 className="grow">{guess ? `About ${seconds(guess.leftMs)} left` : STEPS[course.at]![1]}</h2>
+            <h2 className="grow">{leftMs !== undefined ? leftInWords(leftMs) : STEPS[course.at]![1]}</h2>
             <span className="s2 num">{figures.filter(Boolean).join(", ")}</span>
           </div>
           <Bar part={percent === undefined ? Number(course.at >= SWITCH) : percent / 100} look="busy" />
           <p className="s2 small">
             {upper(step) || "Starting"}
-            {guess && "; the estimate is for this step"}. {course.at < SWITCH && `If anything fails, ${system.name} stays on ${from}.`}
+            {guess && "; the estimate is for this step"}. {course.at < SWITCH && `If anything fails before the switch, ${system.name} stays on ${from}.`}
           </p>
         </div>
         <Host name={to} role="target" />
       </div>
       <div className="columns system">
         <div>
-          <Head title={course.at >= MEMORY ? "Memory still to copy" : "Disk data still to copy"} beside={guess && "dotted: at the current rate"} />
+          <Head title={course.at >= MEMORY ? "Memory still to copy" : "Disk data still to copy"} beside={guess && "dotted: estimate"} />
           {isCopying ? (
-            <Remaining points={course.points} now={now} leftMs={guess?.leftMs} say={(part) => (bytes ? size(bytes * part) : `${part * 100}%`)} />
+            <Remaining points={course.points} now={now} leftMs={leftMs} say={(part) => (bytes ? size(bytes * part) : `${part * 100}%`)} />
           ) : (
             <p className="remaining idle s3">{course.at < SWITCH ? "The chart starts when data is copied." : "Everything is copied."}</p>
           )}
@@ -66,9 +69,6 @@ export function Moving({ job, system }: { job: Thing; system: Thing }) {
   );
 }
 
-/** An estimate has no tenths of a second. */
-const seconds = (ms: number): string => (ms < 10_000 ? `${Math.ceil(ms / 1000)} s` : span(ms));
-
 function Host({ name, role }: { name: string; role: "source" | "target" }) {
   const host = useNow().of.node?.find((one) => one.name === name);
   const whole = host?.places.find((place) => place.status.memory_bytes)?.status.memory_bytes;
@@ -80,7 +80,7 @@ function Host({ name, role }: { name: string; role: "source" | "target" }) {
       </p>
       {whole > 0 && free !== undefined && (
         <>
-          <p className="s2 small num">{size(free)} of memory free</p>
+          <p className="s2 small num">{sizeOf(whole - free, whole)} of memory used</p>
           <Bar part={1 - free / whole} />
         </>
       )}
