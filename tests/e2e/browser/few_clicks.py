@@ -99,7 +99,7 @@ def screen(page):
     page.set_viewport_size({"width": 390, "height": 844})
     at(page, "/systems/daily/console?console=screen")
     text, control = page.get_by_label("Text to type or paste"), page.get_by_role("button", name="Ctrl", exact=True)
-    for part in page.locator(".tty canvas"), keys, control, text:
+    for part in page.locator(".tty-box canvas"), keys, control, text:
         expect(part).to_be_in_viewport(ratio=0.99)
     control.click()
     expect(control).to_have_attribute("aria-pressed", "true")

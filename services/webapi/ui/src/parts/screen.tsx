@@ -10,6 +10,7 @@ import { TABLES } from "../layouts";
 import { some } from "../words";
 import { Lines } from "./ask";
 import { Bar } from "./bits";
+import { smoothScreen } from "./downscale";
 import { Keypad, useKeystrokes, type Tap } from "./keypad";
 
 const AGAIN_MS = 1_000;
@@ -107,6 +108,10 @@ export default function Screen({ system }: { system: string }) {
       viewer.current?.disconnect();
     };
   }, [system, isOpen]);
+  useEffect(() => {
+    const end = smoothScreen(box.current!);
+    return () => end();
+  }, []);
 
   // Several keys can be tapped before the next render, and only the first one gets the held modifiers.
   const [held, setHeld] = useState<string[]>([]);
