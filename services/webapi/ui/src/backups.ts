@@ -1,6 +1,7 @@
 //! Backups of systems: which systems lack one, and on which days there is one.
 
 import type { Score, Thing, Trouble } from "./api/shapes";
+import { hasVolumes } from "./states";
 
 const DAY_MS = 86_400_000;
 /** Days that pages show. */
@@ -61,7 +62,7 @@ export function protectedSystems(systems: Thing[], copies: Copies[], score: Scor
   const known = new Set(systems.map((system) => system.name));
   const of = new Map<string, Copies[]>();
   for (const one of copies) of.set(one.system, [...(of.get(one.system) ?? []), one]);
-  const own = systems.filter((system) => Object.keys(system.spec.disks ?? {}).length || of.has(system.name));
+  const own = systems.filter((system) => hasVolumes(system) || of.has(system.name));
   const rows = own.map((system): Protected => ({ name: system.name, system, copies: of.get(system.name) ?? [], isExposed: exposed.has(system.name) }));
   const gone = [...of].filter(([name]) => !known.has(name)).map(([name, copies]): Protected => ({ name, copies, isExposed: false }));
   return [...rows.filter((one) => one.isExposed), ...rows.filter((one) => !one.isExposed), ...gone];
@@ -76,7 +77,7 @@ export interface Cause {
   troubles: Trouble[];
 }
 /** The most urgent first. */
-const KINDS = ["late", "unscheduled", "container"] as const;
+const KINDS = ["late", "unscheduled"] as const;
 
 /** `broken`: the name of a repository that a schedule of the system needs, and that does not work. */
 export function causesOf(rows: Protected[], score: Score | undefined, broken: (system: Thing) => string | undefined = () => undefined): Cause[] {
@@ -85,7 +86,7 @@ export function causesOf(rows: Protected[], score: Score | undefined, broken: (s
   const causes = new Map<string, Cause>();
   for (const row of rows.filter((one) => one.isExposed)) {
     const { rule, trouble } = found.get(row.name)!;
-    const kind = rule === "late" ? "late" : row.system?.spec.type === "container" ? "container" : "unscheduled";
+    const kind = rule === "late" ? "late" : "unscheduled";
     const repository = kind === "late" && row.system && broken(row.system);
     const reason = repository ? `repository ${repository} is not usable.` : (kind === "late" && row.copies.find((one) => one.reason)?.reason) || "";
     const cause = causes.get(kind + reason) ?? { kind, reason, rows: [], troubles: [] };

@@ -1,6 +1,6 @@
 //! The glyph and the word for the state of an object.
 
-import { nodeOf, statusOf, type Member, type Quorum, type Thing } from "./api/shapes";
+import { named, nodeOf, statusOf, type Member, type Quorum, type Thing } from "./api/shapes";
 
 export type Glyph = "runs" | "stopped" | "paused" | "parked" | "moving" | "busy" | "warn" | "down" | "unknown";
 export interface Look {
@@ -15,6 +15,9 @@ export const oughtToRun = (system: Thing): boolean => statusOf(system).intent ==
 export const isOff = (system: Thing): boolean => ["stopped", "failed"].includes(system.state) || isStuck(system);
 /** Its disks cannot be made, for the reason that it gives. */
 const isStuck = (system: Thing): boolean => system.state === "creating" && !!system.reason;
+
+/** Whether a snapshot or a backup would contain anything. The image of a container is a disk without a volume. */
+export const hasVolumes = ({ spec }: Thing): boolean => named(spec.disks).some((disk) => spec.type !== "container" || disk.volume);
 
 export function systemLook(system: Thing, silent: ReadonlySet<string> = new Set()): Look {
   if (silent.has(nodeOf(system))) return { glyph: "unknown", word: "Unknown" };

@@ -29,9 +29,6 @@ const [COLUMNS, PHONE_COLUMNS] = [7, 3];
 const DAY_MS = 86_400_000;
 const NO_NODES: ReadonlySet<string> = new Set();
 
-/** Containers cannot be backed up. They are listed while the health report names them. */
-const isContainer = ({ system }: Protected): boolean => system?.spec.type === "container";
-
 function sentence(rows: Protected[]): string {
   const exposed = rows.filter((one) => one.isExposed).length;
   const safe = rows.filter((one) => !one.isExposed && one.copies.some((copy) => copy.count)).length;
@@ -65,7 +62,7 @@ export function ProtectionPage() {
         <Waiting rows={8} />
       </Page>
     );
-  const rows = protectedSystems(systems, copies, score).filter((row) => !isContainer(row) || row.isExposed);
+  const rows = protectedSystems(systems, copies, score);
   const chosen = rows.find((one) => one.name === show);
   const conditions = parse(where);
   const words = conditions.flatMap((one) => one.parts ?? []);
@@ -78,7 +75,7 @@ export function ProtectionPage() {
   const causes = causesOf(shown, score, broken).filter((cause) => cause.rows.some((row) => listed.has(row)));
   const line = (row: Protected) => {
     const last = newest(row.copies);
-    const [schedule] = row.system && !isContainer(row) ? schedulesOf(row.system) : [];
+    const [schedule] = row.system ? schedulesOf(row.system) : [];
     return (
       <tr key={row.name} data-shown={row === chosen || undefined} onClick={() => set({ show: row === chosen ? undefined : row.name, of: undefined, restore: undefined })}>
         <td>
@@ -92,9 +89,9 @@ export function ProtectionPage() {
         <td className={row.isExposed ? "warn" : last?.taken ? "" : "s3"}>{last?.taken ? <Time ms={last.taken} /> : "none"}</td>
         <td className="optional spare s2">{last?.taken && last.repository}</td>
         <td className="r optional spare num s2">{last?.taken && size(last.stored)}</td>
-        <td className="r s3" title={schedule && `Schedule ${schedule.name}`}>{schedule ? <Time ms={nextRun(schedule.spec, Date.now())} /> : row.system && (isContainer(row) ? "not possible" : "no schedule")}</td>
+        <td className="r s3" title={schedule && `Schedule ${schedule.name}`}>{schedule ? <Time ms={nextRun(schedule.spec, Date.now())} /> : row.system && "no schedule"}</td>
         <td className="r optional" onClick={(event) => event.stopPropagation()}>
-          <span className="row-action">{row.system && !isContainer(row) && <BackUpNow name={row.name} repositories={repositories} />}</span>
+          <span className="row-action">{row.system && <BackUpNow name={row.name} repositories={repositories} />}</span>
         </td>
       </tr>
     );

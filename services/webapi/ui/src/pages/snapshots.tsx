@@ -15,7 +15,7 @@ import { clonesOf, Course } from "../parts/course";
 import { Do, isInDialog, isTyping } from "../parts/do";
 import { Effect, RollbackEffects } from "../parts/effects";
 import { Page, Panel } from "../parts/page";
-import { copies, deletion, TakeSnapshot, useSnapshots, type Snapshot } from "../parts/snapshots";
+import { copies, deletion, snapshotAbout, TakeSnapshot, useSnapshots, type Snapshot } from "../parts/snapshots";
 import type { Search } from "../router";
 import { backupSchedules, retention, rhythm } from "../schedule";
 import { isOff } from "../states";
@@ -69,7 +69,7 @@ function RestorePoints({ system, systems, all, chosen, choose }: { system: Thing
   return (
     <>
       <h1 className="say">{all.length + backedUp ? `${name} has ${some(all.length + backedUp, "restore point")}.` : `No snapshots of ${name} yet.`}</h1>
-      <p className="s2">{about.filter(Boolean).join(" ") || "A snapshot keeps the current contents of the disks, also while the guest runs."}</p>
+      <p className="s2">{about.filter(Boolean).join(" ") || snapshotAbout(system)}</p>
       {all.length + backups.length > 0 && <Course snapshots={all} backups={backups.map((one) => one.state.taken_ms)} clones={clones} chosen={chosen} choose={choose} />}
       <section className="sec">
         <Head title="Snapshots" beside={all.length ? "select one to revert or clone" : "none yet"} more={<TakeSnapshot system={system} />} />

@@ -24,7 +24,7 @@ import { Notes, useScore } from "../parts/score";
 import { Asked, SystemActions } from "../parts/systempanel";
 import { Tags } from "../parts/tags";
 import type { Search } from "../router";
-import { silentNodes, systemLook } from "../states";
+import { hasVolumes, silentNodes, systemLook } from "../states";
 import { listed, upper } from "../words";
 
 export function SystemPage() {
@@ -106,7 +106,7 @@ function System({ system }: { system: Thing }) {
         <span className="grow" />
         {at === undefined && (
           <div className="row top-aligned main-actions">
-            <SystemActions system={system} silent={silent} isMended={troubles.some((one) => one.remedy?.length)} hasSnapshot={!isContainer} />
+            <SystemActions system={system} silent={silent} isMended={troubles.some((one) => one.remedy?.length)} hasSnapshot={hasVolumes(system)} />
           </div>
         )}
       </div>
@@ -160,7 +160,8 @@ function System({ system }: { system: Thing }) {
               {at === undefined ? <Hardware system={system} /> : <Parts system={system} />}
             </Guard>
           </section>
-          <Guard part="The protection">{at === undefined && (isContainer ? <Restarts system={system} /> : <Protection system={system} />)}</Guard>
+          <Guard part="The restart policy">{at === undefined && isContainer && <Restarts system={system} />}</Guard>
+          <Guard part="The protection">{at === undefined && <Protection system={system} />}</Guard>
           <section className="sec">
             <Head title="History" more={<Link to="/events" search={{ of: `system/${name}` }}>all</Link>} />
             <Guard part="The history">

@@ -28,7 +28,7 @@ export function BackUpNow({ name, repositories, look = "s" }: { name: string; re
   if (!others.length) return <Do action={actions.backUp(first, name)} look={look} />;
   const question = ask({
     title: "Back up now",
-    about: "The guest keeps running. The backup is kept until you delete it.",
+    about: "A virtual machine keeps running; a container is paused while its disks are copied. The backup is kept until you delete it.",
     fields: { to: { label: "Repository", choices: [first, ...others], value: first } },
     make: ({ to }) => actions.backUp(to, name),
   });

@@ -6,7 +6,7 @@ import * as actions from "../actions";
 import { useLink, useMembers } from "../api/live";
 import { inWords } from "../api/problem";
 import { named, nodeOf, type Thing } from "../api/shapes";
-import { isOff, memberLook } from "../states";
+import { hasVolumes, isOff, memberLook } from "../states";
 import { tagPatch } from "../tags";
 import { listed, size, some } from "../words";
 import { Confirm, perform, useObstacle } from "./do";
@@ -77,9 +77,9 @@ const tasks = (nodes: string[]): Task[] => [
     question: { label: "To node", value: "", choices: nodes },
   },
   {
-    label: "Take snapshot", verb: "Take snapshots of", scope: "write", fits: ({ spec }) => spec.type !== "container",
+    label: "Take snapshot", verb: "Take snapshots of", scope: "write", fits: hasVolumes,
     make: ({ name }, as) => actions.snapshot(name, as),
-    about: () => "Keeps the current contents of the disks of each system, also while it runs.",
+    about: () => "Keeps the current contents of the disks of each system, also while it runs. Containers are paused while their disks are copied.",
     question: { label: "Name of the snapshots", value: nextName() },
   },
   {

@@ -1,10 +1,8 @@
 //! The heading of the systems that lack backups for the same cause, with the button that fixes it.
 
-import { create, declare } from "../actions";
-import { useOthers } from "../api/live";
+import { declare } from "../actions";
 import type { Thing } from "../api/shapes";
 import { widened, type Cause } from "../backups";
-import { matches, parse } from "../filter";
 import { rhythm } from "../schedule";
 import { remedyOf } from "../troubles";
 import { listed, some } from "../words";
@@ -21,11 +19,6 @@ export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Thing
         <>
           <span className="grow">{some(count, "system is", "systems are")} not in any backup schedule.</span>
           <AddToSchedule names={names} schedules={schedules} />
-        </>
-      ) : cause.kind === "container" ? (
-        <>
-          <span className="grow">Containers cannot be backed up. Copy their data to another place.</span>
-          <Silence names={names} />
         </>
       ) : (
         <>
@@ -51,19 +44,6 @@ function AddToSchedule({ names, schedules }: { names: string[]; schedules: Thing
     about: `Schedule ${schedule.name} backs up ${schedule.spec.systems} to ${schedule.spec.backup}, ${rhythm(schedule.spec)}. More systems need more space there.${advice}`,
     fields: { systems: { label: "Systems", value: listing ?? "*" } },
     make: ({ systems }) => (systems ? declare("schedule", undefined, { systems }, schedule) : "Enter systems; * selects all."),
-  });
-  return <AskButton question={question} look="s" />;
-}
-
-function Silence({ names }: { names: string[] }) {
-  const mutes = (useOthers("mute") ?? []).filter(({ spec }) => !spec.until_ms || spec.until_ms > Date.now());
-  const open = names.filter((object) => !mutes.some(({ spec }) => matches(parse(spec.only ?? ""), { rule: "unprotected", object })));
-  if (!open.length) return <span className="s3 small">silenced</span>;
-  const question = ask({
-    title: "Silence",
-    about: `No more notifications are sent about the missing backups of ${listed(open)}. You can end the silence on the Alarms page.`,
-    fields: { name: { label: "Name", value: `unprotected-${open[0]}` } },
-    make: ({ name }) => (name ? create("mute", name, { only: `rule=unprotected object=${open.join(",")}` }) : "Enter a name."),
   });
   return <AskButton question={question} look="s" />;
 }

@@ -34,7 +34,7 @@ export function RollbackEffects({ system, taken, hasMemory, children }: { system
       <Effect icon={IconArchive} title={`You can undo this until ${when(Date.now() + WEEK_MS)}`}>
         before-revert keeps the current state
       </Effect>
-      {!system.spec.floating && (
+      {!system.spec.floating && system.spec.type !== "container" && (
         <Effect icon={IconArrowsRightLeft} title="It cannot migrate afterwards">
           until you delete before-revert{hasMemory ? ", this snapshot," : ""} and all other snapshots taken after {when(taken)}
         </Effect>

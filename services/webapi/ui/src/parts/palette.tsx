@@ -69,7 +69,7 @@ function useTargets(): Target[] {
       const { start, shutdown, restart, pause, resume, reset, stop } = actions;
       const verbs = state === "running" ? [shutdown, restart, pause, reset, stop] : state === "paused" ? [resume, reset, stop] : isOff(system) ? [start] : [];
       const also: Target["also"] = state === "running" ? [{ words: "console", label: `Console of ${name}`, to: `/systems/${name}/console` }] : [];
-      if (system.spec.type !== "container") also.push({ words: "snapshots revert", label: `Snapshots of ${name}`, to: `/systems/${name}/snapshots` }, { words: "backups restore", label: `Backups of ${name}`, to: `/protection?show=${name}` });
+      also.push({ words: "snapshots revert", label: `Snapshots of ${name}`, to: `/systems/${name}/snapshots` }, { words: "backups restore", label: `Backups of ${name}`, to: `/protection?show=${name}` });
       if (members.length > 1) also.push({ words: "why placement", label: `Why is ${name} on ${nodeOf(system)}?`, to: `/systems/${name}?why=yes`, isQuestion: true });
       return { name, beside: `${look.word.toLowerCase()} on ${nodeOf(system)}`, glyph: look.glyph, to: `/systems/${name}`, actions: verbs.map((verb) => verb(name)).filter(can), also };
     });

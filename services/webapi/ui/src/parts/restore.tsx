@@ -43,8 +43,6 @@ export function RestorePanel({ row, repository, id, choose, repositories, close 
           {stored.length > 1 && <NativeSelect label="Repository" value={from.repository} onChange={(event) => choose(event.target.value)} data={stored.map((one) => one.repository)} />}
           <Choice key={from.repository} system={system} from={from} id={id} setId={(id) => choose(from.repository, id)} />
         </>
-      ) : system?.spec.type === "container" ? (
-        <p className="s2">Containers cannot be backed up.</p>
       ) : (
         <>
           <p className="s2">{repositories.length ? "No backups yet." : "No backups yet. Create a repository first."}</p>

@@ -13,11 +13,17 @@ import { RollbackEffects } from "./effects";
 /** Suggests a name, like `before-21-dec`. */
 export const nextName = (): string => `before-${new Date().toLocaleDateString("en-GB", { day: "numeric", month: "short" }).toLowerCase().replace(/\W+/g, "-")}`;
 
+/** How a snapshot affects the system. */
+export const snapshotAbout = ({ spec }: Thing): string =>
+  spec.type === "container"
+    ? "A snapshot copies the disks of the container, without its image. The container is paused meanwhile; on ext4, this takes as long as copying the data."
+    : "A snapshot keeps the current contents of the disks, also while the guest runs. It uses space only for data that changes afterwards.";
+
 const taking = (system: Thing, taken: string[]): Question =>
   ask({
     title: "Take snapshot",
-    about: "Keeps the current contents of the disks, also while the guest runs. A snapshot uses space only for data that changes afterwards.",
-    fields: { as: { label: "Name", value: nextName() }, days: { label: "Delete after, in days", hint: "empty: never" }, memory: { label: "Include the memory, so that the guest can continue from here", value: "no", choices: YES_NO, only: () => !isOff(system) } },
+    about: snapshotAbout(system),
+    fields: { as: { label: "Name", value: nextName() }, days: { label: "Delete after, in days", hint: "empty: never" }, memory: { label: "Include the memory, so that the guest can continue from here", value: "no", choices: YES_NO, only: () => !isOff(system) && system.spec.type !== "container" } },
     make: ({ as, days, memory }) => (!as ? "Enter a name." : taken.includes(as) ? `Snapshot ${as} exists already.` : days && !/^[1-9]\d*$/.test(days) ? "Enter a number of days, like 7." : actions.snapshot(system.name, as, Number(days) || undefined, memory === "yes" && !isOff(system))),
   });
 

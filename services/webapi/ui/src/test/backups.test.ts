@@ -31,12 +31,12 @@ test("systems without a recent backup come first, and those that are gone last",
 });
 
 test("systems without a recent backup are grouped by the cause", () => {
-  const systems = ["a", "b", "c", "d", "e", "box"].map((name) => thing("system", name, { disks: { root: {} }, type: name === "box" ? "container" : "vm" }));
+  const systems = ["a", "b", "c", "d", "e", "box"].map((name) => thing("system", name, { disks: { root: { volume: "root" } }, type: name === "box" ? "container" : "vm" }));
   const copies = [["a", "pool is full"], ["b", ""], ["c", "pool is full"]].map(([system, reason]) => copiesOf(thing("backup", `nas/${system}`, {}, { repository: "nas", system, reason }), NOW));
   const line = (rule: string, ...names: string[]) => ({ rule, troubles: names.map((name) => ({ name })) });
   const score = { lines: [line("late", "a", "b", "c"), line("unprotected", "box", "d")] } as unknown as Score;
   const causes = causesOf(protectedSystems(systems, copies, score), score);
-  expect(causes.map(({ kind, reason, rows }) => `${kind} ${reason}: ${rows.map((row) => row.name)}`)).toEqual(["late pool is full: a,c", "late : b", "unscheduled : d", "container : box"]);
+  expect(causes.map(({ kind, reason, rows }) => `${kind} ${reason}: ${rows.map((row) => row.name)}`)).toEqual(["late pool is full: a,c", "late : b", "unscheduled : d,box"]);
   expect(causesOf(protectedSystems(systems, copies, score), score, () => "nas")[0]).toMatchObject({ reason: "repository nas is not usable.", rows: { length: 3 } });
 });
 
