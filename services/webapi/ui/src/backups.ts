@@ -1,6 +1,6 @@
 //! Backups of systems: which systems lack one, and on which days there is one.
 
-import type { Score, Thing, Trouble } from "./api/shapes";
+import { nodeOf, placeOn, type Score, type Thing, type Trouble } from "./api/shapes";
 import { hasVolumes } from "./states";
 
 const DAY_MS = 86_400_000;
@@ -52,19 +52,50 @@ export interface Protected {
   /** Absent: it was deleted, and its backups are still there. */
   system?: Thing;
   copies: Copies[];
+  /** It needs attention. */
   isExposed: boolean;
+  /** Why its backups fail; empty: no failure is known. */
+  failure: string;
 }
 
-/** All systems with disks or backups, those without a recent backup first. */
-export function protectedSystems(systems: Thing[], copies: Copies[], score: Score | undefined): Protected[] {
+/** The backups of a system in one repository, existing or scheduled. */
+export interface Destination {
+  repository: string;
+  /** The schedule that runs next. */
+  schedule?: Thing;
+  copies?: Copies;
+  /** Why backups to it fail; empty: no failure is known. */
+  failure: string;
+}
+
+/** Lists the repositories that have backups of a system, or should get some. `schedules` and `copies`: those of the system. */
+export function destinationsOf(system: Thing, schedules: Thing[], copies: Copies[], repositories: Thing[]): Destination[] {
+  const names = new Set<string>([...schedules.map(({ spec }) => spec.backup), ...copies.filter((one) => one.count || one.reason).map((one) => one.repository)]);
+  return [...names].map((repository) => {
+    const found = repositories.find((one) => one.name === repository);
+    const isBroken = found && (placeOn(found, nodeOf(system)) ?? found).reason;
+    const own = copies.find((one) => one.repository === repository);
+    return { repository, schedule: schedules.find(({ spec }) => spec.backup === repository), copies: own, failure: isBroken ? `repository ${repository} is not usable.` : (own?.reason ?? "") };
+  });
+}
+
+/** The first failure that affects a schedule or stored backups. A single attempt by hand does not count. */
+export const failureOf = (all: Destination[]): string => all.find((one) => one.failure && (one.schedule || one.copies?.count))?.failure ?? "";
+
+/** All systems with disks or backups, those that need attention first. The health report names a failing schedule only after two intervals, so `failing` tells it earlier. */
+export function protectedSystems(systems: Thing[], copies: Copies[], score: Score | undefined, failing: (system: Thing, copies: Copies[]) => string = () => ""): Protected[] {
   const lines = backupLines(score).filter((line) => EXPOSED.includes(line.rule));
   const exposed = new Set(lines.flatMap((line) => line.troubles.map((trouble) => trouble.name)));
   const known = new Set(systems.map((system) => system.name));
   const of = new Map<string, Copies[]>();
   for (const one of copies) of.set(one.system, [...(of.get(one.system) ?? []), one]);
   const own = systems.filter((system) => hasVolumes(system) || of.has(system.name));
-  const rows = own.map((system): Protected => ({ name: system.name, system, copies: of.get(system.name) ?? [], isExposed: exposed.has(system.name) }));
-  const gone = [...of].filter(([name]) => !known.has(name)).map(([name, copies]): Protected => ({ name, copies, isExposed: false }));
+  const rows = own.map((system): Protected => {
+    const copies = of.get(system.name) ?? [];
+    const failure = failing(system, copies);
+    return { name: system.name, system, copies, failure, isExposed: !!failure || exposed.has(system.name) };
+  });
+  const gone = [...of].filter(([name]) => !known.has(name)).map(([name, copies]): Protected => ({ name, copies, isExposed: false, failure: "" }));
   return [...rows.filter((one) => one.isExposed), ...rows.filter((one) => !one.isExposed), ...gone];
 }
 
@@ -79,19 +110,17 @@ export interface Cause {
 /** The most urgent first. */
 const KINDS = ["late", "unscheduled"] as const;
 
-/** `broken`: the name of a repository that a schedule of the system needs, and that does not work. */
-export function causesOf(rows: Protected[], score: Score | undefined, broken: (system: Thing) => string | undefined = () => undefined): Cause[] {
+export function causesOf(rows: Protected[], score: Score | undefined): Cause[] {
   const lines = backupLines(score).filter((line) => EXPOSED.includes(line.rule));
   const found = new Map(lines.flatMap(({ rule, troubles }) => troubles.map((trouble) => [trouble.name, { rule, trouble }] as const)));
   const causes = new Map<string, Cause>();
   for (const row of rows.filter((one) => one.isExposed)) {
-    const { rule, trouble } = found.get(row.name)!;
-    const kind = rule === "late" ? "late" : "unscheduled";
-    const repository = kind === "late" && row.system && broken(row.system);
-    const reason = repository ? `repository ${repository} is not usable.` : (kind === "late" && row.copies.find((one) => one.reason)?.reason) || "";
+    const { rule, trouble } = found.get(row.name) ?? {};
+    const kind = row.failure || rule === "late" ? "late" : "unscheduled";
+    const reason = row.failure;
     const cause = causes.get(kind + reason) ?? { kind, reason, rows: [], troubles: [] };
     cause.rows.push(row);
-    cause.troubles.push(trouble);
+    if (trouble && (rule === "late") === (kind === "late")) cause.troubles.push(trouble);
     causes.set(kind + reason, cause);
   }
   return [...causes.values()].sort((a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind));

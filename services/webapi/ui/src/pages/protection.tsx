@@ -1,12 +1,11 @@
 //! Protection: whether every system can be restored, and the way to restore one.
 
 import { SegmentedControl } from "@mantine/core";
-import { IconFilter } from "@tabler/icons-react";
+import { IconFilter, IconShieldCheck } from "@tabler/icons-react";
 import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useState } from "react";
 import { useIsPhone, useOthers, useThings } from "../api/live";
-import type { Thing } from "../api/shapes";
-import { causesOf, DAYS, newest, otherLines, protectedSystems, type Protected } from "../backups";
+import { causesOf, DAYS, destinationsOf, failureOf, newest, otherLines, protectedSystems, type Protected } from "../backups";
 import { matches, parse } from "../filter";
 import { BackUpNow, Days, useCopies } from "../parts/backups";
 import { AskButton } from "../parts/ask";
@@ -32,7 +31,7 @@ const NO_NODES: ReadonlySet<string> = new Set();
 function sentence(rows: Protected[]): string {
   const exposed = rows.filter((one) => one.isExposed).length;
   const safe = rows.filter((one) => !one.isExposed && one.copies.some((copy) => copy.count)).length;
-  const words = [exposed && `${some(exposed, "system needs", "systems need")} attention.`, safe && `${some(safe, "system has", "systems have")} backups.`];
+  const words = [exposed && `${some(exposed, "system needs", "systems need")} attention.`, safe && `${exposed ? some(safe, "other has", "others have") : some(safe, "system has", "systems have")} backups.`];
   return words.filter(Boolean).join(" ") || "No backups yet.";
 }
 
@@ -62,17 +61,17 @@ export function ProtectionPage() {
         <Waiting rows={8} />
       </Page>
     );
-  const rows = protectedSystems(systems, copies, score);
+  const schedulesOf = backupSchedules(schedules);
+  const rows = protectedSystems(systems, copies, score, (system, own) => failureOf(destinationsOf(system, schedulesOf(system), own, repositories)));
   const chosen = rows.find((one) => one.name === show);
   const conditions = parse(where);
   const words = conditions.flatMap((one) => one.parts ?? []);
   const exposed = rows.filter((one) => one.isExposed);
   const shown = (part === "all" ? rows : exposed).filter((one) => !conditions.length || matches(conditions, one.system ? fieldsOf(one.system, NO_NODES) : { name: one.name }));
-  const schedulesOf = backupSchedules(schedules);
   const lines = otherLines(score);
   const listed = new Set(shown.slice(0, LISTED));
-  const broken = (system: Thing) => repositories.find(({ name, reason }) => reason && schedulesOf(system).some(({ spec }) => spec.backup === name))?.name;
-  const causes = causesOf(shown, score, broken).filter((cause) => cause.rows.some((row) => listed.has(row)));
+  const causes = causesOf(shown, score).filter((cause) => cause.rows.some((row) => listed.has(row)));
+  const others = [...listed].filter((row) => !row.isExposed);
   const line = (row: Protected) => {
     const last = newest(row.copies);
     const [schedule] = row.system ? schedulesOf(row.system) : [];
@@ -80,16 +79,16 @@ export function ProtectionPage() {
       <tr key={row.name} data-shown={row === chosen || undefined} onClick={() => set({ show: row === chosen ? undefined : row.name, of: undefined, restore: undefined })}>
         <td>
           <button type="button" className="row">
-            {row.isExposed ? <Glyph shape="warn" title="needs attention" /> : <Glyph shape={last?.count ? "runs" : "stopped"} title={last?.count ? "has backups" : "no backups"} />}
+            {row.isExposed ? <Glyph shape="warn" title="needs attention" /> : last?.count ? <IconShieldCheck size={14} stroke={2} className="icon ok" role="img" aria-label="has backups" /> : <Glyph shape="stopped" title="no backups" />}
             <b><Marked text={row.name} words={words} /></b>
             {!row.system && <span className="tag">deleted</span>}
           </button>
         </td>
         <td className="optional">{last?.taken && <Days days={last.days} />}</td>
-        <td className={row.isExposed ? "warn" : last?.taken ? "" : "s3"}>{last?.taken ? <Time ms={last.taken} /> : "none"}</td>
+        <td className={last?.taken ? "" : row.isExposed ? "warn" : "s3"}>{last?.taken ? <Time ms={last.taken} /> : "none"}</td>
         <td className="optional spare s2">{last?.taken && last.repository}</td>
         <td className="r optional spare num s2">{last?.taken && size(last.stored)}</td>
-        <td className="r s3" title={schedule && `Schedule ${schedule.name}`}>{schedule ? <Time ms={nextRun(schedule.spec, Date.now())} /> : row.system && "no schedule"}</td>
+        <td className={row.failure ? "r warn" : "r s3"} title={schedule && `Schedule ${schedule.name}, to ${schedule.spec.backup}`}>{schedule && row.failure ? "failing" : schedule ? <Time ms={nextRun(schedule.spec, Date.now())} /> : row.system && "no schedule"}</td>
         <td className="r optional" onClick={(event) => event.stopPropagation()}>
           <span className="row-action">{row.system && <BackUpNow name={row.name} repositories={repositories} />}</span>
         </td>
@@ -146,7 +145,16 @@ export function ProtectionPage() {
                   {cause.rows.filter((row) => listed.has(row)).map(line)}
                 </tbody>
               ))}
-              <tbody>{[...listed].filter((row) => !row.isExposed).map(line)}</tbody>
+              <tbody className={causes.length ? "caused" : undefined}>
+                {causes.length > 0 && others.length > 0 && (
+                  <tr>
+                    <td colSpan={isPhone ? PHONE_COLUMNS : COLUMNS}>
+                      <div className="row cause s2">No problems reported</div>
+                    </td>
+                  </tr>
+                )}
+                {others.map(line)}
+              </tbody>
             </table>
           </div>
           {rows.length > 0 && !shown.length && <p className="nothing">No matches.</p>}

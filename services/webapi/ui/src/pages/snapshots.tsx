@@ -6,6 +6,7 @@ import { useCallback, useEffect, useState } from "react";
 import * as actions from "../actions";
 import { useLink, useOthers, useThings } from "../api/live";
 import { nodeOf, type Thing } from "../api/shapes";
+import { destinationsOf } from "../backups";
 import { free } from "../choices";
 import { AskButton, More } from "../parts/ask";
 import { BackUpNow, useBackups, useCopies, type Backup } from "../parts/backups";
@@ -61,7 +62,8 @@ function RestorePoints({ system, systems, all, chosen, choose }: { system: Thing
   const backedUp = stored.reduce((sum, one) => sum + one.count, 0);
   const clones = (snapshot: string) => clonesOf(system, snapshot, systems);
   const by = (uid: string | undefined) => (uid ? `schedule ${schedules.find((one) => one.uid === uid)?.name ?? "(deleted)"}` : "a user");
-  const [schedule] = backupSchedules(schedules)(system);
+  const destinations = destinationsOf(system, backupSchedules(schedules)(system), own, repositories);
+  const plans = destinations.flatMap(({ schedule, repository }) => (schedule ? `${rhythm(schedule.spec)} to ${repository}, keeps ${retention(String(schedule.spec.keep))}` : []));
   const about = [
     all.length > 0 && `${some(all.length, "snapshot is", "snapshots are")} on ${nodeOf(system)} (${size(all.reduce((sum, one) => sum + one.bytes, 0))}).`,
     backedUp > 0 && `${some(backedUp, "backup is", "backups are")} in ${listed(stored.map((one) => one.repository))}.`,
@@ -110,10 +112,10 @@ function RestorePoints({ system, systems, all, chosen, choose }: { system: Thing
       </section>
       {repositories.length > 0 && (
         <section className="sec">
-          <Head title="Backups" beside={schedule ? `${rhythm(schedule.spec)} to ${schedule.spec.backup}; keeps ${retention(String(schedule.spec.keep))}` : "no schedule"} more={<BackUpNow name={name} repositories={repositories} />} />
-          {own.filter((one) => one.reason).map((one) => (
+          <Head title="Backups" beside={plans.join("; ") || "no schedule"} more={<BackUpNow name={name} repositories={repositories} />} />
+          {destinations.filter((one) => one.failure).map((one) => (
             <p key={one.repository} className="warn small wrapped">
-              {one.repository}: {one.reason}
+              Backups to {one.repository} fail: {one.failure}
             </p>
           ))}
           {error ? <Failed error={error} retry={retry} /> : isPending ? <Waiting rows={3} /> : backups.length > 0 && <BackupTable name={name} backups={backups} by={by} />}

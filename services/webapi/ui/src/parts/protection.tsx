@@ -3,11 +3,13 @@
 import { Link } from "@tanstack/react-router";
 import { useMembers, useOthers } from "../api/live";
 import { nodeOf, type Thing } from "../api/shapes";
-import { newest } from "../backups";
+import { destinationsOf, type Destination } from "../backups";
 import { backupSchedules, often } from "../schedule";
+import { hasVolumes } from "../states";
+import { upper } from "../words";
 import { AskButton } from "./ask";
 import { BackUpNow, useCopies } from "./backups";
-import { Head, Time } from "./bits";
+import { Head, Said, Time } from "./bits";
 import { placing } from "./places";
 import { NewestSnapshots, useSnapshots } from "./snapshots";
 
@@ -16,14 +18,20 @@ export function Protection({ system }: { system: Thing }) {
   const members = useMembers();
   const repositories = useOthers("repository");
   const snapshots = useSnapshots(name);
-  const last = newest(useCopies()?.filter((one) => one.system === name) ?? []);
-  const [schedule] = backupSchedules(useOthers("schedule") ?? [])(system);
-  const plan = schedule ? `${often(schedule.spec.every_s)} to ${schedule.spec.backup}` : "no schedule";
+  const copies = useCopies()?.filter((one) => one.system === name) ?? [];
+  const destinations = destinationsOf(system, backupSchedules(useOthers("schedule") ?? [])(system), copies, repositories ?? []);
+  if (!hasVolumes(system) && spec.type === "container" && !copies.length && !snapshots?.length)
+    return (
+      <section className="sec">
+        <Head title="Protection" />
+        <p className="s2 small">Snapshots and backups contain only disks, and this container has none. To include everything that it writes, add a disk at /.</p>
+      </section>
+    );
   return (
     <section className="sec">
       <Head title="Protection" more={<Link to="/systems/$name/snapshots" params={{ name }}>all restore points</Link>} />
       <dl className="facts safety">
-        {members.length > 1 && (
+        {members.length > 1 && spec.type !== "container" && (
           <>
             <dt>Failover</dt>
             <dd className="row">
@@ -37,8 +45,8 @@ export function Protection({ system }: { system: Thing }) {
             <dt>Backup</dt>
             <dd className="row">
               <span className="grow">
-                {last?.taken ? <Time ms={last.taken} /> : "none yet"}
-                {repositories.length > 0 && <small className={last?.reason ? "small warn wrapped" : "small s3"}>{last?.reason || plan}</small>}
+                {destinations.map((one) => <Stored key={one.repository} {...one} />)}
+                {!destinations.length && <>none yet {repositories.length > 0 && <small className="small s3">no schedule</small>}</>}
               </span>
               {repositories.length ? <BackUpNow name={name} repositories={repositories} look="quiet s" /> : <Link to="/protection" className="btn quiet s">Set up</Link>}
             </dd>
@@ -54,3 +62,12 @@ export function Protection({ system }: { system: Thing }) {
     </section>
   );
 }
+
+/** The newest backup in one repository, with the schedule and the failure of that same repository. */
+const Stored = ({ repository, schedule, copies, failure }: Destination) => (
+  <span className="destination">
+    {copies?.taken ? <Time ms={copies.taken} /> : "none"} in {repository}
+    <small className="small s3">{schedule ? `${often(schedule.spec.every_s)}, schedule ${schedule.name}` : "no schedule"}</small>
+    {failure && <small className="small warn wrapped"><Said text={upper(failure)} /></small>}
+  </span>
+);

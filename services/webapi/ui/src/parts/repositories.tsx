@@ -7,6 +7,7 @@ import { notesOf, tagPatch } from "../tags";
 import { size, some } from "../words";
 import { ask, AskButton, More, YES_NO, type Question } from "./ask";
 import { Head, Said } from "./bits";
+import { Glyph } from "./glyph";
 
 /** What everybody sees of a key who may not read it. */
 const CONCEALED = "***";
@@ -79,13 +80,13 @@ export function Repositories({ repositories }: { repositories: Thing[] }) {
           const frees = stats.flatMap((one) => one.free_bytes ?? []);
           const free = frees.length ? Math.min(...frees) : undefined;
           return (
-            <li key={repository.uid} className="row" style={{ minHeight: 48 }}>
-              <IconArchive size={16} stroke={1.75} className="icon s3" />
+            <li key={repository.uid} className="row roomy">
+              {repository.reason ? <Glyph shape="warn" size={16} title="not usable" /> : <IconArchive size={16} stroke={1.75} className="icon s3" />}
               <span className="grow">
                 <b>{repository.name}</b> <span className="s2">{some(backups, "backup")}{repository.spec.append_only ? ", append-only" : ""}</span>
                 <small className={repository.reason ? "small warn wrapped" : "small s3 wrapped"}>{repository.reason ? <Said text={repository.reason} /> : repository.spec.location}</small>
               </span>
-              {free !== undefined && <span className="s3 small optional">{size(free)} free</span>}
+              {free !== undefined && !repository.reason && <span className="s3 small optional">{size(free)} free</span>}
               <More look="quiet s" questions={[key(repository), ...(typeOf(repository.spec.location)?.login ? [newLogin(repository)] : []), { title: "Delete", about: "Its backups stay, and can be read with its key.", make: () => remove("repository", repository.name), danger: true }]} />
             </li>
           );

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { Score, Thing } from "../api/shapes";
-import { causesOf, copiesOf, daysUntil, exposedOf, protectedSystems, widened } from "../backups";
+import { causesOf, copiesOf, daysUntil, destinationsOf, exposedOf, failureOf, protectedSystems, widened } from "../backups";
 
 const DAY = 86_400_000;
 const NOW = 20_000 * DAY + 5;
@@ -35,12 +35,21 @@ test("systems without a recent backup are grouped by the cause", () => {
   const copies = [["a", "pool is full"], ["b", ""], ["c", "pool is full"]].map(([system, reason]) => copiesOf(thing("backup", `nas/${system}`, {}, { repository: "nas", system, reason }), NOW));
   const line = (rule: string, ...names: string[]) => ({ rule, troubles: names.map((name) => ({ name })) });
   const score = { lines: [line("late", "a", "b", "c"), line("unprotected", "box", "d")] } as unknown as Score;
-  const causes = causesOf(protectedSystems(systems, copies, score), score);
+  const causes = causesOf(protectedSystems(systems, copies, score, (_, own) => own[0]?.reason ?? ""), score);
   expect(causes.map(({ kind, reason, rows }) => `${kind} ${reason}: ${rows.map((row) => row.name)}`)).toEqual(["late pool is full: a,c", "late : b", "unscheduled : d,box"]);
-  expect(causesOf(protectedSystems(systems, copies, score), score, () => "nas")[0]).toMatchObject({ reason: "repository nas is not usable.", rows: { length: 3 } });
 });
 
 test("names are only added to a schedule that lists names", () => {
   expect(widened("web-*,db", ["a", "b"])).toBe("web-*,db,a,b");
   expect([widened("tag=prod", ["a"]), widened("web-* db-*", ["a"]), widened("db", [..."abcdef"])]).toEqual([undefined, undefined, undefined]);
+});
+
+test("a schedule with a broken repository needs attention, although another repository has a backup", () => {
+  const web = thing("system", "web", { disks: { root: {} } });
+  const copies = [copiesOf(thing("backup", "vault/web", {}, { repository: "vault", system: "web", backups: 1, taken_ms: NOW }), NOW)];
+  const repositories = [thing("repository", "vault", {}), { ...thing("repository", "offsite", {}), reason: "it is not mounted" }];
+  const all = destinationsOf(web, [thing("schedule", "often", { backup: "offsite" })], copies, repositories);
+  expect(all.map((one) => [one.repository, one.copies?.taken, one.failure])).toEqual([["offsite", undefined, "repository offsite is not usable."], ["vault", NOW, ""]]);
+  const rows = protectedSystems([web], copies, undefined, () => failureOf(all));
+  expect(causesOf(rows, undefined)).toMatchObject([{ kind: "late", reason: "repository offsite is not usable.", rows: [{ name: "web" }] }]);
 });
