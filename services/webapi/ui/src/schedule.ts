@@ -30,7 +30,19 @@ const NO_NODES: ReadonlySet<string> = new Set();
 /** Returns a function that lists the schedules that back up a system, the next one first. */
 export function backupSchedules(schedules: Thing[], now = Date.now()): (system: Thing) => Thing[] {
   const all = schedules.filter(({ spec }) => spec.backup).sort((a, b) => nextRun(a.spec, now) - nextRun(b.spec, now));
-  // The server compares a bare word with the whole name.
-  const filters = all.map(({ spec }) => parse(spec.systems).map((condition) => ({ ...condition, parts: undefined })));
-  return (system) => all.filter((_, at) => matches(filters[at]!, fieldsOf(system, NO_NODES)));
+  const filters = all.map(({ spec }) => selector(spec.systems));
+  return (system) => all.filter((_, at) => filters[at]!(system));
+}
+
+/** Returns the test for the filter of a schedule. The server compares a bare word with the whole name. */
+export function selector(filter: string): (system: Thing) => boolean {
+  const conditions = parse(filter).map((condition) => ({ ...condition, parts: undefined }));
+  return (system) => matches(conditions, fieldsOf(system, NO_NODES));
+}
+
+/** Names the systems that a schedule gains and loses with another filter. */
+export function selectionChange(systems: Thing[], before: string, after: string): { added: string[]; removed: string[] } {
+  const [was, is] = [selector(before), selector(after)];
+  const names = (test: (system: Thing) => boolean) => systems.filter(test).map((one) => one.name);
+  return { added: names((one) => is(one) && !was(one)), removed: names((one) => was(one) && !is(one)) };
 }

@@ -33,6 +33,8 @@ export interface Question<Name extends string = string> {
   fields?: Record<Name, Field>;
   /** What would be done; a text: what is missing or wrong. */
   make(values: Record<Name, string>): Action | string;
+  /** Shows the effect of the values below the fields. */
+  preview?(values: Record<Name, string>): React.ReactNode;
   danger?: boolean;
   /** Needs no quorum, whatever is typed. */
   isLocal?: boolean;
@@ -100,6 +102,7 @@ export function Form({ question, close, done, isInline }: Props) {
       {fields.filter(([, { only }]) => !only || only(values)).map(([name, field], at) => (
         <Input key={name} field={field} value={values[name]!} set={(value) => set(name, value)} isFirst={!at} />
       ))}
+      {question.preview?.(values)}
       {other && (
         <p className="warn small wrapped">
           Somebody else changed “{theirs?.label}” to: {theirs?.value || "nothing"}.{" "}

@@ -1,13 +1,17 @@
 //! The heading of the systems that lack backups for the same cause, with the button that fixes it.
 
+import { IconPlus } from "@tabler/icons-react";
 import { declare } from "../actions";
+import { useThings } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { widened, type Cause } from "../backups";
-import { rhythm } from "../schedule";
+import { rhythm, selectionChange, selector } from "../schedule";
+import { hasVolumes } from "../states";
 import { remedyOf } from "../troubles";
 import { listed, some } from "../words";
 import { ask, AskButton } from "./ask";
 import { Said } from "./bits";
+import { Effect } from "./effects";
 import { Remedy } from "./score";
 
 export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Thing[] }) {
@@ -32,18 +36,43 @@ export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Thing
   );
 }
 
+/** A longer list of names is no useful filter. */
+const NAMES_MAX = 20;
+
 function AddToSchedule({ names, schedules }: { names: string[]; schedules: Thing[] }) {
+  const systems = useThings("system").things.filter(hasVolumes);
   // The health report names the same schedule.
   const [schedule] = schedules.filter(({ spec }) => spec.backup).sort((a, b) => (a.name < b.name ? -1 : 1));
   if (!schedule) return null;
-  // Backups need space, so the dialog shows what the schedule will select.
-  const listing = widened(schedule.spec.systems, names);
-  const advice = listing ? "" : ` Enter a filter that also selects ${listed(names)}; * selects all systems.`;
+  const before: string = schedule.spec.systems;
+  // A filter cannot say "this condition, or these names".
+  const all = [...systems.filter(selector(before)).map((one) => one.name), ...names];
+  const isExtended = (filter: string) => !/[ =<>]/.test(filter) && filter.startsWith(`${before},`);
   const question = ask({
     title: `Add to ${schedule.name}`,
-    about: `Schedule ${schedule.name} backs up ${schedule.spec.systems} to ${schedule.spec.backup}, ${rhythm(schedule.spec)}. More systems need more space there.${advice}`,
-    fields: { systems: { label: "Systems", value: listing ?? "*" } },
-    make: ({ systems }) => (systems ? declare("schedule", undefined, { systems }, schedule) : "Enter systems; * selects all."),
+    about: <>The schedule {schedule.name} runs {rhythm(schedule.spec)} and stores its backups in {schedule.spec.backup}. Its filter is <code className="mono">{before}</code>.</>,
+    fields: { filter: { label: "New filter", value: widened(before, names) ?? (all.length > NAMES_MAX ? "*" : all.join(",")) } },
+    preview: ({ filter }) => {
+      if (!filter.trim() || filter === before) return null;
+      const { added, removed } = selectionChange(systems, before, filter);
+      const missing = names.filter((name) => !added.includes(name));
+      return (
+        <ul className="effects">
+          {added.length > 0 && <Effect icon={IconPlus} title={`Adds ${listed(added, NAMES_MAX)}`} />}
+          {removed.length > 0 && <Effect title={`Stops backing up ${listed(removed, NAMES_MAX)}`} />}
+          {missing.length > 0 && <Effect title={`Does not add ${listed(missing, NAMES_MAX)}`} />}
+          {!isExtended(filter) && (
+            <Effect title={<>Replaces the filter <code className="mono">{before}</code></>}>
+              {filter === "*" ? "All systems are backed up, including future ones." : "Future systems that match only the old filter are not backed up. To keep it, create a second schedule instead."}
+            </Effect>
+          )}
+        </ul>
+      );
+    },
+    make: ({ filter }) => {
+      const made = filter.trim() ? declare("schedule", undefined, { systems: filter }, schedule) : "Enter systems; * selects all.";
+      return typeof made === "string" ? made : { ...made, label: isExtended(filter) ? "Add systems" : "Replace filter" };
+    },
   });
   return <AskButton question={question} look="s" />;
 }

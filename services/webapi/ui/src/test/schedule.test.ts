@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { toThing } from "../api/shapes";
 import { axisOf } from "../moments";
-import { backupSchedules, nextRun, often, retention } from "../schedule";
+import { backupSchedules, nextRun, often, retention, selectionChange } from "../schedule";
 
 const at = (time: string) => Date.parse(`2026-12-${time}:00Z`);
 
@@ -26,4 +26,10 @@ test("snapshots that follow each other closely keep their distance on the axis",
   const x = axisOf([0, 1, 2, 1_000_000], 100, 900, 100);
   expect([x(-5), x(0), Math.round(x(1_000_000)), x(2_000_000)]).toEqual([100, 100, 900, 900]);
   expect(Math.min(x(1) - x(0), x(2) - x(1))).toBeGreaterThanOrEqual(100);
+});
+
+test("a new filter names the systems that it adds and removes", () => {
+  const systems = [toThing({ name: "shop", spec: { notes: { tags: { prod: "" } } } }), toThing({ name: "lab", spec: {} })];
+  expect(selectionChange(systems, "tag=prod", "lab")).toEqual({ added: ["lab"], removed: ["shop"] });
+  expect(selectionChange(systems, "tag=prod", "*")).toEqual({ added: ["lab"], removed: [] });
 });
