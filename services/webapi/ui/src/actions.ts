@@ -19,6 +19,8 @@ export interface Action {
   isJob?: boolean;
   /** The request that follows as soon as this one is done. */
   then?: Action;
+  /** It waits until this node has created the disks of this system. */
+  after?: { system: string; node: string };
   /** What it interrupts or destroys. Buttons, menus, bulk actions and the search ask for confirmation if it is given. */
   ask?: Consequence;
 }
@@ -126,6 +128,14 @@ export const restore = (repository: string, system: string, { at, disk, as, isRu
     "acpctl --yes backup restore", word(`${repository}/${system}`), ...switchesOf({ at, disk, as, restart: isRunning || undefined }),
   ]);
 export const deleteBackup = (repository: string, system: string, at: string): Action => act("deleteBackup", "Delete", { repository, system, at });
+
+export const syncReplica = (target: string, system: string): Action => act("syncReplica", "Sync now", { target, system });
+/** `isOrphan`: the system was deleted, so the node with the replica executes it. */
+export const deleteReplica = (target: string, system: string, isOrphan: boolean): Action => act("deleteReplica", "Delete", { target, system }, isOrphan ? target : undefined);
+/** Assigns a system to the node with its replica, and starts it there. */
+export const promote = (target: string, system: string, restorePoint?: string): Action => ({
+  ...act("promoteReplica", "Promote and start", { target, system, restore_point: restorePoint }), command: `acpctl --yes replica promote ${word(`${target}/${system}`)}`, then: { ...start(system), after: { system, node: target } },
+});
 
 /** Gives an object another name, also where others name it. */
 export const rename = (kind: "system" | "network" | "firewall", name: string, to: string): Action => ({

@@ -10,13 +10,19 @@ export const DAYS = 30;
 /** Problems that leave a system without a recent backup. */
 const EXPOSED = ["late", "unprotected"];
 /** Problems with backups. */
-const RULES = [...EXPOSED, "damaged", "key"];
+const RULES = [...EXPOSED, "damaged", "key", "replica"];
 
 export const backupLines = (score: Score | undefined): Score["lines"] => (score?.lines ?? []).filter((line) => RULES.includes(line.rule));
 /** Problems with backups that are not listed with the systems. */
 export const otherLines = (score: Score | undefined): Score["lines"] => backupLines(score).filter((line) => !EXPOSED.includes(line.rule));
-/** Number of systems without a recent backup. */
-export const exposedOf = (score: Score | undefined): number => backupLines(score).filter((line) => EXPOSED.includes(line.rule)).reduce((sum, line) => sum + line.count, 0);
+/** The systems that a rule names. */
+export const namedBy = (score: Score | undefined, rule: string): string[] => backupLines(score).filter((line) => line.rule === rule).flatMap((line) => line.troubles.map((one) => one.name));
+/** Number of systems without a recent backup or replica, according to the health report. */
+export function exposedOf(score: Score | undefined): number {
+  const lines = backupLines(score).filter((line) => [...EXPOSED, "replica"].includes(line.rule));
+  const names = lines.flatMap((line) => line.troubles.map((one) => one.name));
+  return lines.reduce((sum, line) => sum + line.count, 0) - (names.length - new Set(names).size);
+}
 
 /** The backups of a system in a repository. */
 export interface Copies {
@@ -82,10 +88,10 @@ export function destinationsOf(system: Thing, schedules: Thing[], copies: Copies
 /** The first failure that affects a schedule or stored backups. A single attempt by hand does not count. */
 export const failureOf = (all: Destination[]): string => all.find((one) => one.failure && (one.schedule || one.copies?.count))?.failure ?? "";
 
-/** All systems with disks or backups, those that need attention first. The health report names a failing schedule only after two intervals, so `failing` tells it earlier. */
-export function protectedSystems(systems: Thing[], copies: Copies[], score: Score | undefined, failing: (system: Thing, copies: Copies[]) => string = () => ""): Protected[] {
+/** All systems with disks or backups, those that need attention first. The health report names a failing schedule only after two intervals, so `failing` tells it earlier, and `unreplicated` names the systems whose last transfer to a replica failed. */
+export function protectedSystems(systems: Thing[], copies: Copies[], score: Score | undefined, failing: (system: Thing, copies: Copies[]) => string = () => "", unreplicated: string[] = []): Protected[] {
   const lines = backupLines(score).filter((line) => EXPOSED.includes(line.rule));
-  const exposed = new Set(lines.flatMap((line) => line.troubles.map((trouble) => trouble.name)));
+  const exposed = new Set(lines.flatMap((line) => line.troubles.map((trouble) => trouble.name)).concat(namedBy(score, "replica"), unreplicated));
   const known = new Set(systems.map((system) => system.name));
   const of = new Map<string, Copies[]>();
   for (const one of copies) of.set(one.system, [...(of.get(one.system) ?? []), one]);
@@ -108,7 +114,7 @@ export interface Cause {
   troubles: Trouble[];
 }
 /** The most urgent first. */
-const KINDS = ["late", "unscheduled"] as const;
+const KINDS = ["late", "unscheduled", "replica"] as const;
 
 export function causesOf(rows: Protected[], score: Score | undefined): Cause[] {
   const lines = backupLines(score).filter((line) => EXPOSED.includes(line.rule));
@@ -116,7 +122,7 @@ export function causesOf(rows: Protected[], score: Score | undefined): Cause[] {
   const causes = new Map<string, Cause>();
   for (const row of rows.filter((one) => one.isExposed)) {
     const { rule, trouble } = found.get(row.name) ?? {};
-    const kind = row.failure || rule === "late" ? "late" : "unscheduled";
+    const kind = row.failure || rule === "late" ? "late" : rule ? "unscheduled" : "replica";
     const reason = row.failure;
     const cause = causes.get(kind + reason) ?? { kind, reason, rows: [], troubles: [] };
     cause.rows.push(row);

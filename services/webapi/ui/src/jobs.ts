@@ -8,6 +8,7 @@ export const jobTitle = (job: Thing): string => {
   const { verb = "", object_name: name } = statusOf(job);
   const [repository, system] = String(name).split("/");
   if (verb === "backup-create" && system) return `Back up ${system} to ${repository}`;
+  if (verb === "replica-sync" && system) return `Replicate ${system} to ${repository}`;
   if (verb === "backup-restore") return `Restore ${system ?? name}`;
   return `${upper(verb.replace(/^system-/, "").split("-").reverse().join(" "))} ${name}`;
 };
@@ -20,6 +21,7 @@ const PAGES: Record<string, (name: string) => string> = {
   image: () => "/storage",
   volume: () => "/storage",
   backup: () => "/protection",
+  replica: () => "/protection",
   repository: () => "/protection",
 };
 /** The page of the object that a job works on. */

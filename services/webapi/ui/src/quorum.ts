@@ -7,6 +7,7 @@ const LOCAL = [
   /^\/v1\/systems\/[^/]+\/(?:start|stop|reset|pause|resume|shutdown|restart|snapshot|revert)$/,
   /^\/v1\/systems\/[^/]+\/snapshots\//,
   /^\/v1\/backups\//,
+  /^\/v1\/replicas\/[^/]+\/[^/]+(?:\/sync)?$/,
   /^\/v1\/nodes\/[^/]+\/(?:volumes|services|jobs|pipelines)(?:\/|$)/,
 ];
 

@@ -3,9 +3,10 @@
 import type { Json, Thing } from "./api/shapes";
 import { matches, parse } from "./filter";
 import { fieldsOf } from "./systems";
+import { listed } from "./words";
 
 const DAY_S = 86_400;
-export const EVERY: Record<string, number> = { "every hour": 3_600, "every 6 hours": 21_600, "every day": DAY_S, "every week": 604_800 };
+export const EVERY: Record<string, number> = { "every minute": 60, "every 5 min": 300, "every 15 min": 900, "every hour": 3_600, "every 6 hours": 21_600, "every day": DAY_S, "every week": 604_800 };
 const UNITS: [seconds: number, name: string][] = [[DAY_S, "days"], [3_600, "hours"], [60, "min"], [1, "s"]];
 
 export function often(seconds: number): string {
@@ -14,6 +15,9 @@ export function often(seconds: number): string {
 }
 /** For a schedule that runs once a day or less often, people look for the time of the day. */
 export const rhythm = ({ every_s: every, at }: Json): string => (every % DAY_S === 0 && at ? `${often(every)} at ${at} UTC` : often(every));
+
+/** Where a schedule stores its copies, in words that follow its systems. */
+export const purpose = ({ backup, replicate }: Json): string => (backup ? `backups in ${backup}` : replicate ? `replicas on ${listed(replicate)}` : "snapshots");
 
 /** `daily=7,weekly=4` in words. */
 export const retention = (keep: string): string => keep.split(",").map((part) => part.split("=").reverse().join(" ")).join(", ");

@@ -2,7 +2,7 @@
 
 /* eslint-disable @typescript-eslint/no-explicit-any */
 export type Json = any;
-export type Kind = "node" | "firewall" | "network" | "pool" | "image" | "system" | "volume" | "service" | "job" | "pipeline" | "source" | "device" | "zone" | "ingress" | "snapshot" | "alarm" | "mute" | "rule" | "schedule" | "share" | "repository" | "backup";
+export type Kind = "node" | "firewall" | "network" | "pool" | "image" | "system" | "volume" | "service" | "job" | "pipeline" | "source" | "device" | "zone" | "ingress" | "snapshot" | "alarm" | "mute" | "rule" | "schedule" | "share" | "repository" | "backup" | "replica";
 
 /** An object on one of its nodes. */
 export interface Place {
@@ -29,7 +29,7 @@ export interface Thing {
   node: string;
   /** Where it is: a network has a place on each of its nodes, a system one, before those that it had on other nodes. */
   places: Place[];
-  /** The measurements of its first place. */
+  /** The measurements of its first place. Those of a replica come from the node of its system. */
   stats: Json;
 }
 
@@ -57,9 +57,11 @@ export function toThing(raw: Json, now = Date.now()): Thing {
     reason: worst?.reason ?? "",
     node: raw.spec?.node ?? places[0]?.node ?? "",
     places,
-    stats: places[0]?.stats ?? {},
+    stats: (raw.kind === "replica" ? newestStats(raw.slots ?? []) : places[0]?.stats) ?? {},
   };
 }
+
+const newestStats = (slots: Json[]): Json => slots.filter(({ facet }) => facet === "stats").sort((a, b) => a.age_ms - b.age_ms)[0]?.data;
 
 export const nodeOf = (thing: Thing): string => thing.node;
 export const statusOf = (thing: Thing): Json => thing.places[0]?.status ?? {};

@@ -5,7 +5,8 @@ import { IconFilter, IconShieldCheck } from "@tabler/icons-react";
 import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useState } from "react";
 import { useIsPhone, useOthers, useThings } from "../api/live";
-import { causesOf, DAYS, destinationsOf, failureOf, newest, otherLines, protectedSystems, type Protected } from "../backups";
+import type { Thing } from "../api/shapes";
+import { causesOf, DAYS, destinationsOf, failureOf, namedBy, newest, otherLines, protectedSystems, type Copies, type Protected } from "../backups";
 import { matches, parse } from "../filter";
 import { BackUpNow, Days, useCopies } from "../parts/backups";
 import { AskButton } from "../parts/ask";
@@ -13,10 +14,12 @@ import { Marked, Time, Waiting } from "../parts/bits";
 import { CauseHead } from "../parts/causes";
 import { Glyph } from "../parts/glyph";
 import { Page } from "../parts/page";
+import { ReplicaAge, Replicas, useReplicas } from "../parts/replicas";
 import { newRepository, Repositories } from "../parts/repositories";
 import { RestorePanel } from "../parts/restore";
 import { Schedules } from "../parts/schedules";
 import { Bill, useScore } from "../parts/score";
+import { replicasOf } from "../replicas";
 import type { Search } from "../router";
 import { backupSchedules, nextRun } from "../schedule";
 import { fieldsOf } from "../systems";
@@ -46,6 +49,7 @@ export function ProtectionPage() {
   const { things: systems, ready } = useThings("system");
   const repositories = useOthers("repository");
   const copies = useCopies();
+  const replicas = useReplicas();
   const score = useScore();
   const schedules = useOthers("schedule") ?? [];
   const isPhone = useIsPhone();
@@ -62,7 +66,10 @@ export function ProtectionPage() {
       </Page>
     );
   const schedulesOf = backupSchedules(schedules);
-  const rows = protectedSystems(systems, copies, score, (system, own) => failureOf(destinationsOf(system, schedulesOf(system), own, repositories)));
+  const failing = (system: Thing, own: Copies[]) => failureOf(destinationsOf(system, schedulesOf(system), own, repositories));
+  const rows = protectedSystems(systems, copies, score, failing, replicas.filter((one) => one.error).map((one) => one.system));
+  const late = namedBy(score, "replica");
+  const columns = isPhone ? PHONE_COLUMNS : COLUMNS + Number(replicas.length > 0);
   const chosen = rows.find((one) => one.name === show);
   const conditions = parse(where);
   const words = conditions.flatMap((one) => one.parts ?? []);
@@ -74,6 +81,7 @@ export function ProtectionPage() {
   const others = [...listed].filter((row) => !row.isExposed);
   const line = (row: Protected) => {
     const last = newest(row.copies);
+    const own = row.system ? replicasOf(replicas, row.system) : [];
     const [schedule] = row.system ? schedulesOf(row.system) : [];
     return (
       <tr key={row.name} data-shown={row === chosen || undefined} onClick={() => set({ show: row === chosen ? undefined : row.name, of: undefined, restore: undefined })}>
@@ -88,6 +96,7 @@ export function ProtectionPage() {
         <td className={last?.taken ? "" : row.isExposed ? "warn" : "s3"}>{last?.taken ? <Time ms={last.taken} /> : "none"}</td>
         <td className="optional spare s2">{last?.taken && last.repository}</td>
         <td className="r optional spare num s2">{last?.taken && size(last.stored)}</td>
+        {replicas.length > 0 && <td className={own.some((one) => one.error) || late.includes(row.name) ? "optional warn" : "optional s2"}>{own[0] && <ReplicaAge replica={own[0]} />}</td>}
         <td className={row.failure ? "r warn" : "r s3"} title={schedule && `Schedule ${schedule.name}, to ${schedule.spec.backup}`}>{schedule && row.failure ? "failing" : schedule ? <Time ms={nextRun(schedule.spec, Date.now())} /> : row.system && "no schedule"}</td>
         <td className="r optional" onClick={(event) => event.stopPropagation()}>
           <span className="row-action">{row.system && <BackUpNow name={row.name} repositories={repositories} />}</span>
@@ -98,6 +107,7 @@ export function ProtectionPage() {
   return (
     <Page title="Protection" isNow panel={chosen && <RestorePanel row={chosen} repository={of} id={restore} choose={(of, restore) => set({ of, restore })} repositories={repositories} close={close} key={chosen.name} />}>
       <h1 className="say">{sentence(rows)}</h1>
+      {!repositories.length && lines.length > 0 && <div className="unscored"><Bill lines={lines} /></div>}
       {!repositories.length ? (
         <div className="nothing">
           <p>Backups are stored in a repository: a directory outside of the pools, for example on a mounted share.</p>
@@ -131,6 +141,7 @@ export function ProtectionPage() {
                   <th>Last backup</th>
                   <th className="optional spare">Repository</th>
                   <th className="r optional spare">Added</th>
+                  {replicas.length > 0 && <th className="optional">Replica</th>}
                   <th className="r">Next</th>
                   <td className="optional" />
                 </tr>
@@ -138,7 +149,7 @@ export function ProtectionPage() {
               {causes.map((cause) => (
                 <tbody key={cause.kind + cause.reason} className="caused">
                   <tr>
-                    <td colSpan={isPhone ? PHONE_COLUMNS : COLUMNS}>
+                    <td colSpan={columns}>
                       <CauseHead cause={cause} schedules={schedules} />
                     </td>
                   </tr>
@@ -148,7 +159,7 @@ export function ProtectionPage() {
               <tbody className={causes.length ? "caused" : undefined}>
                 {causes.length > 0 && others.length > 0 && (
                   <tr>
-                    <td colSpan={isPhone ? PHONE_COLUMNS : COLUMNS}>
+                    <td colSpan={columns}>
                       <div className="row cause s2">No problems reported</div>
                     </td>
                   </tr>
@@ -162,6 +173,7 @@ export function ProtectionPage() {
           {!rows.length && <p className="s2">No systems with disks yet.</p>}
         </>
       )}
+      <Replicas replicas={replicas} systems={systems} />
       <div className="columns even">
         <div>
           <Schedules repositories={repositories} />

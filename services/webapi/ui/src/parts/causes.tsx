@@ -24,6 +24,8 @@ export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Thing
           <span className="grow">{some(count, "system is", "systems are")} not in any backup schedule.</span>
           <AddToSchedule names={names} schedules={schedules} />
         </>
+      ) : cause.kind === "replica" ? (
+        <span className="grow">{some(count, "system has", "systems have")} a replica that is late or failing.</span>
       ) : (
         <>
           <span className="grow">

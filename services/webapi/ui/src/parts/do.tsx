@@ -8,7 +8,7 @@ import { useAt } from "../at";
 import { link, type Answer } from "../api/link";
 import { useLink, useNoQuorum } from "../api/live";
 import { inWords, type Problem } from "../api/problem";
-import type { Json } from "../api/shapes";
+import { placeOn, toThing, type Json } from "../api/shapes";
 import { needsQuorum, NO_QUORUM } from "../quorum";
 import { noteAction } from "../script";
 import { Cmd } from "./cmd";
@@ -88,8 +88,20 @@ export const followed = (href: string, tell: (job: Json) => void): Promise<void>
     }, () => {});
   });
 
+/** Time limit for creating disks, as in `acpctl replica promote`, and the pause between two checks. */
+const [DISKS_MS, CHECK_MS] = [120_000, 500];
+/** Waits until a node has applied the newest spec of a system. After the time limit, the next request reports what is wrong. */
+async function settled({ system, node }: NonNullable<Action["after"]>): Promise<void> {
+  for (const until = Date.now() + DISKS_MS; Date.now() < until; await new Promise((done) => setTimeout(done, CHECK_MS))) {
+    const found = await link.get<Json>(`/v1/objects/system/${encodeURIComponent(system)}?here=false`).then(toThing, () => undefined);
+    const place = found?.node === node ? placeOn(found, node) : undefined;
+    if (place && place.status.observed >= found!.version && (place.state !== "creating" || place.reason)) return;
+  }
+}
+
 /** Executes an action and what follows it, each until its job has ended. */
 export async function perform(action: Action, tell: (job: Json) => void = () => {}, isNoted = true): Promise<Answer<Json>> {
+  if (action.after) await settled(action.after);
   const path = action.isJob ? `${action.path}${action.path.includes("?") ? "&" : "?"}wait=false` : action.path;
   const answer = await link.act<Json>(action.method, path, action.body);
   if (answer.body?.job) await followed(answer.body.href, tell);

@@ -1,9 +1,11 @@
-//! The protection of a system on its page: failover, backups and snapshots.
+//! The protection of a system on its page: failover, replicas, backups and snapshots.
 
 import { Link } from "@tanstack/react-router";
+import { Fragment } from "react";
 import { useMembers, useOthers } from "../api/live";
 import { nodeOf, type Thing } from "../api/shapes";
 import { destinationsOf, type Destination } from "../backups";
+import { replicasOf } from "../replicas";
 import { backupSchedules, often } from "../schedule";
 import { hasVolumes } from "../states";
 import { upper } from "../words";
@@ -11,6 +13,7 @@ import { AskButton } from "./ask";
 import { BackUpNow, useCopies } from "./backups";
 import { Head, Said, Time } from "./bits";
 import { placing } from "./places";
+import { ReplicaActions, ReplicaAge, ReplicaProblem, useReplicas } from "./replicas";
 import { NewestSnapshots, useSnapshots } from "./snapshots";
 
 export function Protection({ system }: { system: Thing }) {
@@ -18,6 +21,7 @@ export function Protection({ system }: { system: Thing }) {
   const members = useMembers();
   const repositories = useOthers("repository");
   const snapshots = useSnapshots(name);
+  const replicas = replicasOf(useReplicas(), system);
   const copies = useCopies()?.filter((one) => one.system === name) ?? [];
   const destinations = destinationsOf(system, backupSchedules(useOthers("schedule") ?? [])(system), copies, repositories ?? []);
   if (!hasVolumes(system) && spec.type === "container" && !copies.length && !snapshots?.length)
@@ -35,11 +39,23 @@ export function Protection({ system }: { system: Thing }) {
           <>
             <dt>Failover</dt>
             <dd className="row">
-              <span className="grow">{spec.floating ? "restarts on another node" : `none, waits for ${nodeOf(system)}`}</span>
+              <span className="grow">{spec.floating ? "restarts on another node" : replicas.some((one) => one.taken) ? "manual, from a replica" : `none, waits for ${nodeOf(system)}`}</span>
               <AskButton question={placing(system)} look="quiet s" />
             </dd>
           </>
         )}
+        {replicas.map((replica) => (
+          <Fragment key={replica.name}>
+            <dt>Replica</dt>
+            <dd className="row">
+              <span className="grow">
+                <ReplicaAge replica={replica} />
+                <ReplicaProblem replica={replica} />
+              </span>
+              <ReplicaActions replica={replica} system={system} look="quiet s" />
+            </dd>
+          </Fragment>
+        ))}
         {repositories && (
           <>
             <dt>Backup</dt>

@@ -140,10 +140,11 @@ export function Notes({ of, own }: NotesProps) {
 }
 
 /** What a key needs for a path. */
-const scopeOf = (path: string): Scope => (path.includes("/undo") ? "write" : /^\/v1\/(systems|backups)\//.test(path) ? "operate" : "admin");
+const scopeOf = (path: string): Scope => (path.includes("/undo") || path.startsWith("/v1/replicas/") ? "write" : /^\/v1\/(systems|backups)\//.test(path) ? "operate" : "admin");
 const VERBS: [RegExp, (found: string[]) => string][] = [
   [/ event undo /, () => "Undo"],
   [/ service (\w+) (\S+)$/, ([, verb, unit]) => `${upper(verb!)} ${unit}`],
+  [/ replica sync /, () => "Sync now"],
   [/ backup create /, () => "Back up now"],
   [/ (?:system|node|pool|network) (\w+) /, ([, verb]) => upper(verb!)],
 ];

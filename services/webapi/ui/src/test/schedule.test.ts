@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { toThing } from "../api/shapes";
 import { axisOf } from "../moments";
-import { backupSchedules, nextRun, often, retention, selectionChange } from "../schedule";
+import { backupSchedules, nextRun, often, purpose, retention, selectionChange } from "../schedule";
 
 const at = (time: string) => Date.parse(`2026-12-${time}:00Z`);
 
@@ -32,4 +32,8 @@ test("a new filter names the systems that it adds and removes", () => {
   const systems = [toThing({ name: "shop", spec: { notes: { tags: { prod: "" } } } }), toThing({ name: "lab", spec: {} })];
   expect(selectionChange(systems, "tag=prod", "lab")).toEqual({ added: ["lab"], removed: ["shop"] });
   expect(selectionChange(systems, "tag=prod", "*")).toEqual({ added: ["lab"], removed: [] });
+});
+
+test("a schedule for replicas is not described as one for snapshots", () => {
+  expect([{ replicate: ["n2", "n3"] }, { backup: "nas" }, {}].map(purpose)).toEqual(["replicas on n2 and n3", "backups in nas", "snapshots"]);
 });

@@ -1,0 +1,97 @@
+//! Replicas: their age, the last error, and the buttons to sync, delete and promote them.
+
+import { IconCopy, IconPlayerPlay, IconRefresh } from "@tabler/icons-react";
+import * as actions from "../actions";
+import { useLink, useMembers, useOthers } from "../api/live";
+import { nodeOf, type Thing } from "../api/shapes";
+import { canPromote, isReplicaOf, type SystemReplica, toReplica } from "../replicas";
+import { silentNodes } from "../states";
+import { count, moment, size, span, upper } from "../words";
+import { ask, AskButton, More, YES_NO, type Question } from "./ask";
+import { Age, Head, Said, SystemLink } from "./bits";
+import { Do } from "./do";
+import { Effect } from "./effects";
+import { Glyph } from "./glyph";
+
+export const useReplicas = (): SystemReplica[] => useOthers("replica")?.map(toReplica) ?? [];
+
+function promotion({ node, taken = 0, restorePoint }: SystemReplica, system: Thing): Question {
+  const [{ name }, home] = [system, nodeOf(system)];
+  return ask({
+    title: "Promote replica",
+    danger: true,
+    about: (
+      <ul className="effects">
+        <Effect icon={IconPlayerPlay} title={`${name} starts on ${node}`}>from its replica, which is {span(Date.now() - taken)} old</Effect>
+        <Effect title="Later changes are lost">everything written since {moment(taken)}, and all later snapshots</Effect>
+        <Effect title={`If ${home} is still running, ${name} runs twice`}>ACP cannot tell whether {home} is off, or has only lost its connection</Effect>
+        <Effect icon={IconRefresh} title={`When ${home} returns, it does not start ${name}`}>it keeps the old disks as VOLUME-superseded-TIME</Effect>
+      </ul>
+    ),
+    fields: { off: { label: `I confirm that ${home} is powered off`, choices: YES_NO, value: "no" } },
+    make: ({ off }) => (off === "yes" ? actions.promote(node, name, restorePoint) : `Check that ${home} is powered off, and confirm it.`),
+  });
+}
+
+/** `system`: absent if it was deleted. */
+export function ReplicaActions({ replica, system, look = "s" }: { replica: SystemReplica; system?: Thing; look?: string }) {
+  const silent = silentNodes(useMembers());
+  const mayWrite = actions.may(useLink().identity?.scope, "write");
+  const name = system?.name ?? replica.system;
+  const down = [system && nodeOf(system), replica.node].find((node) => node && silent.has(node));
+  const deletion: Question = {
+    title: "Delete replica",
+    about: `${replica.node} deletes its copy of ${name}, which cannot fail over to it any more. A schedule that includes the system creates the replica again.`,
+    make: () => (down ? `${down} does not respond.` : actions.deleteReplica(replica.node, name, !system)),
+    danger: true,
+  };
+  if (!mayWrite) return null;
+  return (
+    <>
+      {system && canPromote(replica, system, silent) ? (
+        <AskButton question={promotion(replica, system)} look="s pri">Promote</AskButton>
+      ) : (
+        system && <Do action={actions.syncReplica(replica.node, name)} look={look} not={down && `${down} does not respond.`} />
+      )}
+      <More look="quiet s" questions={[deletion]} />
+    </>
+  );
+}
+
+export const ReplicaAge = ({ replica: { node, taken } }: { replica: SystemReplica }) => <>{node}, {taken ? <Age since={taken} after=" old" /> : "not complete yet"}</>;
+
+export const ReplicaProblem = ({ replica: { error, obsolete } }: { replica: SystemReplica }) =>
+  (error || obsolete) && <small className="small warn wrapped"><Said text={error ? `The last transfer failed: ${error}` : upper(obsolete)} /></small>;
+
+/** Replicas that are listed. The page of a system shows all of its own. */
+const LISTED = 20;
+
+/** All replicas: first those that can be promoted, then those with a problem. */
+export function Replicas({ replicas, systems }: { replicas: SystemReplica[]; systems: Thing[] }) {
+  const silent = silentNodes(useMembers());
+  if (!replicas.length) return null;
+  const rows = replicas.map((replica) => {
+    const system = systems.find((one) => isReplicaOf(replica, one));
+    return { replica, system, rank: system && canPromote(replica, system, silent) ? 2 : Number(!!(replica.error || replica.obsolete)) };
+  });
+  return (
+    <section className="sec">
+      <Head title="Replicas" beside="recent copies on other nodes" />
+      <ul className="lines replicas">
+        {rows.sort((a, b) => b.rank - a.rank).slice(0, LISTED).map(({ replica, system, rank }) => (
+          <li key={replica.name + replica.systemUid} className="row roomy">
+            {rank ? <Glyph shape="warn" size={16} title="needs attention" /> : <IconCopy size={16} stroke={1.75} className="icon s3" />}
+            <span className="grow">
+              {system ? <SystemLink name={system.name} /> : <b>{replica.system}</b>} <span className="s2">on <ReplicaAge replica={replica} /></span>
+              {system && silent.has(nodeOf(system)) && <small className="small warn">Its node {nodeOf(system)} does not respond.</small>}
+              <ReplicaProblem replica={replica} />
+            </span>
+            <span className="s3 small num optional">{size(replica.bytes)}</span>
+            <ReplicaActions replica={replica} system={system} />
+          </li>
+        ))}
+      </ul>
+      {rows.length > LISTED && <p className="s3 small">and {count(rows.length - LISTED)} more, on the pages of their systems</p>}
+    </section>
+  );
+}
