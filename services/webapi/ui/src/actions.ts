@@ -122,10 +122,12 @@ export interface Restoring {
   disk?: string;
   /** The guest is powered off first, and started when its disks are restored. */
   isRunning: boolean;
+  /** Starts the system. A new virtual machine runs while its data is fetched. */
+  start?: boolean;
 }
-export const restore = (repository: string, system: string, { at, disk, as, isRunning }: Restoring): Action =>
-  withCommand(act("restoreBackup", isRunning ? "Stop, restore and start" : "Restore", { repository, system, at, disk, as, restart: isRunning || undefined }), [
-    "acpctl --yes backup restore", word(`${repository}/${system}`), ...switchesOf({ at, disk, as, restart: isRunning || undefined }),
+export const restore = (repository: string, system: string, { at, disk, as, isRunning, start }: Restoring): Action =>
+  withCommand(act("restoreBackup", isRunning ? "Stop, restore and start" : start ? "Restore and start" : "Restore", { repository, system, at, disk, as, restart: isRunning || undefined, start: start || undefined }), [
+    "acpctl --yes backup restore", word(`${repository}/${system}`), ...switchesOf({ at, disk, as, restart: isRunning || undefined, start: start || undefined }),
   ]);
 export const deleteBackup = (repository: string, system: string, at: string): Action => act("deleteBackup", "Delete", { repository, system, at });
 

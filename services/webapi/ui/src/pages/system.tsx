@@ -20,11 +20,12 @@ import { LoadHistory } from "../parts/load";
 import { WhyHere } from "../parts/places";
 import { Ports, Program, Restarts } from "../parts/program";
 import { Protection } from "../parts/protection";
+import { Restoring } from "../parts/restoring";
 import { Notes, useScore } from "../parts/score";
 import { Asked, SystemActions } from "../parts/systempanel";
 import { Tags } from "../parts/tags";
 import type { Search } from "../router";
-import { hasVolumes, silentNodes, systemLook } from "../states";
+import { hasVolumes, isRestoring, silentNodes, systemLook } from "../states";
 import { listed, upper } from "../words";
 
 export function SystemPage() {
@@ -125,6 +126,7 @@ function System({ system }: { system: Thing }) {
         </ul>
       )}
       {at === undefined && <Notes of={(_, trouble) => trouble.uid === system.uid} own />}
+      {at === undefined && isRestoring(system) && <Restoring system={system} />}
       {at === undefined && (move ? <Moving job={move} system={system} key={move.uid} /> : <Moved system={system} />)}
       <div className={at === undefined ? "columns system" : "columns even"}>
         {at === undefined && (

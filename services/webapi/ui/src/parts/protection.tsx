@@ -7,7 +7,7 @@ import { nodeOf, type Thing } from "../api/shapes";
 import { destinationsOf, type Destination } from "../backups";
 import { replicasOf } from "../replicas";
 import { backupSchedules, often } from "../schedule";
-import { hasVolumes } from "../states";
+import { hasVolumes, isRestoring } from "../states";
 import { upper } from "../words";
 import { AskButton } from "./ask";
 import { BackUpNow, useCopies } from "./backups";
@@ -64,7 +64,7 @@ export function Protection({ system }: { system: Thing }) {
                 {destinations.map((one) => <Stored key={one.repository} {...one} />)}
                 {!destinations.length && <>none yet {repositories.length > 0 && <small className="small s3">no schedule</small>}</>}
               </span>
-              {repositories.length ? <BackUpNow name={name} repositories={repositories} look="quiet s" /> : <Link to="/protection" className="btn quiet s">Set up</Link>}
+              {repositories.length ? !isRestoring(system) && <BackUpNow name={name} repositories={repositories} look="quiet s" /> : <Link to="/protection" className="btn quiet s">Set up</Link>}
             </dd>
           </>
         )}

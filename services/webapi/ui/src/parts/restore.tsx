@@ -1,18 +1,18 @@
 //! The panel of a system's backups: choose one, see what a restore would do, and do it. Nothing happens before the button is pressed.
 
 import { NativeSelect, SegmentedControl, TextInput } from "@mantine/core";
-import { IconChevronLeft, IconChevronRight, IconCloudDownload, IconCopy, IconRestore, IconWorld } from "@tabler/icons-react";
+import { IconChevronLeft, IconChevronRight, IconCloudDownload, IconCopy, IconPlayerPlay, IconRestore, IconWorld } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import { useEffect, useState } from "react";
 import * as actions from "../actions";
-import { useLink } from "../api/live";
+import { useLink, useThings } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { DAYS, newest, timeOf, type Copies, type Protected } from "../backups";
 import { word } from "../spec";
 import { isOff } from "../states";
 import { moment, size, span } from "../words";
 import { AskButton } from "./ask";
-import { Failed, Waiting } from "./bits";
+import { Failed, SystemLink, Tick, Waiting } from "./bits";
 import { BackUpNow, Days, useBackups, type Backup } from "./backups";
 import { Cmd } from "./cmd";
 import { Command, Do, isInDialog, isTyping } from "./do";
@@ -114,11 +114,17 @@ function Plan({ system, repository, backup, isNewest }: { system: Thing; reposit
   const [only, setDisk] = useState("");
   const [target, setTarget] = useState("itself");
   const [copy, setCopy] = useState(`${name}-restored`);
+  const [isStarted, setStarted] = useState(false);
   const isNew = target === "new";
   const taken = backup.state.taken_ms;
   const disks = Object.keys(backup.disks).filter((disk) => system.spec.disks?.[disk]);
   const disk = !isNew && disks.includes(only) ? only : undefined;
-  const action = actions.restore(repository, name, { at: isNewest ? undefined : timeOf(taken), disk, as: isNew ? copy : undefined, isRunning: !isNew && !isOff(system) });
+  const isRunning = !isNew && !isOff(system);
+  const start = isStarted && !isRunning;
+  // Other systems are restored first, and then started.
+  const isInstant = isNew && system.spec.type !== "container" && !system.spec.floating;
+  const isCreated = useThings("system").things.some((one) => one.name === copy);
+  const action = actions.restore(repository, name, { at: isNewest ? undefined : timeOf(taken), disk, as: isNew ? copy : undefined, isRunning, start });
   return (
     <>
       <h3 className="label restore-label">Restore to</h3>
@@ -127,11 +133,17 @@ function Plan({ system, repository, backup, isNewest }: { system: Thing; reposit
       {!isNew && disks.length > 1 && (
         <NativeSelect label="Disks" value={disk ?? ""} onChange={(event) => setDisk(event.target.value)} data={[{ value: "", label: `All: ${disks.join(", ")}` }, ...disks.map((one) => ({ value: one, label: `Only ${one}, ${size(backup.disks[one])}` }))]} />
       )}
+      {!isRunning && (
+        <label className="row restore-start">
+          <Tick checked={isStarted} change={() => setStarted(!isStarted)} /> {isInstant ? "Start at once" : "Start afterwards"}
+        </label>
+      )}
       <section className="sec">
         {isNew ? (
           <ul className="effects">
             <Effect icon={IconCopy} title={`${name} is not affected`}>the new system gets all disks of the backup</Effect>
             <Effect icon={IconWorld} title="It gets its own addresses" />
+            {start && isInstant && <Effect icon={IconPlayerPlay} title="It runs within seconds">it reads from {repository} until its disks are fetched, and cannot be migrated, backed up or snapshotted meanwhile</Effect>}
           </ul>
         ) : (
           <RollbackEffects system={system} taken={taken}>
@@ -140,9 +152,10 @@ function Plan({ system, repository, backup, isNewest }: { system: Thing; reposit
         )}
       </section>
       <div className="panel-foot stack">
+        {isNew && isCreated && copy !== name && <p className="s2">System <SystemLink name={copy} /> exists. Select its name to open it.</p>}
         <Cmd text={action.command} />
         <div className="row top-aligned wrap">
-          <Do key={target} action={action} look="pri" not={isNew && (!copy || copy === name) ? "Enter another name." : undefined} />
+          <Do key={target} action={action} look="pri" not={isNew && (!copy || isCreated) ? "Enter another name." : undefined} />
           <Deletion name={name} repository={repository} taken={taken} />
         </div>
       </div>

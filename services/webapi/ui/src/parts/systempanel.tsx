@@ -9,7 +9,7 @@ import { useAt } from "../at";
 import { shortened } from "../log";
 import { memoryChart, memoryShare } from "../memory";
 import { NO_QUORUM } from "../quorum";
-import { isOff, systemLook } from "../states";
+import { isOff, isRestoring, systemLook } from "../states";
 import { listed, plain, size, some, span, upper } from "../words";
 import { ask, More, type Question } from "./ask";
 import { Head, Meter, NodeLink, Said } from "./bits";
@@ -74,7 +74,8 @@ export function SystemActions({ system, silent, isMended, hasSnapshot }: { syste
   const isMoving = !!useMove(system);
   const isLost = useNoQuorum();
   const obstacle = useObstacle();
-  const immovable = quiet ?? obstacle(actions.moveTo(name, ""));
+  const restoring = isRestoring(system) ? "The system is being restored." : undefined;
+  const immovable = quiet ?? restoring ?? obstacle(actions.moveTo(name, ""));
   return (
     <>
       {isOff(system) && !isAtWork && <Do action={actions.start(name)} icon={IconPlayerPlay} look={isMended ? "" : "pri"} not={quiet ?? (isLost && system.spec.floating ? NO_QUORUM : undefined)} />}
@@ -91,7 +92,7 @@ export function SystemActions({ system, silent, isMended, hasSnapshot }: { syste
             <IconArrowRight size={15} stroke={1.75} className="icon optional" /> Move
           </Link>
         ))}
-      {hasSnapshot && <TakeSnapshot system={system} isShort not={isMoving ? "The system is being migrated." : undefined} />}
+      {hasSnapshot && <TakeSnapshot system={system} isShort not={isMoving ? "The system is being migrated." : restoring} />}
       <More questions={questions(system)} />
     </>
   );
