@@ -201,7 +201,8 @@ export class Link {
     if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(JSON.stringify(message));
   }
 
-  call<T>(method: Method, path: string, body?: unknown, headers?: Record<string, string>): Promise<Answer<T>> {
+  /** `waitMs`: for a request that asks the server for more time with `timeout_ms`. */
+  call<T>(method: Method, path: string, body?: unknown, headers?: Record<string, string>, waitMs = 0): Promise<Answer<T>> {
     const id = this.#next++;
     const text = JSON.stringify({ id, method, path, headers, body });
     return new Promise((done, failed) => {
@@ -215,7 +216,7 @@ export class Link {
         this.#send({ id, cancel: true });
         failed(new Error(`The server did not answer in time.${repeatable ? "" : " Check whether the action was completed."}`));
       };
-      const call: Call = { text, repeatable, done: done as (answer: Answer) => void, failed, timer: window.setTimeout(late, ANSWER_MS), until: Date.now() + ANSWER_MS_MAX, pieces: [] };
+      const call: Call = { text, repeatable, done: done as (answer: Answer) => void, failed, timer: window.setTimeout(late, waitMs + ANSWER_MS), until: Date.now() + waitMs + ANSWER_MS_MAX, pieces: [] };
       this.#calls.set(id, call);
       if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(text);
     });

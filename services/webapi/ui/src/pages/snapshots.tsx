@@ -15,6 +15,7 @@ import { Cmd } from "../parts/cmd";
 import { clonesOf, Course } from "../parts/course";
 import { Do, isInDialog, isTyping } from "../parts/do";
 import { Effect, RollbackEffects } from "../parts/effects";
+import { BrowseFiles } from "../parts/files";
 import { Page, Panel } from "../parts/page";
 import { copies, deletion, snapshotAbout, TakeSnapshot, useSnapshots, type Snapshot } from "../parts/snapshots";
 import type { Search } from "../router";
@@ -180,6 +181,7 @@ function Plans({ system, systems, snapshot, close }: { system: Thing; systems: T
       <p className="s2">
         {moment(snapshot.taken)}. These are plans; nothing has changed yet. {snapshot.reason && <span className="warn">{snapshot.reason}</span>}
       </p>
+      <div><BrowseFiles source={{ system: system.name, snapshot: snapshot.name }} title={`snapshot ${snapshot.name}`} look="s" /></div>
       <section className="sec stack">
         <h3 className="box-title">Revert to this snapshot</h3>
         <RollbackEffects system={system} taken={snapshot.taken} hasMemory={snapshot.consistency === "memory"} />

@@ -17,6 +17,7 @@ import { BackUpNow, Days, useBackups, type Backup } from "./backups";
 import { Cmd } from "./cmd";
 import { Command, Do, isInDialog, isTyping } from "./do";
 import { Effect, RollbackEffects } from "./effects";
+import { BrowseFiles } from "./files";
 import { Panel } from "./page";
 
 interface Props {
@@ -94,6 +95,7 @@ function Choice({ system, from, id, setId }: { system?: Thing; from: Copies; id?
         </button>
       </div>
       <Days days={days} chosen={day} />
+      {system && <div><BrowseFiles source={{ system: name, repository, at: timeOf(taken) }} title={`backup of ${moment(taken)}`} look="s" /></div>}
       {system ? <Plan system={system} repository={repository} backup={backup} isNewest={!place} /> : <Recreate name={name} repository={repository} taken={taken} />}
     </>
   );
