@@ -4,9 +4,17 @@
 const SCALE_MAX = 0.75;
 const FRAME_MS = 80;
 
+function scale(from: HTMLCanvasElement, to: HTMLCanvasElement, width: number, height: number): void {
+  if (to.width !== width || to.height !== height) Object.assign(to, { width, height });
+  const pen = to.getContext("2d")!;
+  pen.imageSmoothingQuality = "medium";
+  pen.drawImage(from, 0, 0, width, height);
+}
+
 /** Covers the canvas in `box` with a smoothly scaled copy while it is shown much smaller than it is. Returns the function that ends this. */
 export function smoothScreen(box: HTMLElement): () => void {
   const copy = Object.assign(document.createElement("canvas"), { className: "tty-smooth", hidden: true });
+  const larger = document.createElement("canvas");
   const area = box.parentElement!;
   area.append(copy);
   const draw = () => {
@@ -17,10 +25,10 @@ export function smoothScreen(box: HTMLElement): () => void {
     if (copy.hidden || !source || !shown) return;
     const origin = area.getBoundingClientRect();
     Object.assign(copy.style, { left: `${shown.left - origin.left}px`, top: `${shown.top - origin.top}px`, width: `${shown.width}px`, height: `${shown.height}px` });
-    if (copy.width !== width || copy.height !== height) Object.assign(copy, { width, height });
-    const pen = copy.getContext("2d")!;
-    pen.imageSmoothingQuality = "high";
-    pen.drawImage(source, 0, 0, width, height);
+    // Only halving weighs all pixels alike, so the picture is first enlarged to twice or four times the final size.
+    const factor = 2 ** Math.ceil(Math.log2(source.width / width));
+    scale(source, larger, width * factor, height * factor);
+    scale(larger, copy, width, height);
   };
   const timer = setInterval(draw, FRAME_MS);
   return () => {
