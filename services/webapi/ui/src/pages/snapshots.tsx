@@ -75,7 +75,7 @@ function RestorePoints({ system, systems, all, chosen, choose }: { system: Thing
       <p className="s2">{about.filter(Boolean).join(" ") || snapshotAbout(system)}</p>
       {all.length + backups.length > 0 && <Course snapshots={all} backups={backups.map((one) => one.state.taken_ms)} clones={clones} chosen={chosen} choose={choose} />}
       <section className="sec">
-        <Head title="Snapshots" beside={all.length ? "select one to revert or clone" : "none yet"} more={<TakeSnapshot system={system} />} />
+        <Head title="Snapshots" beside={all.length ? `select one to revert${system.spec.type === "container" ? "" : " or clone"}` : "none yet"} more={<TakeSnapshot system={system} />} />
         {all.length > 0 && (
           <div className="scroll">
             <table className="snapshots">
@@ -188,7 +188,15 @@ function Plans({ system, systems, snapshot, close }: { system: Thing; systems: T
         <Cmd text={revert.command} />
         <Do action={revert} look="pri" />
       </section>
-      {actions.may(identity?.scope, "write") && (
+      {/* Containers cannot be cloned. */}
+      {actions.may(identity?.scope, "write") && system.spec.type === "container" && (
+        <section className="sec">
+          <AskButton question={deletion(system.name, snapshot.name)} look="danger" done={close}>
+            Delete snapshot
+          </AskButton>
+        </section>
+      )}
+      {actions.may(identity?.scope, "write") && system.spec.type !== "container" && (
         <section className="sec stack">
           <h3 className="box-title">Or inspect it in a clone</h3>
           <ul className="effects">

@@ -51,14 +51,14 @@ export function ReplicaActions({ replica, system, look = "s" }: { replica: Syste
       {system && canPromote(replica, system, silent) ? (
         <AskButton question={promotion(replica, system)} look="s pri">Promote</AskButton>
       ) : (
-        system && <Do action={actions.syncReplica(replica.node, name)} look={look} not={down && `${down} does not respond.`} />
+        system && system.spec.type !== "container" && <Do action={actions.syncReplica(replica.node, name)} look={look} not={down && `${down} does not respond.`} />
       )}
       <More look="quiet s" questions={[deletion]} />
     </>
   );
 }
 
-export const ReplicaAge = ({ replica: { node, taken } }: { replica: SystemReplica }) => <>{node}, {taken ? <Age since={taken} after=" old" /> : "not complete yet"}</>;
+export const ReplicaAge = ({ replica: { node, taken } }: { replica: SystemReplica }) => <>{node}, {taken ? <Age since={taken} after=" old" /> : "no copy yet"}</>;
 
 export const ReplicaProblem = ({ replica: { error, obsolete } }: { replica: SystemReplica }) =>
   (error || obsolete) && <small className="small warn wrapped"><Said text={error ? `The last transfer failed: ${error}` : upper(obsolete)} /></small>;

@@ -30,7 +30,7 @@ function scheduleQuestion(repositories: Thing[], members: string[], schedule?: T
       ...(schedule ? {} : { name: { label: "Name", value: "nightly" } }),
       creates: { label: "Creates", choices, value: spec.replicate ? REPLICAS : (spec.backup ?? (schedule ? "" : repositories[0]?.name)) },
       systems: { label: "Systems", hint: "web-* node!=n2", value: spec.systems ?? "*" },
-      to: { label: "Nodes that get a replica", choices: nodes, many: true, value: spec.replicate?.join(","), hint: "Containers and floating systems get no replicas.", only: isReplicating },
+      to: { label: "Nodes that get a replica", choices: nodes, many: true, value: spec.replicate?.join(","), hint: "Select only virtual machines with local disks.", only: isReplicating },
       interval: frequency(spec.every_s ?? 300, isReplicating),
       every: frequency(spec.every_s ?? 86_400, isKeeping),
       at: { label: "Time of day (UTC)", value: spec.at ?? "02:30", only: isKeeping },
