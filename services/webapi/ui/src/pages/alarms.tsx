@@ -168,9 +168,9 @@ function Alarms() {
                 <IconCheck size={16} stroke={1.75} className="icon ok" />
                 <b>{spec.object}</b>
                 {spec.at && spec.at !== spec.object && <span className="s2" style={{ flex: "none" }}>on {spec.at}</span>}
-                <span className="s2 ell grow" title={spec.text}>{spec.text}</span>
+                <span className="s2 ell grow" title={spec.text}>was: {spec.text}</span>
                 <span className="s3 small num">
-                  <Time ms={spec.since_ms} />{spec.ended_ms ? `, lasted ${span(spec.ended_ms - spec.since_ms)}` : ", just resolved"}
+                  began <Time ms={spec.since_ms} />{spec.ended_ms ? `, lasted ${span(spec.ended_ms - spec.since_ms)}` : ", just resolved"}
                 </span>
               </li>
             ))}

@@ -51,7 +51,7 @@ export function WhyHere({ system }: { system: Thing }) {
     <section className="card why" aria-label="Placement">
       <p className="why-reason">{verdict(node, nodes)}</p>
       <p className="s2">
-        {system.name} {arrival}. This is the current ranking; a change in it does not move the system.
+        {system.name} {arrival}. This is the current ranking. ACP does not move the system because of it.
       </p>
       <ul className="lines">
         {placementRows(node, nodes).map(({ nodes: names, role, text }) => (

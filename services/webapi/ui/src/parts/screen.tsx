@@ -134,9 +134,9 @@ export default function Screen({ system }: { system: string }) {
   const overlay = useOverlay();
   const layouts = (
     <label className="row s2 small">
-      <span>Guest keyboard</span>
+      <span>Guest layout</span>
       <NativeSelect
-        aria-label="Guest keyboard"
+        aria-label="Guest layout"
         title="The layout that is set in the guest. Characters are translated to its keys."
         value={layout}
         onChange={(event) => choose(event.target.value)}

@@ -127,7 +127,7 @@ export default function Terminal({ system, isShell, node, blank, leave }: Props)
       <div ref={box} className="tty-box" />
       {isBlank && !state && (
         <div className="tty-blank" role="status">
-          <p>{blank} Press Enter to get a prompt.</p>
+          <p>{blank} Enter shows a prompt, but also runs a command that is already typed.</p>
           <button type="button" className="btn s" onClick={() => (screen.current?.input("\r"), screen.current?.focus())}>
             Send Enter
           </button>
