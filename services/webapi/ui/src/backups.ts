@@ -62,6 +62,8 @@ export interface Protected {
   isExposed: boolean;
   /** Why its backups fail; empty: no failure is known. */
   failure: string;
+  /** No schedule backs it up, although others are backed up. */
+  isUnscheduled: boolean;
 }
 
 /** The backups of a system in one repository, existing or scheduled. */
@@ -88,20 +90,29 @@ export function destinationsOf(system: Thing, schedules: Thing[], copies: Copies
 /** The first failure that affects a schedule or stored backups. A single attempt by hand does not count. */
 export const failureOf = (all: Destination[]): string => all.find((one) => one.failure && (one.schedule || one.copies?.count))?.failure ?? "";
 
-/** All systems with disks or backups, those that need attention first. The health report names a failing schedule only after two intervals, so `failing` tells it earlier, and `unreplicated` names the systems whose last transfer to a replica failed. */
-export function protectedSystems(systems: Thing[], copies: Copies[], score: Score | undefined, failing: (system: Thing, copies: Copies[]) => string = () => "", unreplicated: string[] = []): Protected[] {
+/** Problems that the page sees at once. The health report names them only after a delay. */
+export interface Checks {
+  failure?: (system: Thing, copies: Copies[]) => string;
+  isUnscheduled?: (system: Thing) => boolean;
+  /** Systems whose last transfer to a replica failed. */
+  unreplicated?: string[];
+}
+
+/** All systems with disks or backups, those that need attention first. */
+export function protectedSystems(systems: Thing[], copies: Copies[], score: Score | undefined, checks: Checks = {}): Protected[] {
   const lines = backupLines(score).filter((line) => EXPOSED.includes(line.rule));
-  const exposed = new Set(lines.flatMap((line) => line.troubles.map((trouble) => trouble.name)).concat(namedBy(score, "replica"), unreplicated));
+  const exposed = new Set(lines.flatMap((line) => line.troubles.map((trouble) => trouble.name)).concat(namedBy(score, "replica"), checks.unreplicated ?? []));
   const known = new Set(systems.map((system) => system.name));
   const of = new Map<string, Copies[]>();
   for (const one of copies) of.set(one.system, [...(of.get(one.system) ?? []), one]);
   const own = systems.filter((system) => hasVolumes(system) || of.has(system.name));
   const rows = own.map((system): Protected => {
     const copies = of.get(system.name) ?? [];
-    const failure = failing(system, copies);
-    return { name: system.name, system, copies, failure, isExposed: !!failure || exposed.has(system.name) };
+    const failure = checks.failure?.(system, copies) ?? "";
+    const isUnscheduled = !!checks.isUnscheduled?.(system);
+    return { name: system.name, system, copies, failure, isUnscheduled, isExposed: !!failure || isUnscheduled || exposed.has(system.name) };
   });
-  const gone = [...of].filter(([name]) => !known.has(name)).map(([name, copies]): Protected => ({ name, copies, isExposed: false, failure: "" }));
+  const gone = [...of].filter(([name]) => !known.has(name)).map(([name, copies]): Protected => ({ name, copies, isExposed: false, failure: "", isUnscheduled: false }));
   return [...rows.filter((one) => one.isExposed), ...rows.filter((one) => !one.isExposed), ...gone];
 }
 
@@ -122,7 +133,7 @@ export function causesOf(rows: Protected[], score: Score | undefined): Cause[] {
   const causes = new Map<string, Cause>();
   for (const row of rows.filter((one) => one.isExposed)) {
     const { rule, trouble } = found.get(row.name) ?? {};
-    const kind = row.failure || rule === "late" ? "late" : rule ? "unscheduled" : "replica";
+    const kind = row.failure || rule === "late" ? "late" : rule || row.isUnscheduled ? "unscheduled" : "replica";
     const reason = row.failure;
     const cause = causes.get(kind + reason) ?? { kind, reason, rows: [], troubles: [] };
     cause.rows.push(row);

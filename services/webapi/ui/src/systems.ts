@@ -36,6 +36,7 @@ function read(system: Thing, word: string): Fields {
     // A tag is found by its name, and as it is shown.
     tag: [...new Set([...Object.keys(tags), ...tagWords(system)])],
     name: system.name,
+    type: spec.type ?? "vm",
     description: description || undefined,
     state: word === system.state ? word : [word, system.state],
     node: nodeOf(system),

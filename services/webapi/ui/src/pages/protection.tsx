@@ -5,8 +5,7 @@ import { IconFilter, IconShieldCheck } from "@tabler/icons-react";
 import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useState } from "react";
 import { useIsPhone, useOthers, useThings } from "../api/live";
-import type { Thing } from "../api/shapes";
-import { causesOf, DAYS, destinationsOf, failureOf, namedBy, newest, otherLines, protectedSystems, type Copies, type Protected } from "../backups";
+import { causesOf, DAYS, destinationsOf, failureOf, namedBy, newest, otherLines, protectedSystems, type Protected } from "../backups";
 import { matches, parse } from "../filter";
 import { BackUpNow, Days, useCopies } from "../parts/backups";
 import { AskButton } from "../parts/ask";
@@ -66,8 +65,12 @@ export function ProtectionPage() {
       </Page>
     );
   const schedulesOf = backupSchedules(schedules);
-  const failing = (system: Thing, own: Copies[]) => failureOf(destinationsOf(system, schedulesOf(system), own, repositories));
-  const rows = protectedSystems(systems, copies, score, failing, replicas.filter((one) => one.error).map((one) => one.system));
+  const hasSchedule = schedules.some(({ spec }) => spec.backup);
+  const rows = protectedSystems(systems, copies, score, {
+    failure: (system, own) => failureOf(destinationsOf(system, schedulesOf(system), own, repositories)),
+    isUnscheduled: (system) => hasSchedule && !schedulesOf(system).length,
+    unreplicated: replicas.filter((one) => one.error).map((one) => one.system),
+  });
   const late = namedBy(score, "replica");
   const columns = isPhone ? PHONE_COLUMNS : COLUMNS + Number(replicas.length > 0);
   const chosen = rows.find((one) => one.name === show);

@@ -35,7 +35,7 @@ test("systems without a recent backup are grouped by the cause", () => {
   const copies = [["a", "pool is full"], ["b", ""], ["c", "pool is full"]].map(([system, reason]) => copiesOf(thing("backup", `nas/${system}`, {}, { repository: "nas", system, reason }), NOW));
   const line = (rule: string, ...names: string[]) => ({ rule, troubles: names.map((name) => ({ name })) });
   const score = { lines: [line("late", "a", "b", "c"), line("unprotected", "box", "d")] } as unknown as Score;
-  const causes = causesOf(protectedSystems(systems, copies, score, (_, own) => own[0]?.reason ?? ""), score);
+  const causes = causesOf(protectedSystems(systems, copies, score, { failure: (_, own) => own[0]?.reason ?? "" }), score);
   expect(causes.map(({ kind, reason, rows }) => `${kind} ${reason}: ${rows.map((row) => row.name)}`)).toEqual(["late pool is full: a,c", "late : b", "unscheduled : d,box"]);
 });
 
@@ -50,6 +50,6 @@ test("a schedule with a broken repository needs attention, although another repo
   const repositories = [thing("repository", "vault", {}), { ...thing("repository", "offsite", {}), reason: "it is not mounted" }];
   const all = destinationsOf(web, [thing("schedule", "often", { backup: "offsite" })], copies, repositories);
   expect(all.map((one) => [one.repository, one.copies?.taken, one.failure])).toEqual([["offsite", undefined, "repository offsite is not usable."], ["vault", NOW, ""]]);
-  const rows = protectedSystems([web], copies, undefined, () => failureOf(all));
+  const rows = protectedSystems([web], copies, undefined, { failure: () => failureOf(all) });
   expect(causesOf(rows, undefined)).toMatchObject([{ kind: "late", reason: "repository offsite is not usable.", rows: [{ name: "web" }] }]);
 });
