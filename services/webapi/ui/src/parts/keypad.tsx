@@ -76,7 +76,7 @@ export function Keypad({ tap, isReady, layout, held, toggle, openKeyboard, child
     <div className="keypad">
       {/* A key must not take the focus: that would close the keyboard of the phone. */}
       <div className="keypad-keys" role="group" aria-label="Keys" onMouseDown={(event) => event.preventDefault()}>
-        <button type="button" className="btn" disabled={!isReady} onClick={() => tap("Delete", ["ControlLeft", "AltLeft"])}>
+        <button type="button" className="btn keypad-reboot" disabled={!isReady} onClick={() => tap("Delete", ["ControlLeft", "AltLeft"])}>
           Ctrl+Alt+Del
         </button>
         <button type="button" className="btn keypad-open" disabled={!isReady || !openKeyboard} onClick={openKeyboard}>
