@@ -93,7 +93,7 @@ const [DISKS_MS, CHECK_MS] = [120_000, 500];
 /** Waits until a node has applied the newest spec of a system. After the time limit, the next request reports what is wrong. */
 async function settled({ system, node }: NonNullable<Action["after"]>): Promise<void> {
   for (const until = Date.now() + DISKS_MS; Date.now() < until; await new Promise((done) => setTimeout(done, CHECK_MS))) {
-    const found = await link.get<Json>(`/v1/objects/system/${encodeURIComponent(system)}?here=false`).then(toThing, () => undefined);
+    const found = await link.get<Json>(`/v1/objects/system/${encodeURIComponent(system)}`).then(toThing, () => undefined);
     const place = found?.node === node ? placeOn(found, node) : undefined;
     if (place && place.status.observed >= found!.version && (place.state !== "creating" || place.reason)) return;
   }
