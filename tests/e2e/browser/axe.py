@@ -1,15 +1,18 @@
 """Opens every page with its dialogs, menus and forms, in both themes: axe reports no problem, nothing is wider than its window, and no script fails."""
 
+import contextlib
 import json
 import os
+import tempfile
 
 from axe_playwright_python.sync_playwright import Axe
-from tab import Tab, browsers, expect
+from tab import Tab, acpctl, browsers, expect, lab
 
 PAGES = ["/", "/systems", "/systems?show=web", "/systems/new", "/systems/web", "/nodes", "/nodes/n1", "/nodes/n1/park", "/nodes/n1/services/hub"]
 PAGES += ["/nodes/n1/pipelines", "/storage", "/storage/default", "/network", "/network/default", "/network?pair=n1,n2", "/events", "/events?at=5", "/jobs", "/changes", "/access"]
 PAGES += ["/alarms", "/storage/default?show=n1", "/nodes?show=lose any", "/systems/web/move", "/systems/web?why=yes", "/systems/web/snapshots", "/systems/web?console=screen"]
 PAGES += ["/systems?group=flat&sort=-cpu", "/systems?group=tag", "/systems?view=screens", "/systems?view=screens&wall=yes", "/systems/web/console", "/?lose=n1", "/protection", "/protection?show=web"]
+PAGES += ["/systems/web/snapshots?show=axe"]
 WIDTHS = [390, 768, 1440, 2560]
 # Axe takes seconds per page, so it only checks the widths of a phone and of a desktop. There, everything is opened as well.
 LOOKED_AT = (390, 1440)
@@ -18,6 +21,8 @@ RULES = {"dark": {"resultTypes": ["violations"]}, "light": {"resultTypes": ["vio
 DIALOG, MENU = ".mantine-Modal-content", ".mantine-Menu-dropdown"
 # What opens something: a dialog, a menu, or a form in the page.
 OPENERS = "button[aria-haspopup]:visible:enabled, button[aria-expanded=false]:visible:enabled"
+# Time until a node that is cut off counts as not online.
+OFFLINE_MS = 120_000
 node = json.loads(os.environ["ACP_E2E_NODES"])["n1"]
 found = []
 
@@ -46,14 +51,19 @@ class Look:
         """Opens what the buttons of the page open, each kind once in all pages. What lies under a dialog cannot be pressed."""
         if self.page.locator(DIALOG).count():
             return
-        names = {(label(button), button.get_attribute("aria-haspopup")) for button in self.page.locator(OPENERS).all()}
+        names = {(label(button), button.get_attribute("aria-haspopup")) for button in self.openers()}
         for name, kind in sorted(names - self.seen, key=str):
             self.seen.add((name, kind))
             self.open(f"{path}, {name}", kind, lambda name=name, kind=kind: self.button(name, kind))
 
+    def openers(self):
+        """The buttons that can be pressed. On a phone, a panel covers the page."""
+        panel = self.page.locator("aside.panel")
+        return (panel if self.width == LOOKED_AT[0] and panel.count() else self.page).locator(OPENERS).all()
+
     def button(self, name, kind):
         """The first button of this name, which a list may have moved since."""
-        return next(button for button in self.page.locator(OPENERS).all() if (label(button), button.get_attribute("aria-haspopup")) == (name, kind))
+        return next(button for button in self.openers() if (label(button), button.get_attribute("aria-haspopup")) == (name, kind))
 
     def open(self, where, kind, button):
         """Opens one thing, looks at it, and closes it."""
@@ -84,7 +94,46 @@ class Look:
             opener.first.click()
 
 
-with browsers(node["net"]) as (chromium,):
+def run(*words):
+    """Runs a command on the first node."""
+    return acpctl("--yes", *words, run=node["run"])
+
+
+@contextlib.contextmanager
+def protection():
+    """Creates the objects that the dialogs about protection need: a snapshot, a backup, a replica, and a system without a schedule."""
+    with tempfile.TemporaryDirectory() as folder:
+        os.chmod(folder, 0o777)
+        run("repository", "create", "axe", "--location", folder)
+        run("system", "snapshot", "web", "axe")
+        run("backup", "create", "axe/web")
+        run("schedule", "create", "axe", "--systems", "tag=axe", "--backup", "axe")
+        run("system", "create", "axe", "--image", "demo", "--on", "n3", "--memory", "64MiB")
+        run("replica", "sync", "n1/axe")
+        yield
+        for words in (["replica", "delete", "n1/axe"], ["system", "delete", "axe"], ["schedule", "delete", "axe"], ["snapshot", "delete", "web/axe"], ["repository", "delete", "axe"]):
+            run(*words)
+
+
+def replicas(page, looks):
+    """Opens what only a system with a replica has. Promote needs a node that is not online."""
+    page.goto(page.evaluate("location.origin") + "/systems/axe")
+    row = page.locator("dt:text-is('Replica') + dd")
+    expect(row.get_by_role("button", name="Sync now")).to_be_visible()
+    for width, look in looks.items():
+        page.set_viewport_size({"width": width, "height": 900})
+        look.open("replica, More", "menu", lambda: row.get_by_role("button", name="More"))
+    lab("cut", "n1,n2|n3")
+    promote = row.get_by_role("button", name="Promote")
+    expect(promote).to_be_enabled(timeout=OFFLINE_MS)
+    for width, look in looks.items():
+        page.set_viewport_size({"width": width, "height": 900})
+        look.open("replica, Promote", "dialog", lambda: promote)
+    lab("heal")
+    expect(row.get_by_role("button", name="Sync now")).to_be_enabled(timeout=OFFLINE_MS)
+
+
+with protection(), browsers(node["net"]) as (chromium,):
     for theme in RULES:
         with Tab(chromium, run=node["run"], color_scheme=theme, reduced_motion="reduce") as page:
             origin = page.evaluate("location.origin")
@@ -100,4 +149,8 @@ with browsers(node["net"]) as (chromium,):
                         looks[width].open_all(path)
                     elif page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                         found.append(f"{path}, {theme}, {width}: wider than the window")
+            # The dialogs of the new objects must not be missed because a page was slow.
+            for look in looks.values():
+                assert {("Browse files", "dialog"), ("Add to axe", "dialog")} <= look.seen, look.seen
+            replicas(page, looks)
 assert not found, f"{len(found)} findings:\n" + "\n".join(found[:60])
