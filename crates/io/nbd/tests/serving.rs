@@ -12,9 +12,9 @@ use acp_io_nbd::{ReadError, ServedDisk, serve};
 const MIB: u64 = 1 << 20;
 
 /// A disk of 3 MiB: sevens, a hole, and damaged data.
-struct Striped;
+struct StripedDisk;
 
-impl ServedDisk for Striped {
+impl ServedDisk for StripedDisk {
     fn size_bytes(&self) -> u64 {
         3 * MIB
     }
@@ -39,7 +39,7 @@ fn qemu_reads_data_sees_holes_and_survives_damage() {
     let directory = tempfile::tempdir().expect("a directory");
     let socket = directory.path().join("disk");
     let listener = UnixListener::bind(&socket).expect("our own directory");
-    let server = thread::spawn(move || serve(listener.accept().expect("a client").0, &mut Striped));
+    let server = thread::spawn(move || serve(listener.accept().expect("a client").0, &mut StripedDisk));
     let commands = ["read 2M 512", "read -P 7 0 1M", "alloc 1M 1M"].into_iter().flat_map(|command| ["-c", command]);
     let disk = format!("driver=nbd,server.type=unix,server.path={}", socket.display());
     let out = Command::new("qemu-io").args(["-r", "--image-opts", &disk]).args(commands).output().expect("qemu-io");
@@ -51,15 +51,15 @@ fn qemu_reads_data_sees_holes_and_survives_damage() {
 }
 
 /// A connection that delivers these bytes, and discards the replies.
-struct Recorded<'a>(&'a [u8]);
+struct RecordedClient<'a>(&'a [u8]);
 
-impl Read for Recorded<'_> {
+impl Read for RecordedClient<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer)
     }
 }
 
-impl Write for Recorded<'_> {
+impl Write for RecordedClient<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         Ok(bytes.len())
     }
@@ -71,5 +71,7 @@ impl Write for Recorded<'_> {
 
 #[test]
 fn a_hostile_client_reads_nothing_beyond_the_disk() {
-    acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "client", |sent| drop(serve(Recorded(sent), &mut Striped)));
+    acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "client", |sent| {
+        drop(serve(RecordedClient(sent), &mut StripedDisk))
+    });
 }
