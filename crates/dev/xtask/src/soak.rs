@@ -141,6 +141,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         }
     }
     image::step()?;
+    let build = if options.programs == Programs::Debug { Build::Debug } else { Build::Release };
     match options.what {
         SoakKind::Cases => drop(command.args(["--", "::"])),
         SoakKind::Node => at_random(&mut command, "node", seconds(options), options),
@@ -169,7 +170,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         }
         SoakKind::Pools => {
             packages::install(packages::SERVER_OF_FILES)?;
-            backup_worker::build_for(if options.programs == Programs::Debug { Build::Debug } else { Build::Release })?;
+            backup_worker::build_for(build)?;
             command.env("ACP_MACHINES", "1").args(["--", "pools::machines_"]);
         }
         SoakKind::Systems => {
@@ -177,7 +178,10 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             let disc = out::step("disc with Debian's installer", systems::installer)?;
             command.env("ACP_DEBIAN", disk).env("ACP_INSTALLER", disc).args(["--", "install::debian"]);
         }
-        SoakKind::Web => drop(command.args(["--", "browser::"])),
+        SoakKind::Web => {
+            backup_worker::build_for(build)?;
+            command.args(["--", "browser::"]);
+        }
         SoakKind::Mixed => {
             let commit = options.from.clone().map_or_else(fits_the_cases, Ok)?;
             let earlier = out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(&commit))?;
