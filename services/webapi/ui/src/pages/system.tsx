@@ -20,6 +20,7 @@ import { LoadHistory } from "../parts/load";
 import { WhyHere } from "../parts/places";
 import { Ports, Program, Restarts } from "../parts/program";
 import { Protection } from "../parts/protection";
+import { NodeDown } from "../parts/replicas";
 import { Restoring } from "../parts/restoring";
 import { Notes, useScore } from "../parts/score";
 import { Asked, SystemActions } from "../parts/systempanel";
@@ -90,7 +91,7 @@ function System({ system }: { system: Thing }) {
         {at === undefined && <Glyph shape={move ? "moving" : look.glyph} size={14} title={look.word} />}
         <h1 className="state">{at !== undefined ? "Configuration at that time" : move ? "Migrating" : look.word}</h1>
         <span className="s2">
-          {move && at === undefined ? "from" : "on"} <NodeLink name={nodeOf(move && at === undefined ? move : system)} /> {since && !move && <>for <Age since={since} /></>}
+          {move && at === undefined ? "from" : "on"} <NodeLink name={nodeOf(move && at === undefined ? move : system)} /> {since && !move && !silent.has(nodeOf(system)) && <>for <Age since={since} /></>}
         </span>
         {isContainer && <span className="tag">container</span>}
         {at === undefined && members.length > 1 && (
@@ -112,6 +113,7 @@ function System({ system }: { system: Thing }) {
         )}
       </div>
       <Tags thing={system} hasKey />
+      {at === undefined && <NodeDown system={system} />}
       {isWhy && (
         <Guard part="The placement">
           <WhyHere system={system} />

@@ -23,9 +23,9 @@ function promotion({ node, taken = 0, restorePoint }: SystemReplica, system: Thi
     about: (
       <ul className="effects">
         <Effect icon={IconPlayerPlay} title={`${name} starts on ${node}`}>from its replica, which is {span(Date.now() - taken)} old</Effect>
-        <Effect title="Later changes are lost">everything written since {moment(taken)}, and all later snapshots</Effect>
+        <Effect title="Later changes are lost">everything written since {moment(taken)}, and the snapshots that the replica lacks</Effect>
         <Effect title={`If ${home} is still running, ${name} runs twice`}>ACP cannot tell whether {home} is off, or has only lost its connection</Effect>
-        <Effect icon={IconRefresh} title={`When ${home} returns, it does not start ${name}`}>it keeps the old disks as VOLUME-superseded-TIME</Effect>
+        <Effect icon={IconRefresh} title={`When ${home} returns, it does not start ${name}`}>it keeps the old disks under new names, so that you can look at the lost changes</Effect>
       </ul>
     ),
     fields: { off: { label: `I confirm that ${home} is powered off`, choices: YES_NO, value: "no" } },
@@ -55,6 +55,26 @@ export function ReplicaActions({ replica, system, look = "s" }: { replica: Syste
       )}
       <More look="quiet s" questions={[deletion]} />
     </>
+  );
+}
+
+/** Says what happens to a pinned system whose node does not respond, and offers its newest replica. */
+export function NodeDown({ system }: { system: Thing }) {
+  const silent = silentNodes(useMembers());
+  const mayAdminister = actions.may(useLink().identity?.scope, "admin");
+  const usable = useReplicas().filter((one) => isReplicaOf(one, system) && canPromote(one, system, silent));
+  const [newest] = usable.sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0));
+  if (!silent.has(nodeOf(system)) || system.spec.floating) return null;
+  return (
+    <ul className="notes">
+      <li className="row wrap">
+        <Glyph shape="warn" />
+        <span className="grow">
+          <b>{nodeOf(system)} does not respond.</b> {system.name} does not start on another node by itself.{newest && <> It has a replica on <ReplicaAge replica={newest} />.</>}
+        </span>
+        {newest && mayAdminister && <AskButton question={promotion(newest, system)} look="s pri">Start from replica</AskButton>}
+      </li>
+    </ul>
   );
 }
 

@@ -11,7 +11,7 @@ import { DAYS, newest, timeOf, type Copies, type Protected } from "../backups";
 import { word } from "../spec";
 import { isOff } from "../states";
 import { moment, size, span } from "../words";
-import { AskButton } from "./ask";
+import { More } from "./ask";
 import { Failed, SystemLink, Tick, Waiting } from "./bits";
 import { BackUpNow, Days, useBackups, type Backup } from "./backups";
 import { Cmd } from "./cmd";
@@ -158,6 +158,7 @@ function Plan({ system, repository, backup, isNewest }: { system: Thing; reposit
         <Cmd text={action.command} />
         <div className="row top-aligned wrap">
           <Do key={target} action={action} look="pri" not={isNew && (!copy || isCreated) ? "Enter another name." : undefined} />
+          <span className="grow" />
           <Deletion name={name} repository={repository} taken={taken} />
         </div>
       </div>
@@ -168,9 +169,5 @@ function Plan({ system, repository, backup, isNewest }: { system: Thing; reposit
 function Deletion({ name, repository, taken }: { name: string; repository: string; taken: number }) {
   if (!actions.may(useLink().identity?.scope, "write")) return null;
   const question = { title: "Delete this backup", about: `${name} cannot be restored to ${moment(taken)} any more. Other backups are not affected.`, make: () => actions.deleteBackup(repository, name, timeOf(taken)), danger: true };
-  return (
-    <AskButton question={question} look="danger">
-      Delete backup
-    </AskButton>
-  );
+  return <More look="quiet" questions={[question]} />;
 }
