@@ -146,8 +146,11 @@ impl Rig {
     pub(crate) async fn stop_at(&mut self, failpoint: &str, changes: &[Extent]) {
         self.arm(failpoint, "stop");
         let fired = self.directory.path().join("failpoints").join(format!("{failpoint}.fired"));
-        let stopped =
-            wait_for_async("the worker to stop", LIMIT, async || if fired.exists() { Ok(()) } else { Err("it runs") });
+        // The failpoint is recorded before the worker stops. Until then, the worker would notice the disconnection.
+        let status = format!("/proc/{}/status", self.worker_id().as_raw_nonzero());
+        let has_stopped = || std::fs::read_to_string(&status).is_ok_and(|status| status.contains("T (stopped)"));
+        let look = async || if fired.exists() && has_stopped() { Ok(()) } else { Err("it runs") };
+        let stopped = wait_for_async("the worker to stop", LIMIT, look);
         tokio::select! {
             done = self.back_up(None, changes) => panic!("the worker did not stop: {done:?}"),
             stopped = stopped => stopped.expect("it stops"),
