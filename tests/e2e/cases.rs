@@ -17,7 +17,7 @@ const GATE: [&str; 50] = [
     "containers::",
     "images::",
     "volumes::",
-    "backups::",
+    "backups::a_restored_",
     "pools::an_empty_device_",
     "limits::",
     "uplinks::a_connection_",

@@ -264,7 +264,7 @@ impl Drop for Registry {
 
 /// Creates an image with busybox and its libraries.
 pub(crate) fn make_image(dir: &Path) -> Result<()> {
-    let script = "set -e; mkdir -p root/bin root/srv; cp /bin/busybox root/bin; \
+    let script = "set -e; rm -rf image; mkdir -p root/bin root/srv; cp /bin/busybox root/bin; \
         for tool in sh httpd hostname; do ln -sf busybox root/bin/$tool; done; \
         for file in $(ldd /bin/busybox | grep -o '/[^ ]*'); do mkdir -p root$(dirname $file); cp -L $file root$file; done; \
         umoci init --layout image; umoci new --image image:1; umoci insert --image image:1 root /; \
