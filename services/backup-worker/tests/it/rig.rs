@@ -148,7 +148,7 @@ impl Rig {
         let fired = self.directory.path().join("failpoints").join(format!("{failpoint}.fired"));
         // The failpoint is recorded before the worker stops. Until then, the worker would notice the disconnection.
         let status = format!("/proc/{}/status", self.worker_id().as_raw_nonzero());
-        let has_stopped = || std::fs::read_to_string(&status).is_ok_and(|status| status.contains("T (stopped)"));
+        let has_stopped = || fs::read_to_string(&status).is_ok_and(|status| status.contains("T (stopped)"));
         let look = async || if fired.exists() && has_stopped() { Ok(()) } else { Err("it runs") };
         let stopped = wait_for_async("the worker to stop", LIMIT, look);
         tokio::select! {
