@@ -15,6 +15,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind, Object,
     notes::NOTES,
+    replica::ReplicaStatus,
     resource::{CONCEALED, Named},
     snapshot::{FrozenVolume, SnapshotStatus},
     system::{CloudSpec, DiskSpec, NicSpec, SystemSpec},
@@ -64,6 +65,25 @@ impl Systems<'_> {
             serde_json::to_value(spec).map_err(|error| Failure::internal(format!("the copy's spec: {error}")))?;
         spec[NOTES] = origin.spec[NOTES].clone();
         self.connection.objects().create(Kind::System, to, spec).await
+    }
+
+    /// Clones a system from its replica on a node, to test the replica or to read its data. The clone is on that node. It has no
+    /// network interfaces and no shares, so it cannot disturb the original.
+    ///
+    /// # Errors
+    /// `AlreadyExists` if a system with the new name exists, `NotFound` if the replica does not exist.
+    pub async fn copy_replica(self, name: &Name, to: Name, node: Name) -> Result<WriteReply, Failure> {
+        let origin = self.connection.objects().get(Kind::System, name.as_str()).await?;
+        self.check_free(Kind::System, &to).await?;
+        let replica = self.connection.objects().get(Kind::Replica, &format!("{node}/{name}")).await?;
+        let status = replica.status_as::<ReplicaStatus>().filter(|status| status.system_uid == origin.uid);
+        let state = status.and_then(|status| Some((status.restore_point?, status.places)));
+        let incomplete = || Failure::precondition(format!("{node} has no complete replica of {name}"));
+        let (restore_point, places) = state.ok_or_else(incomplete)?;
+        let snapshot = FrozenVolume::of_replica(name.clone(), restore_point).snapshot;
+        let copy = copy_of(&read_spec(&origin)?, &DiskSnapshot { snapshot, volumes: Some(places) });
+        let copy = SystemSpec { node, nics: Named::default(), shares: Named::default(), autostart: false, ..copy };
+        self.connection.objects().create(Kind::System, to, serde_json::json!(copy)).await
     }
 
     /// Starts a job of the service `storage` that creates an image from the boot disk of this system, from its current

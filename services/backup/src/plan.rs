@@ -53,7 +53,7 @@ pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<Rest
                             .changed_bytes
                     }
                 };
-                let text = "its present content is kept for a week as snapshot before-revert";
+                let text = "its present content is kept as a snapshot for a week";
                 planned(name, DiskAction::Restore, fetched_bytes, text)
             });
         }

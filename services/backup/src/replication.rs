@@ -14,6 +14,7 @@ use acp_wire_api::{
     Empty,
     backup::ReplicaRequest,
     cluster::{Get, GetRequest},
+    hypervisor::{NoteReplica, NoteReplicaRequest},
     jobs::StartedJob,
     storage::{SetBase, SetBaseRequest, TrimReplica, TrimReplicaRequest},
 };
@@ -141,7 +142,15 @@ pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<Empty, F
     let storage = api.client().on(Some(&target).filter(|_target| !is_here)).service("storage");
     storage.call::<TrimReplica>(TrimReplicaRequest { system, keep: None }).await?;
     withdraw(&api, pair);
+    if exists {
+        note(&api, pair, false).await?;
+    }
     api.service("storage").call::<SetBase>(SetBaseRequest { system, base_for: pair.node, restore_point: None }).await
+}
+
+/// Tells the hypervisor whether a replica exists.
+async fn note(api: &Api, Pair { system, node }: Pair, exists: bool) -> Result<(), Failure> {
+    api.service("hypervisor").call::<NoteReplica>(NoteReplicaRequest { system, node, exists }).await.map(drop)
 }
 
 /// Returns the id and the name of a node.

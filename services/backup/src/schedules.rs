@@ -7,6 +7,7 @@ use acp_client::conditions;
 use acp_core_system::schedule::{is_due, last};
 use acp_io_client::Mirror;
 use acp_io_daemon::{Pace, wall_now};
+use acp_wire_api::backup::worker::StoredBackup;
 use acp_wire_model::{
     Kind, Object,
     object::DeclaredObject,
@@ -42,10 +43,14 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
             let own = stored.iter().filter(|backup| backup.state.system == system.uid);
             let own = own.filter(|backup| backup.state.schedule == Some(schedule.uid));
             let now = wall_now();
-            let newest = last(now, own.map(|backup| WallTime(backup.state.taken_ms)));
+            let newest = last(now, own.clone().map(|backup| WallTime(backup.state.taken_ms)));
+            // A disk can be added while the system is off.
+            let has_all = |backup: &StoredBackup| has_all_disks(backup, &system);
+            let unchanged_since =
+                newest.filter(|_newest| own.max_by_key(|backup| backup.state.taken_ms).is_some_and(has_all));
             // Counted from its end: it may have waited for hours until others were done.
             let has_failed = repository.failed_at(system.uid).is_some_and(|failed| now.0.abs_diff(failed.0) < RETRY_MS);
-            if has_failed || !is_due(&schedule.spec, now, newest) || !can_change(&system, newest) {
+            if has_failed || !is_due(&schedule.spec, now, newest) || !can_change(&system, unchanged_since) {
                 continue;
             }
             let Ok(system_name) = system.name.parse::<Name>() else { continue };
@@ -68,6 +73,12 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
         }
     }
     Ok(())
+}
+
+/// Returns whether a backup contains every disk that a system has now.
+fn has_all_disks(backup: &StoredBackup, system: &Object) -> bool {
+    let disks = system.spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default();
+    disks.iter().all(|(name, disk)| disk.volume.is_none() || backup.disks.0.contains_key(name))
 }
 
 /// Returns whether a system has complete disks that may have changed since this time.

@@ -120,6 +120,8 @@ pub(crate) struct Subject {
     pub(crate) memory: PathBuf,
     /// See [`crate::persist::Record::reverts`].
     pub(crate) reverts: Option<Name>,
+    /// See [`crate::persist::Record::replicas`].
+    pub(crate) replicas: Vec<Uid>,
     pub(crate) verdict: watch::Receiver<Option<Verdict>>,
 }
 

@@ -129,6 +129,8 @@ pub(crate) struct Entry {
     pub(crate) reverts: Option<Name>,
     /// See [`Record::starts_again`].
     pub(crate) starts_again: bool,
+    /// See [`Record::replicas`].
+    pub(crate) replicas: Vec<Uid>,
     /// Time at which the guest was last paused because a pool was full, or at which this process started.
     pub(crate) full_since: tokio::time::Instant,
     /// Cancelled when the guest ends or loses its lease: see [`crate::service::Owner::guest_end`].
@@ -200,6 +202,7 @@ impl Entry {
             comes: record.comes,
             reverts: record.reverts,
             starts_again: record.starts_again,
+            replicas: record.replicas,
             full_since: tokio::time::Instant::now(),
             guest_end: CancellationToken::new(),
             is_stuck: false,
@@ -235,6 +238,7 @@ impl Entry {
             comes: self.comes,
             reverts: self.reverts.clone(),
             starts_again: self.starts_again,
+            replicas: self.replicas.clone(),
         }
     }
 

@@ -14,9 +14,10 @@ use acp_wire_api::{
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::{
         CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks, FreezePart, GetNode, GetNodeReply, KeepSystem,
-        MoveSystem, MoveSystemRequest, PauseSystem, PlanMove, PlanMoveReply, ReceiveSystem, ResetSystem, RestartSystem,
-        ResumeSystem, RevertSystem, RevertSystemRequest, SetVariables, ShutdownSystem, ShutdownSystemRequest,
-        StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot, TakeSnapshotRequest,
+        MoveSystem, MoveSystemRequest, NoteReplica, NoteReplicaRequest, PauseSystem, PlanMove, PlanMoveReply,
+        ReceiveSystem, ResetSystem, RestartSystem, ResumeSystem, RevertSystem, RevertSystemRequest, SetVariables,
+        ShutdownSystem, ShutdownSystemRequest, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest,
+        TakeSnapshot, TakeSnapshotRequest,
     },
     jobs::{JobRequest, StartedJob, Watch},
     vmm,
@@ -80,6 +81,10 @@ impl Handlers {
         });
         routes.stream::<TakeRestorePoint, _>(|this, call, sink| this.take_restore_point(call.request, sink));
         routes.once::<SetVariables, _>(|this, call| ready(this.set_variables(call)));
+        routes.once::<NoteReplica, _>(|this, call| async move {
+            let NoteReplicaRequest { system, node, exists } = call.request;
+            persist_change(&this.owner, system, RecordChange::Replica(node, exists)).await.map(|()| Empty {})
+        });
         routes.stream::<FetchDisks, _>(|this, call, sink| {
             crate::fetching::fetch(this.context.client.clone(), call.request, sink)
         });

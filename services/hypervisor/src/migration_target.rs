@@ -286,6 +286,7 @@ impl IncomingMigrations {
             variables: self.shared.store.variables(record.uid),
             memory: self.shared.store.memory(record.uid),
             reverts: None,
+            replicas: Vec::new(),
             verdict: self.shared.verdict.clone(),
         }
     }

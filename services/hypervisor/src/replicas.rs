@@ -50,11 +50,11 @@ pub(crate) async fn check_not_promoted(client: &Client, system: &Subject, disks:
     }
 }
 
-/// Returns whether another node has a restore point of the disks, or a schedule replicates the system. A full pool gives up
-/// its restore points, and a replica can be made without a schedule.
+/// Returns whether another node may have a replica. The record lists those that this node has sent. Replicas from before a
+/// migration are known by their restore points, which a full pool gives up, and by their schedules.
 async fn may_have_replica(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<bool, Failure> {
     let cluster = client.service("cluster");
-    for base in disks.iter().flat_map(|disk| &disk.bases) {
+    for base in system.replicas.iter().chain(disks.iter().flat_map(|disk| &disk.bases)) {
         match cluster.call::<Get>(GetRequest { here: Some(true), ..GetRequest::of(Kind::Node, *base) }).await {
             Ok(_node) => return Ok(true),
             Err(failure) if failure.code == Code::NotFound => {}

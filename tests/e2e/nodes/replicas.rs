@@ -48,6 +48,14 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
     let refused = cluster.acpctl(NodeId::N1, &["--yes", "replica", "promote", "n2/twin"])?;
     ensure!(refused.stderr.contains("acpctl system move twin n2"), "a system ran twice: {refused:?}");
 
+    // A clone of the replica keeps its data while the replica changes.
+    run(&["system", "clone", name, "probe", "--from-replica", "n2"])?;
+    let cloned = contents(cluster, [file(cluster, NodeId::N2, "probe-data")?])?;
+    ensure!(first_line(&file(cluster, NodeId::N2, "probe-data")?)?.parse::<u64>()? >= early, "the clone lacks data");
+    run(&["replica", "sync", "n2/twin"])?;
+    ensure!(contents(cluster, [file(cluster, NodeId::N2, "probe-data")?])? == cloned, "the clone has changed");
+    run(&["--yes", "system", "delete", "probe"])?;
+
     // A planned failover keeps the files of the replica, and only the snapshots that still exist.
     run(&["--yes", "snapshot", "delete", "twin/deleted"])?;
     let before = layers(cluster, NodeId::N2, "twin-root")?;
@@ -123,6 +131,10 @@ fn never_twice(cluster: &Cluster) -> Result<()> {
     wait_for("the replica to be promoted", BOOT_LIMIT, || run(&promote).map_err(|error| format!("{error:#}")))?;
     let points = Failpoints::open(cluster.layout(NodeId::N2))?;
     points.arm(SPAWNED, Mode::Error, 1)?;
+    // A full pool gives up its restore points.
+    for label in layers(cluster, NodeId::N2, "once-root")?.iter().filter(|name| name.ends_with(".label")) {
+        fs::remove_file(volumes(cluster, NodeId::N2)?.join(label))?;
+    }
     cluster.cut("n2|n1,n3")?;
     cluster.turn_on(NodeId::N2)?;
     wait_for("the old node to wait for a quorum", LIMIT, || {

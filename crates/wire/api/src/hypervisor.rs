@@ -42,6 +42,8 @@ interface! {
     Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
     /// Stores the UEFI variables for a system that is not on this node yet. The call contains a file descriptor with them.
     Once SetVariables(SetVariablesRequest) -> Empty, Internal, ["backup"];
+    /// Records whether another node has a replica of a system. Such a system needs a quorum to start by itself.
+    Once NoteReplica(NoteReplicaRequest) -> Empty, Internal, ["backup"];
     /// Makes a running system copy the data that its disks still read from a backup, and reports the progress. The last
     /// reply says that all data is on disk.
     Stream FetchDisks(FetchDisksRequest) -> FetchDisksReply, Internal, ["backup"];
@@ -135,6 +137,18 @@ pub struct TakeRestorePointRequest {
     /// Whether a schedule has requested it. Then it gives way to a migration, and has to be repeated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_scheduled: bool,
+}
+
+/// See [`NoteReplica`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct NoteReplicaRequest {
+    /// Id of the system.
+    pub system: Uid,
+    /// Id of the other node.
+    pub node: Uid,
+    /// Whether it has a replica.
+    pub exists: bool,
 }
 
 /// See [`SetVariables`].

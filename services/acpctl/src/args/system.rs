@@ -42,6 +42,9 @@ pub enum SystemVerb {
         /// Use the disks of this snapshot [default: the present ones]
         #[arg(long)]
         snapshot: Option<Name>,
+        /// Use the replica on this node, for a test there without networks and shares
+        #[arg(long, value_name = "NODE", conflicts_with = "snapshot")]
+        from_replica: Option<Name>,
     },
     /// Import a virtual machine from VMware, Proxmox VE, libvirt, VirtualBox or Hyper-V (V2V)
     Import(Box<ImportArgs>),

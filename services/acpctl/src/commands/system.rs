@@ -12,7 +12,7 @@ use acp_wire_model::{Kind, Object, system::SystemStatus};
 use anstream::adapter::StripStr;
 use serde_json::{Map, json};
 
-use super::{declare, import, in_turn, login, method, service, snapshot, why};
+use super::{declare, import, in_turn, login, method, replica, service, snapshot, why};
 use crate::{
     args::{MethodCalls, ServiceVerb, SystemVerb, UnitArg, Verb, Wait},
     console, error,
@@ -71,7 +71,10 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
                 async |session: &mut Session, name: &Name| snapshot::rebuild(session, name, image.clone()).await;
             in_turn(session, Kind::System, &systems.names, rebuild).await
         }
-        SystemVerb::Clone { name, to, snapshot } => snapshot::clone(session, &name, to, snapshot).await,
+        SystemVerb::Clone { name, to, from_replica: Some(node), .. } => replica::clone(session, &name, to, node).await,
+        SystemVerb::Clone { name, to, snapshot, from_replica: None } => {
+            snapshot::clone(session, &name, to, snapshot).await
+        }
         SystemVerb::Import(args) => import::run(session, *args).await,
         SystemVerb::Console { name, screen: true, .. } => console::print(session, &name).await,
         SystemVerb::Console { name, backlog, .. } => console::run(session, &name, backlog).await,

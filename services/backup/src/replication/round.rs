@@ -75,6 +75,7 @@ pub(super) async fn perform(
         Err(failure) => return round.set_base(base).await.and(Err(failure)),
     };
     point("backup.replica.sent")?;
+    super::note(api, pair, true).await?;
     // If the reply is lost, both bases stay until the next transfer finds out which one the other node has.
     let request = CompleteReplicaRequest { system: pair.system, restore_point, labels };
     round.storage_there().call::<CompleteReplica>(request).await.map_err(|failure| failure.context(target))?;
@@ -142,7 +143,7 @@ impl Round<'_> {
     /// Deletes the useless remains of interrupted transfers. Returns the layers of the replica, and its state if this node
     /// still has that too.
     async fn compare(&self) -> Result<(Vec<FrozenLayer>, Option<Uid>), Failure> {
-        self.step("comparing with the replica", None);
+        self.step(&format!("waiting for {} to list its replica", self.target), None);
         let own = self.layers(self.api.service("storage")).await?;
         let point = |layer: &FrozenLayer| layer.label.restore_point;
         let keep = Some(own.iter().filter(|layer| layer.label.snapshot.is_some()).map(point).collect());

@@ -126,6 +126,7 @@ impl Owner {
             variables: self.store.variables(uid),
             memory: self.store.memory(uid),
             reverts: entry.reverts.clone(),
+            replicas: entry.replicas.clone(),
             verdict: self.verdict.clone(),
         };
         let act = StepContext {

@@ -87,6 +87,7 @@ impl Owner {
             variables: self.store.variables(entry.uid),
             memory: self.store.memory(entry.uid),
             reverts: entry.reverts.clone(),
+            replicas: entry.replicas.clone(),
             verdict: self.verdict.clone(),
         };
         let is_running = entry.system.durable().is_on();

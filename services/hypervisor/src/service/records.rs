@@ -20,6 +20,8 @@ pub(crate) enum Change {
     /// Whether a revert that stops the system begins. If it runs now, it starts again after the revert, also after a
     /// restart of this service.
     StopsToRevert(bool),
+    /// Whether this node has a replica.
+    Replica(Uid, bool),
     /// Complete record of a system that is migrated to this node.
     Comes(Box<Record>),
 }
@@ -41,20 +43,25 @@ impl Owner {
                 let text = format!("data of an earlier migration of {} is still being removed: try again", entry.name);
                 return Err(Failure::precondition(text));
             }
-            (entry, Change::Leaves(_) | Change::Reverts(_) | Change::StopsToRevert(_)) => entry.ok_or_else(gone)?,
+            (Some(entry), Change::Replica(node, exists)) if entry.replicas.contains(node) == *exists => return Ok(()),
+            (entry, Change::Leaves(_) | Change::Reverts(_) | Change::StopsToRevert(_) | Change::Replica(..)) => {
+                entry.ok_or_else(gone)?
+            }
         };
-        let before = (entry.leaves.clone(), entry.reverts.clone(), entry.starts_again);
+        let before = (entry.leaves.clone(), entry.reverts.clone(), entry.starts_again, entry.replicas.clone());
         match change {
             Change::Leaves(leaves) => entry.leaves = Some(leaves),
             Change::Reverts(snapshot) => entry.reverts = snapshot,
             Change::StopsToRevert(begins) => {
                 entry.starts_again = begins && entry.system.durable().power == PowerIntent::On;
             }
+            Change::Replica(node, true) => entry.replicas.push(node),
+            Change::Replica(node, false) => entry.replicas.retain(|other| *other != node),
             Change::Comes(_) => {}
         }
         let saved = self.store.save(&entry.record(&entry.system));
         if saved.is_err() {
-            (entry.leaves, entry.reverts, entry.starts_again) = before;
+            (entry.leaves, entry.reverts, entry.starts_again, entry.replicas) = before;
             // The file may contain the failed change already, and the service would continue from it after a restart.
             self.save_now(uid);
         }

@@ -129,8 +129,8 @@ impl Owner {
         });
         let disks = disks.collect();
         let spec = if is_running { entry.run().clone() } else { entry.next_run() };
-        let (made, reverts) = (entry.made.clone(), entry.reverts.clone());
-        let system = Subject { uid, name: name.clone(), spec, made, variables, memory, reverts, verdict };
+        let (made, reverts, replicas) = (entry.made.clone(), entry.reverts.clone(), entry.replicas.clone());
+        let system = Subject { uid, name: name.clone(), spec, made, variables, memory, reverts, replicas, verdict };
         let lease = (is_running && entry.leased).then(|| entry.lease.subscribe());
         Ok(DiskChains {
             client,
@@ -149,6 +149,8 @@ impl Owner {
     /// Updates the state of a system after its disks were reverted.
     pub(super) fn reverted(&mut self, uid: Uid, outcome: &LayerOutcome) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
+        // Schedules skip a system that has been off since its last backup or snapshot.
+        entry.since = acp_io_daemon::wall_now();
         if outcome.has_memory {
             // The saved memory contains the former sizes of the disks. They are expanded when the guest runs.
             entry.plugging = HotplugState::unsure();
