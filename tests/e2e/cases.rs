@@ -10,7 +10,7 @@ use crate::{
 /// Cases of the gate, by the beginning of their names: from each area, those that protect users most. Together they may
 /// take six minutes on two processors, so a new one must replace another. `cargo xtask soak cases` runs every case, and
 /// so does a command that names them.
-const GATE: [&str; 50] = [
+const GATE: [&str; 51] = [
     // A system and its parts: creation, console, changes, deletion.
     "life_cycle::",
     "console::",
@@ -18,6 +18,7 @@ const GATE: [&str; 50] = [
     "images::",
     "volumes::",
     "backups::a_restored_",
+    "import::an_upload_",
     "pools::an_empty_device_",
     "limits::",
     "uplinks::a_connection_",
@@ -100,6 +101,7 @@ pub(crate) fn all() -> Cases {
         case("images::a_backing_file_outside_is_refused", images::backing_outside),
         case("images::an_upload_in_parts_over_http", images::in_parts),
         case("import::long_an_ova_and_a_proxmox_backup_boot_and_keep_their_addresses", import::machines),
+        case("import::an_upload_continues_and_becomes_a_system", import::uploaded),
         case("volumes::create_clone_expand_delete", volumes::whole_life),
         case("pools::a_full_pool_pauses_its_guests_until_space_is_free", pools::full),
         case("pools::an_empty_device_becomes_a_private_pool", pools::device),
@@ -135,6 +137,10 @@ pub(crate) fn all() -> Cases {
     // libguestfs needs a kernel and many packages: `cargo xtask soak files`.
     if std::env::var_os("ACP_GUESTFS").is_some() {
         cases.push(case("files::lvm_btrfs_xfs_and_luks_are_read", backups::files::all_file_systems));
+    }
+    // The same for the step inside an imported guest: `cargo xtask soak import`.
+    if std::env::var_os("ACP_FOREIGN").is_some() {
+        cases.push(case("import::debian_keeps_its_static_address", import::debian));
     }
     // Booting Debian under emulation takes minutes: `cargo xtask soak systems`.
     if std::env::var_os("ACP_DEBIAN").is_some() {

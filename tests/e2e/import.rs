@@ -1,12 +1,20 @@
-//! Import of virtual machines: an OVA and a backup of Proxmox VE, both made from the test image.
+//! Import of virtual machines: an OVA and a backup of Proxmox VE, made from the test image and from a Debian server.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path, process::Command, time::Duration};
+
+use acp_dev_testkit::{http, wait_for};
 
 use anyhow::{Context as _, Result, ensure};
 use md5::{Digest as _, Md5};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::world::World;
+use crate::{cli::API, world::World};
+
+/// Size of the parts of an upload.
+const PART: usize = 1 << 20;
+
+/// Time limit for Debian to boot under emulation.
+const DEBIAN_LIMIT: Duration = Duration::from_secs(900);
 
 const OVF: &str = r#"<Envelope>
   <References><File id="f" href="box.vmdk"/></References>
@@ -50,8 +58,9 @@ pub(crate) fn machines(world: &World) -> Result<()> {
         || Ok::<_, anyhow::Error>((world.specs()?, world.node.json(&["volume", "list"])?.as_array().map(Vec::len)));
     let before = state()?;
     let refused = |file: &str, options: &[&str], reason: &str| {
-        let said =
-            world.node.acpctl(&[&["system", "import", &path(file), "--network", "default"], options].concat())?;
+        let said = world
+            .node
+            .acpctl(&[&["system", "import", &path(file), "--network", "default", "--untouched"], options].concat())?;
         ensure!(said.status != 0 && said.stderr.contains(reason), "{file}: {said:?}");
         Ok(())
     };
@@ -66,8 +75,8 @@ pub(crate) fn machines(world: &World) -> Result<()> {
     ensure!(plan["spec"]["disks"]["root"]["bus"] == "sata" && plan["spec"]["firmware"] == "bios", "{plan}");
     ensure!(state()? == before, "a rejected import or a plan has changed something");
 
-    world.node.run(&["system", "import", &path("box.ova"), "--network", "default"])?;
-    world.node.run(&["system", "import", &path("vzdump.vma.gz")])?;
+    world.node.run(&["system", "import", &path("box.ova"), "--network", "default", "--untouched"])?;
+    world.node.run(&["system", "import", &path("vzdump.vma.gz"), "--untouched"])?;
     refused("box.ova", &["--as", "copy"], "has the MAC address 00:50:56:00:00:01")?;
     // The kernel of the test image has no driver for e1000e. The second interface stays such a card.
     world.node.run(&["system", "set", "from-vmware", "--nic", "default,model=virtio"])?;
@@ -87,6 +96,155 @@ pub(crate) fn machines(world: &World) -> Result<()> {
         world.delete(name)?;
     }
     ensure!(state()? == before, "the volumes are not deleted with their systems");
+    Ok(fs::remove_dir_all(dir)?)
+}
+
+/// A client of the REST API for one upload.
+struct Upload<'a> {
+    world: &'a World,
+    header: String,
+    file: Vec<u8>,
+}
+
+impl<'a> Upload<'a> {
+    fn new(world: &'a World, file: &Path) -> Result<Self> {
+        let secret = world.node.run(&["key", "create", "importer", "--scope", "write"])?;
+        let header = format!("Authorization: Bearer {}\r\nContent-Type: application/json\r\n", secret.trim());
+        Ok(Self { world, header, file: fs::read(file)? })
+    }
+
+    fn post(&self, path: &str, body: &[u8], status: u16) -> Result<Value> {
+        let path = format!("/v1/imports/box/{path}");
+        let said =
+            self.world.node.layout().namespace().run(|| http::ask_bytes(API, "POST", &path, &self.header, body))?;
+        ensure!(said.0 == status, "{path}: {said:?}");
+        Ok(serde_json::from_str(&said.1)?)
+    }
+
+    fn send(&self, offset: usize, status: u16) -> Result<Value> {
+        let path = format!("parts?offset={offset}&file_bytes={}", self.file.len());
+        self.post(&path, &self.file[offset..self.file.len().min(offset + PART)], status)
+    }
+
+    fn send_all(&self) -> Result<()> {
+        (0..self.file.len()).step_by(PART).try_for_each(|offset| self.send(offset, 200).map(drop))
+    }
+
+    fn ask(&self, verb: &str, options: &Value, status: u16) -> Result<Value> {
+        let request = json!({ "file_name": "box.ova", "file_bytes": self.file.len(), "options": options });
+        self.post(verb, request.to_string().as_bytes(), status)
+    }
+
+    /// Starts the import, and returns the error of its job.
+    fn import(&self, options: &Value) -> Result<Value> {
+        let started = self.ask("start?wait=false", options, 202)?;
+        wait_for("the end of the import", DEBIAN_LIMIT, || {
+            let job = self.world.node.json(&["job", "show", started["job"].as_str().unwrap_or_default()]);
+            let status = job.map_err(|error| format!("{error:#}"))?["status"].take();
+            if status["state"] == "running" { Err(status.to_string()) } else { Ok(status["error"].clone()) }
+        })
+    }
+
+    fn discard(&self) -> Result<()> {
+        let said = self
+            .world
+            .node
+            .layout()
+            .namespace()
+            .run(|| http::ask(API, "DELETE", "/v1/imports/box", &self.header, ""))?;
+        ensure!(said.0 == 204, "{said:?}");
+        Ok(())
+    }
+
+    fn end(self) -> Result<()> {
+        self.world.node.run(&["--yes", "key", "revoke", "importer"]).map(drop)
+    }
+}
+
+/// An OVA is planned from its first part, survives a crash of the service, and is imported only if it is intact.
+pub(crate) fn uploaded(world: &World) -> Result<()> {
+    let dir = world.scratch("upload")?;
+    fs::write(dir.join("box.ovf"), OVF)?;
+    shell(&dir, SCRIPT, world.image_text()?)?;
+    let mut upload = Upload::new(world, &dir.join("changed.ova"))?;
+    let (options, before) = (json!({ "networks": [{ "to": "default" }], "untouched": true }), world.specs()?);
+    upload.ask("plan", &options, 404)?;
+    upload.send(PART, 409)?;
+    upload.send(0, 200)?;
+    let plan = upload.ask("plan", &json!({}), 200)?;
+    ensure!(
+        plan["name"] == "from-vmware" && plan["nics"][1]["mac"] == "00:50:56:00:00:02" && plan["is_complete"] == false,
+        "{plan}"
+    );
+    ensure!(plan["problems"].to_string().contains("no network vm-network"), "{plan}");
+    ensure!(upload.ask("start", &options, 409)?.to_string().contains("other parts"), "an incomplete file was imported");
+    upload.send(PART, 200)?;
+    world.node.run(&["service", "restart", "backup"])?;
+    ensure!(upload.send(0, 200)?["received_bytes"] == 2 * PART, "confirmed parts are lost");
+    upload.send_all()?;
+    let error = upload.import(&options)?;
+    ensure!(error.to_string().contains("checksum") && world.specs()? == before, "{error}");
+
+    upload.file = fs::read(dir.join("box.ova"))?;
+    ensure!(upload.send_all().is_err_and(|error| error.to_string().contains("another file")), "two files were mixed");
+    upload.discard()?;
+    upload.send_all()?;
+    let error = upload.import(&options)?;
+    ensure!(error.is_null(), "{error}");
+    upload.ask("plan", &options, 404)?;
+    upload.file = vec![0xaa; 2 * PART];
+    upload.file[100] = 0;
+    upload.send(0, 200)?;
+    upload.ask("plan", &options, 400).context("a file that is no disk")?;
+    upload.discard()?;
+    world.node.run(&["volume", "download", "default/from-vmware-root", &dir.join("back").display().to_string()])?;
+    shell(&dir, "qemu-img compare -q back disk.raw", "sh")?;
+    world.delete("from-vmware")?;
+    upload.end()?;
+    Ok(fs::remove_dir_all(dir)?)
+}
+
+/// Creates an OVA as VMware does, and a disk on which the interface has the name that it has on Proxmox VE.
+const DEBIAN_SCRIPT: &str = r#"
+qemu-img convert -O vmdk -o subformat=streamOptimized "$0" box.vmdk
+tar -cf box.ova box.ovf box.vmdk
+qemu-img convert -O raw "$0" disk.raw
+printf 'auto ens18\niface ens18 inet static\n\taddress 10.55.0.18/24\n' >interfaces
+start=$(partx -go START -n 2 disk.raw | tr -d ' ')
+printf 'cd /etc/network\nrm interfaces\nwrite interfaces interfaces\n' | debugfs -w -f - "disk.raw?offset=$((start * 512))"
+"#;
+
+/// Debian, whose initramfs supports only SATA, boots after both kinds of import and answers at its static address.
+pub(crate) fn debian(world: &World) -> Result<()> {
+    let dir = world.scratch("foreign")?;
+    // VMware leaves the MAC addresses out by default.
+    fs::write(dir.join("box.ovf"), OVF.replace("<Address>00:50:56:00:00:01</Address>", ""))?;
+    shell(&dir, DEBIAN_SCRIPT, &std::env::var("ACP_FOREIGN")?)?;
+    fs::write(dir.join("vzdump.vma"), vma(&fs::read(dir.join("disk.raw"))?)?.0)?;
+    world.node.run(&["network", "create", "old", "--address", "10.55.0.1/24"])?;
+    let upload = Upload::new(world, &dir.join("box.ova"))?;
+    upload.send_all()?;
+    let error = upload.import(&json!({ "networks": [{ "to": "old" }], "memory_bytes": 512 << 20 }))?;
+    ensure!(error.is_null(), "{error}");
+    upload.end()?;
+    world.start_system("from-vmware")?;
+    let backup = dir.join("vzdump.vma").display().to_string();
+    let mut command = Command::new(world.bin.join("acpctl"));
+    command.arg("--run-dir").arg(world.node.layout().run());
+    let said = command.args(["system", "import", &backup, "--network", "old", "--memory", "512MiB"]).output()?;
+    ensure!(String::from_utf8_lossy(&said.stdout).contains("keeps the name ens18"), "{said:?}");
+    world.start_system("from-proxmox")?;
+    for (name, address) in [("from-vmware", "10.55.0.17"), ("from-proxmox", "10.55.0.18")] {
+        let (spec, ip) = (world.show(name)?.spec, address.parse()?);
+        ensure!(spec["nics"]["old"]["address"] == address, "{spec}");
+        let page = wait_for(&format!("{name} at {address}"), DEBIAN_LIMIT, || {
+            world.page(ip).map_err(|error| format!("{error:#}: {}", world.console(name).unwrap_or_default()))
+        })?;
+        ensure!(page.contains("foreign"), "{page}");
+        world.stop_system(name)?;
+        world.delete(name)?;
+    }
+    world.node.run(&["--yes", "network", "delete", "old"])?;
     Ok(fs::remove_dir_all(dir)?)
 }
 

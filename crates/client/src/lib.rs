@@ -29,6 +29,7 @@ mod event_formatter;
 mod events;
 mod fields;
 pub mod home;
+pub mod import;
 mod jobs;
 mod leave;
 mod nodes;

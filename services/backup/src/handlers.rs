@@ -9,8 +9,8 @@ use acp_wire_api::{
     Empty,
     backup::{
         BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, DeleteReplica,
-        FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, PlanRestore, ReadFiles, ReceiveVariables,
-        RestoreBackup, SyncReplica,
+        DiscardUpload, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, PlanImport, PlanRestore, ReadFiles,
+        ReceiveVariables, RestoreBackup, StartImport, SyncReplica, UploadImportPart,
     },
     jobs::StartedJob,
 };
@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::{
     api::Api,
-    create, guest_files, instant,
+    create, guest_files, import, instant,
     plan::plan,
     replication, restore,
     selection::{Selection, backups, find},
@@ -40,6 +40,13 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<SyncReplica, _>(|api, call| replication::sync(api, call.request));
     routes.once::<DeleteReplica, _>(|api, call| replication::delete(api, call.request));
     routes.upgrade::<ReceiveVariables, _, _, _>(replication::variables::receive);
+    routes.upgrade::<UploadImportPart, _, _, _>(|api, call| {
+        std::future::ready(import::uploads::receive(api, call.request))
+    });
+    routes.once::<PlanImport, _>(|api, call| import::plan(api, call.request));
+    routes.once::<StartImport, _>(import::start);
+    routes
+        .once::<DiscardUpload, _>(|api, call| std::future::ready(import::uploads::remove(&api, &call.request.upload)));
 }
 
 /// Starts a job again that a restart of the daemon has interrupted.
@@ -59,6 +66,7 @@ pub(crate) async fn resume(api: Api, job: JobHandle, detail: Value) {
             Ok(pair) => return replication::run(api, job, pair).await,
             Err(error) => Err(unreadable(error)),
         },
+        import::VERB => import::after_restart(&api, &detail).await,
         other => Err(Failure::internal(format!("unknown job {other}"))),
     };
     job.finish(result);

@@ -109,7 +109,9 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
 
 /// Returns whether the path is a part of an uploaded file, for example `/v1/nodes/n1/images/disc/parts`.
 fn is_part_of_file(path: &str) -> bool {
-    path.starts_with("/v1/") && path.ends_with("/parts") && (path.contains("/images/") || path.contains("/volumes/"))
+    path.starts_with("/v1/")
+        && path.ends_with("/parts")
+        && ["/images/", "/volumes/", "/imports/"].iter().any(|kind| path.contains(kind))
 }
 
 /// Returns whether a page of this server has sent the request. Browsers set this header, and scripts of other sites

@@ -1,5 +1,5 @@
 //! Reads what other platforms export: descriptions of virtual machines, headers of disk files, manifests, and archives
-//! of Proxmox VE.
+//! of Proxmox VE. Plans the import, and builds the spec of the new system.
 //!
 //! This crate contains only pure functions. `acpctl system import` opens the files, converts the disks, and creates the
 //! system.
@@ -9,11 +9,14 @@
 
 mod disk_file;
 mod error;
+pub mod guest_network;
 mod libvirt;
 mod machine;
 mod manifest;
 mod ovf;
+pub mod plan;
 mod proxmox;
+pub mod reader;
 mod text;
 pub mod vma;
 mod vmx;

@@ -28,11 +28,17 @@ pub fn fetch(address: SocketAddr, path: &str, header: &str) -> Result<String> {
 
 /// Sends a request, and returns status and body of the reply. `header` is empty or contains complete header lines.
 pub fn ask(address: SocketAddr, method: &str, path: &str, header: &str, body: &str) -> Result<(u16, String)> {
+    ask_bytes(address, method, path, header, body.as_bytes())
+}
+
+/// Does the same with a body that is no text.
+pub fn ask_bytes(address: SocketAddr, method: &str, path: &str, header: &str, body: &[u8]) -> Result<(u16, String)> {
     let mut stream =
         TcpStream::connect_timeout(&address, TIMEOUT).with_context(|| format!("cannot connect to {address}"))?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let length = body.len();
-    write!(stream, "{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n{header}\r\n{body}")?;
+    write!(stream, "{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n{header}\r\n")?;
+    stream.write_all(body)?;
     let mut answer = String::new();
     stream.take(PAGE_BYTES_MAX).read_to_string(&mut answer).with_context(|| format!("{address} did not answer"))?;
     let (head, body) = answer.split_once("\r\n\r\n").context("the answer is no HTTP")?;

@@ -66,6 +66,8 @@ enum SoakKind {
     Backup,
     /// Restores single files from LVM, btrfs, XFS and LUKS, once.
     Files,
+    /// Imports a Debian server from an OVA and from a backup of Proxmox VE, once.
+    Import,
 }
 
 /// Build profile of the programs.
@@ -130,7 +132,10 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
         }
-        (SoakKind::Cases | SoakKind::Move | SoakKind::Ha | SoakKind::Backup | SoakKind::Files, _)
+        (
+            SoakKind::Cases | SoakKind::Move | SoakKind::Ha | SoakKind::Backup | SoakKind::Files | SoakKind::Import,
+            _,
+        )
         | (_, Programs::Debug) => {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins", "--tests"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
@@ -163,6 +168,11 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             packages::install(packages::GUEST_FILES)?;
             command.env("ACP_GUESTFS", "1").args(["--", "files::"]);
         }
+        SoakKind::Import => {
+            packages::install(packages::GUEST_FILES)?;
+            let disk = out::step("disk of a Debian server", |note| systems::disk(&systems::FOREIGN, note))?;
+            command.env("ACP_FOREIGN", disk).args(["--", "import::"]);
+        }
         SoakKind::Machines => drop(command.env("ACP_MACHINES", "1").args(["--", "quick_start::a_lab_of_machines"])),
         SoakKind::Nets => {
             packages::install(packages::DISKS)?;
@@ -174,7 +184,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             command.env("ACP_MACHINES", "1").args(["--", "pools::machines_"]);
         }
         SoakKind::Systems => {
-            let disk = out::step("disk of Debian with cloud-init", systems::disk)?;
+            let disk = out::step("disk of Debian with cloud-init", |note| systems::disk(&systems::CLOUD, note))?;
             let disc = out::step("disc with Debian's installer", systems::installer)?;
             command.env("ACP_DEBIAN", disk).env("ACP_INSTALLER", disc).args(["--", "install::debian"]);
         }

@@ -1,5 +1,6 @@
-//! `acp.backup`: repositories, the backups in them, and replicas.
+//! `acp.backup`: repositories, the backups in them, replicas, and imports.
 
+pub mod import;
 pub mod worker;
 
 use acp_base::{ByteSize, Name, Uid};
@@ -8,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use crate::jobs::StartedJob;
+use import::{ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest};
 
 /// Step of a restore job while its new system already runs.
 pub const STEP_RUNNING: &str = "fetching the disks while the system runs";
@@ -48,6 +50,16 @@ interface! {
     /// Receives the UEFI variables for a replica from the node of its system, as their length in 4 bytes and the content. The last
     /// message is the same as for `acp.storage.WriteVolume`.
     Upgrade ReceiveVariables(crate::hypervisor::SetVariablesRequest) -> crate::Empty, Internal, ["backup", "node"];
+    /// Stores a part of a file to import, whose bytes follow. The last message is an `ImportPartEnd` in JSON.
+    Upgrade UploadImportPart(ImportPartRequest) -> crate::Empty, Write, [], node;
+    /// Returns the system that the import of an uploaded virtual machine would create. Changes nothing. The first MiB of the
+    /// file is enough to read its description.
+    Once PlanImport(ImportMachineRequest) -> ImportPlan, Write, [], node => POST planImport "/imports/{upload}/plan";
+    /// Creates a system from an uploaded virtual machine: an OVA, a backup of Proxmox VE, or a disk file. The upload is deleted
+    /// when the system exists.
+    Once StartImport(ImportMachineRequest) -> StartedJob, Write, [], node => POST startImport "/imports/{upload}/start";
+    /// Deletes an upload. The node does this by itself a day after the last part.
+    Once DiscardUpload(UploadRequest) -> crate::Empty, Write, [], node => DELETE discardUpload "/imports/{upload}";
 }
 
 /// See [`CreateBackup`].

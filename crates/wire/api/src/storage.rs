@@ -44,14 +44,14 @@ interface! {
     Once CopyVolume(CopyVolumeRequest) -> StartedJob, Write, [], volume pool volume => POST copyVolume "/volumes/{pool}/{volume}/copy";
     /// Uploads a new volume in parts without holes, in the format of `acp-io-pieces`. The last message is a
     /// `WriteVolumeEnd` in JSON.
-    Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["storage", "node"], volume pool volume;
+    Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["backup", "storage", "node"], volume pool volume;
     /// Downloads an unused volume in the same format.
     Upgrade ReadVolume(VolumeRequest) -> ReadReply, Write, [], volume pool volume;
     /// Enlarges a volume.
     Once ExpandVolume(ExpandVolumeRequest) -> VolumeReply, Write, ["hypervisor"], volume pool volume
         => POST expandVolume "/volumes/{pool}/{volume}/expand" "volume expand";
     /// Deletes a volume that no system uses and nothing depends on.
-    Once DeleteVolume(DeleteVolumeRequest) -> Empty, Write, ["hypervisor"], volume pool volume
+    Once DeleteVolume(DeleteVolumeRequest) -> Empty, Write, ["backup", "hypervisor"], volume pool volume
         => DELETE deleteVolume "/volumes/{pool}/{volume}" "--yes volume delete";
     /// Opens a volume for a system. Returns its layers from top to bottom, with one file descriptor each.
     Once OpenVolume(OpenVolumeRequest) -> OpenVolumeReply, Internal, ["hypervisor"];

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use acp_base::{ByteSize, Name};
+use acp_wire_api::backup::import::{ImportOptions, NetworkChoice};
 use acp_wire_model::system::{Clock, Firmware};
 use clap::Args;
 use serde::de::DeserializeOwned;
@@ -26,7 +27,7 @@ pub struct ImportArgs {
     pub pool: Name,
     /// Network for the interfaces of an old network, or for all; `none` leaves them out [default: the network with the old name]
     #[arg(long = "network", value_name = "[OLD=]NETWORK", value_parser = network)]
-    pub networks: Vec<(Option<String>, Option<Name>)>,
+    pub networks: Vec<NetworkChoice>,
     /// File or block device of a disk, like scsi0=disk.raw; `none` leaves the disk out [default: the file next to the description]
     #[arg(long = "disk", value_name = "DISK=FILE", value_parser = disk)]
     pub disks: Vec<(String, Option<PathBuf>)>,
@@ -48,15 +49,40 @@ pub struct ImportArgs {
     /// Assign new MAC addresses, for a copy that runs next to the original
     #[arg(long)]
     pub new_macs: bool,
+    /// Do not change the disks [default: a Linux guest gets a udev rule that keeps the names of its interfaces]
+    #[arg(long)]
+    pub untouched: bool,
     /// Directory for temporary files, with room for the data of all disks
     #[arg(long, value_name = "DIRECTORY", env = "TMPDIR", default_value = "/var/tmp")]
     pub scratch: PathBuf,
 }
 
-fn network(text: &str) -> Result<(Option<String>, Option<Name>), String> {
+impl ImportArgs {
+    /// Returns the options that the plan depends on.
+    pub(crate) fn options(&self) -> ImportOptions {
+        let is_left_out = |id: &&String| {
+            self.disks.iter().rfind(|(other, _file)| other == *id).is_some_and(|(_id, file)| file.is_none())
+        };
+        ImportOptions {
+            r#as: self.name.clone(),
+            pool: Some(self.pool.clone()),
+            networks: self.networks.clone(),
+            without_disks: self.disks.iter().map(|(id, _file)| id).filter(is_left_out).cloned().collect(),
+            cpus: self.cpus,
+            memory_bytes: self.memory,
+            firmware: self.firmware,
+            clock: self.clock,
+            virtio: self.virtio,
+            new_macs: self.new_macs,
+            untouched: self.untouched,
+        }
+    }
+}
+
+fn network(text: &str) -> Result<NetworkChoice, String> {
     let (old, new) = text.rsplit_once('=').map_or((None, text), |(old, new)| (Some(old.to_owned()), new));
     let new = (new != NONE).then(|| new.parse::<Name>()).transpose();
-    Ok((old, new.map_err(|error| error.to_string())?))
+    Ok(NetworkChoice { from: old, to: new.map_err(|error| error.to_string())? })
 }
 
 fn disk(text: &str) -> Result<(String, Option<PathBuf>), String> {

@@ -1,10 +1,16 @@
-//! Uploads of images and volumes in parts, which can continue after an interruption.
+//! Uploads of images, volumes and virtual machines in parts, which can continue after an interruption.
 
 use acp_base::{ByteSize, Failure, Name};
+use acp_io_client::UpgradedStream;
 use acp_wire_api::{
+    backup::{
+        UploadImportPart,
+        import::{ImportPartEnd, ImportPartRequest, UploadProgress},
+    },
     jobs::StartedJob,
     storage::{UploadPart, UploadPartEnd, UploadPartRequest},
 };
+use serde::de::DeserializeOwned;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::timeout_at,
@@ -14,9 +20,9 @@ use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, SchemaFormat, Type};
 use crate::{
     call::Call,
     limits::PART_BYTES_MAX,
-    operation::{BodySpec, Operation},
+    operation::{BodySpec, Operation, Verb},
     parameter,
-    response::AcceptedResponse,
+    response::{AcceptedResponse, OkResponse},
 };
 
 /// Source that is recorded for uploaded images.
@@ -28,18 +34,27 @@ pub(super) fn image() -> Operation {
         an interruption, send the last part again, or all parts from the first one: a part that arrived before is \
         accepted again if it is the same; otherwise the response is 409.";
     let operation = Operation::act("/images/{name}/parts", "uploadImagePart", about, take_image);
-    parts(operation).takes(&[&parameter::POOL, &parameter::CHECKSUM])
+    parts(operation.calls::<UploadPart>()).takes(&[&parameter::PART_OF, &parameter::POOL, &parameter::CHECKSUM])
 }
 
 pub(super) fn volume() -> Operation {
     let about = "Uploads a part of a disk image, which becomes a new volume when all parts have arrived. Parts are \
         sent as for images.";
     let operation = Operation::act("/volumes/{pool}/{volume}/parts", "uploadVolumePart", about, take_volume);
-    parts(operation)
+    parts(operation.calls::<UploadPart>()).takes(&[&parameter::PART_OF])
 }
 
-fn parts(operation: Operation) -> Operation {
-    let mut operation = operation.calls::<UploadPart>();
+pub(super) fn import() -> Operation {
+    let about = "Uploads a part of a virtual machine to import: at most 1 MiB. You choose the name of the upload. The response \
+        says at which offset to continue. A part that arrived before is accepted again if it is the same; otherwise the response \
+        is 409. So to continue after an interruption, send the first part again.";
+    parts(
+        Operation::new(Verb::Post, "/imports/{upload}/parts", "uploadImportPart", about, take_import)
+            .calls::<UploadImportPart>(),
+    )
+}
+
+fn parts(mut operation: Operation) -> Operation {
     let bytes = ObjectBuilder::new().schema_type(Type::String);
     let schema = bytes.format(Some(SchemaFormat::KnownFormat(KnownFormat::Binary))).into();
     let media_type = "application/octet-stream";
@@ -47,7 +62,7 @@ fn parts(operation: Operation) -> Operation {
         Some(BodySpec { schema, is_required: true, bytes_max: PART_BYTES_MAX, media_type, is_of_any_type: true });
     // The client sends the next part meanwhile.
     operation.query.retain(|parameter| parameter.name != parameter::WAIT.name);
-    operation.takes(&[&parameter::OFFSET, &parameter::FILE_BYTES, &parameter::PART_OF])
+    operation.takes(&[&parameter::OFFSET, &parameter::FILE_BYTES])
 }
 
 async fn take_image(call: Call) -> Result<AcceptedResponse, Failure> {
@@ -67,8 +82,6 @@ async fn take(
     checksum: Option<String>,
     is_volume: bool,
 ) -> Result<AcceptedResponse, Failure> {
-    let file_bytes =
-        call.query("file_bytes")?.ok_or_else(|| Failure::invalid("file_bytes: the size of the file is required"))?;
     let request = UploadPartRequest {
         name,
         is_volume,
@@ -78,9 +91,35 @@ async fn take(
         job: call.query("job")?,
         offset: call.query("offset")?.unwrap_or(0),
         part_bytes: ByteSize(call.body.len() as u64),
-        file_bytes: ByteSize(file_bytes),
+        file_bytes: file_bytes(&call)?,
     };
-    let (_empty, mut stream) = call.service("storage").upgrade::<UploadPart>(request).await?;
+    let (_empty, stream) = call.service("storage").upgrade::<UploadPart>(request).await?;
+    let end: UploadPartEnd = send(&call, stream).await?;
+    match end.error {
+        Some(error) => Err(error.to_failure()),
+        None => Ok(AcceptedResponse::new(&call, &StartedJob::new(end.job), false)),
+    }
+}
+
+async fn take_import(call: Call) -> Result<OkResponse<UploadProgress>, Failure> {
+    let request = ImportPartRequest {
+        upload: call.path("upload")?,
+        offset: call.query("offset")?.unwrap_or(0),
+        part_bytes: ByteSize(call.body.len() as u64),
+        file_bytes: file_bytes(&call)?,
+    };
+    let (_empty, stream) = call.service("backup").upgrade::<UploadImportPart>(request).await?;
+    send::<ImportPartEnd>(&call, stream).await?.map(OkResponse).map_err(|error| error.to_failure())
+}
+
+fn file_bytes(call: &Call) -> Result<ByteSize, Failure> {
+    call.query("file_bytes")?
+        .map(ByteSize)
+        .ok_or_else(|| Failure::invalid("file_bytes: the size of the file is required"))
+}
+
+/// Sends the body of the request, and returns the last message.
+async fn send<T: DeserializeOwned>(call: &Call, mut stream: UpgradedStream) -> Result<T, Failure> {
     let mut said = Vec::new();
     let answered = async {
         stream.write_all(&call.body).await?;
@@ -90,9 +129,5 @@ async fn take(
     let broken = |why: String| Failure::unavailable(format!("the part did not arrive: {why}"));
     let answered = timeout_at(call.until, answered).await;
     answered.map_err(|elapsed| broken(elapsed.to_string()))?.map_err(|error| broken(error.to_string()))?;
-    let end: UploadPartEnd = serde_json::from_slice(&said).map_err(|error| broken(error.to_string()))?;
-    match end.error {
-        Some(error) => Err(error.to_failure()),
-        None => Ok(AcceptedResponse::new(&call, &StartedJob::new(end.job), false)),
-    }
+    serde_json::from_slice(&said).map_err(|error| broken(error.to_string()))
 }

@@ -108,6 +108,9 @@ const RULES: &[Rule] = &[
     Rule("state/pipeline", 'd', ROOT, ROOT, &[0o711]),
     Rule("state/pipeline/*", 'd', System, System, &[0o700]),
     Rule("state/pipeline/*/**", '*', System, System, &[]),
+    Rule("state/import", 'd', ROOT, ROOT, &[0o711]),
+    Rule("state/import/*", 'd', System, System, &[0o700]),
+    Rule("state/import/*/**", '*', System, System, &[]),
     Rule("state/monitor", 'd', Is(MONITOR), Is(MONITOR), &[0o700]),
     Rule("state/monitor/**", '*', Is(MONITOR), Is(MONITOR), &[]),
     Rule("state/root.key", 'f', ROOT, ROOT, &[0o600]),
@@ -216,7 +219,9 @@ fn faults(shown: &Path, metadata: &fs::Metadata, is_reached: bool) -> Vec<String
     if mode & 0o7000 != 0 {
         faults.push(format!("{found} has bits beyond read, write, execute"));
     }
-    if kind != 's' && mode & OTHERS_WRITE != 0 {
+    // Every guest of a share writes to it as another user. They get it as a descriptor, and nobody else can reach it.
+    let is_closed_share = fits("state/storage/pools/*/shares/*", &text) && !is_reached;
+    if kind != 's' && mode & OTHERS_WRITE != 0 && !is_closed_share {
         faults.push(format!("{found} can be written by everybody"));
     }
     let is_closed_place = text.starts_with("state/") || text.starts_with("log/");

@@ -1,5 +1,5 @@
 //! Creates a Debian cloud image, with cloud-init, an SSH server and a boot loader, but without host keys, machine id or
-//! users with a password. Also creates a disc with Debian's installer.
+//! users with a password. Also creates the disk of a Debian server to import, and a disc with Debian's installer.
 //!
 //! **Invariant**: each image is complete or absent.
 
@@ -19,10 +19,42 @@ use crate::{
 
 /// Packages that create the disk.
 const TOOLS: [&str; 7] = ["mmdebstrap", "e2fsprogs", "dosfstools", "mtools", "syslinux", "syslinux-common", "fdisk"];
-/// Packages on the disk.
-const SYSTEM: &str = "linux-image-cloud-amd64,initramfs-tools,systemd-sysv,dbus,udev,iproute2,sudo,cloud-init,netplan.io,openssh-server,qemu-guest-agent";
-/// Removes the identity of the installed system, which each guest must create for itself.
-const IDENTITY: &str = "rm -f $1/etc/ssh/ssh_host_* $1/etc/hostname; : >$1/etc/machine-id";
+
+/// Content of a disk.
+pub(super) struct Recipe {
+    /// Name of the file.
+    name: &'static str,
+    packages: &'static str,
+    /// Script that adjusts the installed system in `$1`.
+    script: &'static str,
+    /// Parameters of the kernel.
+    parameters: &'static str,
+    root_sectors: u64,
+}
+
+/// The cloud image. Each guest must create its own identity.
+pub(super) const CLOUD: Recipe = Recipe {
+    name: "systems",
+    packages: "linux-image-cloud-amd64,initramfs-tools,systemd-sysv,dbus,udev,iproute2,sudo,cloud-init,netplan.io,openssh-server,qemu-guest-agent",
+    script: "rm -f $1/etc/ssh/ssh_host_* $1/etc/hostname; : >$1/etc/machine-id; systemctl enable systemd-networkd.service --root $1",
+    parameters: "root=/dev/vda2 net.ifnames=0",
+    root_sectors: 6 << 21,
+};
+
+/// A server as it comes from VMware: its initramfs supports only SATA, and `ens192` has a static address. It serves `/etc`.
+pub(super) const FOREIGN: Recipe = Recipe {
+    name: "foreign",
+    packages: "linux-image-amd64,initramfs-tools,systemd-sysv,udev,ifupdown,busybox",
+    script: r"cd $1
+        printf 'allow-hotplug ens192\niface ens192 inet static\n\taddress 10.55.0.17/24\n' >etc/network/interfaces
+        echo '/dev/sda2 / ext4 defaults 0 1' >etc/fstab; echo foreign >etc/index.html
+        printf '#!/bin/sh\nbusybox httpd -h /etc\n' >etc/rc.local; chmod +x etc/rc.local
+        echo MODULES=list >etc/initramfs-tools/conf.d/sata; printf 'ahci\nsd_mod\next4\n' >etc/initramfs-tools/modules
+        rm -r lib/modules/*/kernel/sound lib/modules/*/kernel/drivers/gpu lib/modules/*/kernel/drivers/media
+        chroot . update-initramfs -u",
+    parameters: "root=/dev/sda2 no_timer_check",
+    root_sectors: 1 << 21,
+};
 
 /// The netboot installer, and the script that creates a disc from it with its console on the serial port.
 const INSTALLER: &str = "debian-installer-12-netboot-amd64";
@@ -35,13 +67,11 @@ const DISC: &str = "mkdir -p disc/isolinux; dpkg-deb --extract debian-installer-
 const SECTOR: u64 = 512;
 /// Boot partition with the kernel and initramfs: first sector and number of sectors.
 const BOOT: (u64, u64) = (2_048, 262_144);
-const ROOT: (u64, u64) = (BOOT.0 + BOOT.1, 6 << 21);
-const SYSLINUX: &str = "DEFAULT debian\nPROMPT 0\nLABEL debian\n  KERNEL vmlinuz\n  INITRD initrd\n  APPEND root=/dev/vda2 rw \
-                        console=ttyS0 net.ifnames=0\n";
+const ROOT_START: u64 = BOOT.0 + BOOT.1;
 
 /// Creates the disk if it does not exist. Returns its path.
-pub(super) fn disk(note: &mut String) -> Result<PathBuf> {
-    let disk = workspace().join("target/debian/systems.qcow2");
+pub(super) fn disk(recipe: &Recipe, note: &mut String) -> Result<PathBuf> {
+    let disk = workspace().join(format!("target/debian/{}.qcow2", recipe.name));
     if disk.exists() {
         "there".clone_into(note);
         return Ok(disk);
@@ -50,11 +80,10 @@ pub(super) fn disk(note: &mut String) -> Result<PathBuf> {
     let work = disk.with_extension(std::process::id().to_string());
     fs::create_dir_all(&work).with_context(|| format!("cannot make {}", work.display()))?;
     let tree = work.join("tree");
-    let mut filled = command("mmdebstrap", &["--mode=root", "--variant=minbase", "--include", SYSTEM]);
-    filled.arg(format!("--customize-hook={IDENTITY}")).arg("bookworm").arg(&tree).arg(mirror()?);
+    let mut filled = command("mmdebstrap", &["--mode=root", "--variant=minbase", "--include", recipe.packages]);
+    filled.arg(format!("--customize-hook={}", recipe.script)).arg("bookworm").arg(&tree).arg(mirror()?);
     output(&mut filled)?;
-    output(command("systemctl", &["enable", "systemd-networkd.service", "--root"]).arg(&tree))?;
-    assemble(&work, &tree)?;
+    assemble(recipe, &work, &tree)?;
     output(command("qemu-img", &["convert", "-f", "raw", "-O", "qcow2", "raw", "qcow2"]).current_dir(&work))?;
     fs::rename(work.join("qcow2"), &disk)?;
     fs::remove_dir_all(&work).context("cannot remove the work directory of the disk")?;
@@ -79,15 +108,19 @@ pub(super) fn installer(note: &mut String) -> Result<PathBuf> {
 }
 
 /// Writes the boot loader, partitions and file systems without mounting them.
-fn assemble(work: &Path, tree: &Path) -> Result<()> {
+fn assemble(recipe: &Recipe, work: &Path, tree: &Path) -> Result<()> {
     let here = |program: &str, arguments: &[&str]| output(command(program, arguments).current_dir(work)).map(drop);
     for (from, to) in [("vmlinuz", "vmlinuz"), ("initrd.img", "initrd")] {
         fs::copy(tree.join(from), work.join(to)).with_context(|| format!("the disk has no {from}"))?;
     }
-    fs::write(work.join("syslinux.cfg"), SYSLINUX)?;
-    let table = format!("label: dos\n{},{},c,*\n{},{},83\n", BOOT.0, BOOT.1, ROOT.0, ROOT.1);
+    let Recipe { parameters, root_sectors, .. } = recipe;
+    let menu = format!(
+        "DEFAULT debian\nLABEL debian\n  KERNEL vmlinuz\n  INITRD initrd\n  APPEND {parameters} rw console=ttyS0\n"
+    );
+    fs::write(work.join("syslinux.cfg"), menu)?;
+    let table = format!("label: dos\n{},{},c,*\n{ROOT_START},{root_sectors},83\n", BOOT.0, BOOT.1);
     fs::write(work.join("table"), table)?;
-    File::create(work.join("raw"))?.set_len((ROOT.0 + ROOT.1) * SECTOR)?;
+    File::create(work.join("raw"))?.set_len((ROOT_START + root_sectors) * SECTOR)?;
     here("sh", &["-c", "sfdisk --quiet raw <table"])?;
     let loader = fs::read("/usr/lib/SYSLINUX/mbr.bin").or_else(|_moved| fs::read("/usr/lib/syslinux/mbr/mbr.bin"))?;
     OpenOptions::new().write(true).open(work.join("raw"))?.write_all_at(&loader, 0)?;
@@ -97,6 +130,6 @@ fn assemble(work: &Path, tree: &Path) -> Result<()> {
     let bytes = (BOOT.0 * SECTOR).to_string();
     here("syslinux", &["--install", "--offset", &bytes, "raw"])?;
     here("mcopy", &["-i", &format!("raw@@{bytes}"), "vmlinuz", "initrd", "syslinux.cfg", "::"])?;
-    let (offset, blocks) = (format!("offset={}", ROOT.0 * SECTOR), format!("{}k", ROOT.1 / 2));
+    let (offset, blocks) = (format!("offset={}", ROOT_START * SECTOR), format!("{}k", root_sectors / 2));
     here("mke2fs", &["-q", "-F", "-t", "ext4", "-E", &offset, "-d", "tree", "raw", &blocks])
 }

@@ -31,15 +31,6 @@ pub(super) struct Image {
     pub(super) size_bytes: u64,
 }
 
-/// A temporary qcow2 file.
-#[derive(Debug)]
-pub(super) struct ConvertedDisk {
-    pub(super) file: File,
-    pub(super) file_bytes: u64,
-    /// Whether its partition table must fit on it. That is not so for a data disk that is a part of a RAID.
-    pub(super) is_self_contained: bool,
-}
-
 impl Image {
     pub(super) fn raw(part: Part) -> Self {
         Self { driver: "raw", size_bytes: part.length, part, extents: Vec::new() }
@@ -171,16 +162,16 @@ impl Image {
         found.map_or(&self.part, |(_extent, part)| part)
     }
 
-    /// Checks the structure of the disk file, and converts it.
-    pub(super) async fn convert(&self, id: &str, scratch: &Scratch) -> Result<ConvertedDisk, Failure> {
+    /// Checks the structure of the disk file, and converts it into `file`.
+    pub(super) async fn convert(&self, id: &str, file: &File, scratch: &Scratch) -> Result<(), Failure> {
         let progress = Progress::new();
         // `convert` reads zeros where a truncated file of these formats ends.
         if matches!(self.driver, "qcow2" | "vmdk") {
             progress.say(&format!("checking disk {id}"));
             self.check(scratch).await?;
         }
-        let ((mut command, node), file) = (self.command(scratch)?, scratch.file()?);
-        let (target, what) = (inherit(&mut command, &file)?, format!("convert disk {id}"));
+        let (mut command, node) = self.command(scratch)?;
+        let (target, what) = (inherit(&mut command, file)?, format!("convert disk {id}"));
         let show = |line: &str| {
             let percent = line.trim().strip_prefix('(').and_then(|rest| rest.split_once('.')?.0.parse().ok());
             progress.count(&what, percent.unwrap_or(0), 100);
@@ -188,16 +179,14 @@ impl Image {
         progress.say("");
         let command = command.args(["convert", "-p", "-O", "qcow2", &format!("json:{node}"), &target]);
         match command.run_lines(show).await.and_then(acp_io_process::Output::success) {
-            Ok(_output) => {}
+            Ok(_output) => Ok(()),
             Err(error)
                 if error.stderr().contains("error while writing") || error.stderr().contains("No space left") =>
             {
-                return Err(scratch.failure(&reason(&error)));
+                Err(scratch.failure(&reason(&error)))
             }
-            Err(error) => return Err(self.failure(&error)),
+            Err(error) => Err(self.failure(&error)),
         }
-        let file_bytes = file.metadata().map_err(|error| scratch.failure(&error))?.len();
-        Ok(ConvertedDisk { file, file_bytes, is_self_contained: false })
     }
 
     fn failure(&self, error: &ProcessError) -> Failure {

@@ -46,6 +46,14 @@ impl Scratch {
         tempfile::tempfile_in(&self.0).map_err(|error| self.failure(&error))
     }
 
+    /// Creates a private directory with an absolute path, for sockets.
+    pub(super) fn directory(&self) -> Result<tempfile::TempDir, Failure> {
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+        let made =
+            self.0.canonicalize().and_then(|path| tempfile::Builder::new().permissions(private).tempdir_in(path));
+        made.map_err(|error| self.failure(&error))
+    }
+
     pub(super) fn failure(&self, error: &dyn std::fmt::Display) -> Failure {
         let directory = self.0.display();
         Failure::precondition(format!(

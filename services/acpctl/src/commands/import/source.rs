@@ -8,8 +8,8 @@ use std::{
 
 use acp_base::{Failure, to_hex};
 use acp_core_import::{
-    Algorithm, Disk, DiskSource, FileReference, ImportError, Machine, ManifestEntry, base_name, has_extension,
-    is_description, read_description, read_manifest, vma,
+    Algorithm, Disk, DiskFile, DiskSource, FileReference, ImportError, Machine, ManifestEntry, base_name,
+    has_extension, is_description, read_description, read_manifest, recognise_disk, to_name, vma,
 };
 use sha2::Digest;
 
@@ -104,41 +104,70 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Opens a file and reads its description. The type of the file is detected from its content.
-    pub(super) fn open(path: &Path, scratch: &Scratch) -> Result<Self, Failure> {
-        let part = Part::open(path)?;
-        let Some(program) = part.compression(false)? else { return Self::open_plain(path, part) };
-        let mut head = Vec::new();
-        let mut stream = Decompressor::start(program, &part)?;
-        stream.by_ref().take(512).read_to_end(&mut head).map_err(|error| unreadable(&part.name, &error))?;
-        if head.starts_with(vma::MAGIC) {
-            return Self::of_backup(Backup::open(Box::new(std::io::Cursor::new(head).chain(stream)))?);
+    /// Reads the description of a file, whose type is detected from its content. `location` has the files next to it.
+    pub(super) fn open(part: Part, location: Location, scratch: &Scratch) -> Result<Self, Failure> {
+        let stem = part.name.rsplit_once('.').map_or(part.name.as_str(), |(stem, _extension)| stem).to_owned();
+        let mut source = match part.compression(false)? {
+            None => Self::open_plain(part, location)?,
+            Some(program) => match unpacked_head(program, &part)? {
+                (head, stream) if head.starts_with(vma::MAGIC) => {
+                    Self::of_backup(Backup::open(Box::new(std::io::Cursor::new(head).chain(stream)))?)?
+                }
+                (head, stream) if is_tar(&head) => {
+                    drop(stream);
+                    Self::open_plain(scratch.decompress(program, &part)?, location)?
+                }
+                _ => Self::of_disk(part, location),
+            },
+        };
+        if to_name(&source.machine.name).is_none() {
+            source.machine.name = stem;
         }
-        drop(stream);
-        if is_tar(&head) {
-            Self::open_plain(path, scratch.decompress(program, &part)?)
-        } else {
-            Ok(Self::of_disk(path, part))
-        }
+        Ok(source)
     }
 
-    fn open_plain(path: &Path, part: Part) -> Result<Self, Failure> {
+    /// Does the same for an uploaded file, which has no files next to it. If it is not complete, only its first MiB has data.
+    pub(super) fn open_upload(part: Part, is_complete: bool, scratch: &Scratch) -> Result<Self, Failure> {
+        let refuse =
+            |why: &str| Err(Failure::invalid(format!("{why}, or copy it to a node and use `acpctl system import`")));
+        let head = part.head()?;
+        if let Some(program) = part.compression(false)? {
+            // Unpacking takes too long for a plan.
+            if is_tar(&unpacked_head(program, &part)?.0) {
+                return refuse("the archive is compressed as a whole; decompress it first");
+            }
+        } else if is_description(&head) {
+            read_description(&part.text()?).map_err(invalid)?;
+            return refuse("the file only describes the machine, and has no disks; export an OVA or a backup");
+        } else if !is_complete && is_tar(&head) && find_description(&Location::list_archive(&part)?).is_none() {
+            return refuse("the archive does not begin with an .ovf file; pack it again with that file first");
+        }
+        let source = Self::open(part, Location::Archive(Vec::new()), scratch)?;
+        // Storage checks a raw disk too, but only when all of it has arrived.
+        if let Some(disk) = &source.bare_disk
+            && disk.compression(false)?.is_none()
+            && let Ok(DiskFile::Raw(length)) = recognise_disk(&disk.name, &head, &disk.tail()?, disk.length, false)
+        {
+            acp_core_storeplan::inspect(&head, length).map_err(|error| Failure::invalid(error.to_string()))?;
+        }
+        Ok(source)
+    }
+
+    fn open_plain(part: Part, location: Location) -> Result<Self, Failure> {
         let head = if has_extension(&part.name, &["raw"]) { Vec::new() } else { part.head()? };
         if head.starts_with(vma::MAGIC) {
             Self::of_backup(Backup::open(Box::new(part))?)
         } else if is_tar(&head) {
             let parts = Location::list_archive(&part)?;
-            let find = |extension: &str| parts.iter().find(|part| has_extension(&part.name, &[extension])).cloned();
             let missing = "the archive contains no .ovf or .vmx file; unpack it, and import its disk file";
-            let description = find("ovf").or_else(|| find("vmx")).ok_or_else(|| Failure::invalid(missing))?;
-            Self::of_description(&description, find("mf"), Location::Archive(parts))
+            let description = find_description(&parts).ok_or_else(|| Failure::invalid(missing))?;
+            Self::of_description(&description, find(&parts, "mf"), Location::Archive(parts))
         } else if is_description(&head) {
-            let location = Location::next_to(path);
             let stem = part.name.rsplit_once('.').filter(|_| has_extension(&part.name, &["ovf"]));
             let manifest = stem.map(|(stem, _extension)| location.find(&format!("{stem}.mf"))).transpose()?;
             Self::of_description(&part, manifest.flatten(), location)
         } else {
-            Ok(Self::of_disk(path, part))
+            Ok(Self::of_disk(part, location))
         }
     }
 
@@ -146,12 +175,12 @@ impl Source {
         Self { machine, location, bare_disk: None, backup: None, manifest: Vec::new(), used: BTreeMap::new() }
     }
 
-    fn of_disk(path: &Path, part: Part) -> Self {
+    fn of_disk(part: Part, location: Location) -> Self {
         let disk =
             Disk { id: BARE_DISK.to_owned(), source: DiskSource::File(FileReference::default()), is_virtio: false };
         let name = part.name.split('.').next().unwrap_or_default().to_owned();
         let machine = Machine { name, disks: vec![disk], ..Machine::default() };
-        Self { bare_disk: Some(part), ..Self::new(machine, Location::next_to(path)) }
+        Self { bare_disk: Some(part), ..Self::new(machine, location) }
     }
 
     fn of_backup(backup: Backup) -> Result<Self, Failure> {
@@ -164,6 +193,14 @@ impl Source {
         let source = Self { manifest, ..Self::new(read_description(&description.text()?).map_err(invalid)?, location) };
         source.verify(&description.name, std::slice::from_ref(description))?;
         Ok(source)
+    }
+
+    /// Returns the size of a disk if it is known without its file.
+    pub(super) fn described_size(&self, disk: &Disk) -> Option<u64> {
+        match (&disk.source, &self.backup) {
+            (DiskSource::Empty(size_bytes), _) => Some(*size_bytes),
+            (DiskSource::File(_), backup) => backup.as_ref()?.device(&disk.id).map(|(_number, size_bytes)| size_bytes),
+        }
     }
 
     /// Finds and checks the content of a disk.
@@ -181,10 +218,9 @@ impl Source {
             return Content::of_part(part.clone(), false, &self.location, scratch).await;
         }
         if let Some(backup) = &self.backup {
-            let mut devices = backup.archive.devices.iter();
-            let found = devices.find(|(_number, device)| device.name.strip_prefix("drive-") == Some(id));
-            let (number, device) = found.ok_or_else(|| missing("it was excluded from the backup".to_owned()))?;
-            return Ok(Content::Device { number: *number, size_bytes: device.size_bytes });
+            let (number, size_bytes) =
+                backup.device(id).ok_or_else(|| missing("it was excluded from the backup".to_owned()))?;
+            return Ok(Content::Device { number, size_bytes });
         }
         let (path, whole) = (&reference.path, self.location.find(&reference.path)?);
         let is_chunked = whole.is_none();
@@ -261,6 +297,21 @@ impl Source {
         }
         Ok(())
     }
+}
+
+/// Returns the first sector of a compressed file, and the stream with the rest.
+fn unpacked_head(program: &'static str, part: &Part) -> Result<(Vec<u8>, Decompressor), Failure> {
+    let (mut head, mut stream) = (Vec::new(), Decompressor::start(program, part)?);
+    stream.by_ref().take(512).read_to_end(&mut head).map_err(|error| unreadable(&part.name, &error))?;
+    Ok((head, stream))
+}
+
+fn find(parts: &[Part], extension: &str) -> Option<Part> {
+    parts.iter().find(|part| has_extension(&part.name, &[extension])).cloned()
+}
+
+fn find_description(parts: &[Part]) -> Option<Part> {
+    find(parts, "ovf").or_else(|| find(parts, "vmx"))
 }
 
 fn is_tar(head: &[u8]) -> bool {

@@ -36,6 +36,13 @@ impl Backup {
         Ok(Self { archive: Archive::new(&header).map_err(invalid)?, stream })
     }
 
+    /// Returns the number and the size of the device with a disk, like `scsi0`.
+    pub(super) fn device(&self, disk: &str) -> Option<(u8, u64)> {
+        let found =
+            self.archive.devices.iter().find(|(_number, device)| device.name.strip_prefix("drive-") == Some(disk));
+        found.map(|(number, device)| (*number, device.size_bytes))
+    }
+
     /// Reads the backup to its end, and writes the devices with these numbers to temporary files.
     pub(super) fn extract(mut self, wanted: &BTreeSet<u8>, scratch: &Scratch) -> Result<BTreeMap<u8, Image>, Failure> {
         let mut disks = BTreeMap::new();

@@ -1,0 +1,114 @@
+//! Results of reading the files of a machine, and the messages between the backup service and its unit `import@`.
+//!
+//! The unit parses untrusted files, so its results are untrusted too. They only describe a machine: the service builds the spec.
+
+use std::collections::BTreeMap;
+
+use acp_wire_model::{
+    job::JobError,
+    system::{Clock, Firmware},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::guest_network::GuestInterface;
+
+/// A machine according to its description and the headers of its disks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    /// Name on the old platform, or the name of the file.
+    pub name: String,
+    /// Number of processors, if known.
+    pub cpus: Option<u32>,
+    /// Memory, if known.
+    pub memory_bytes: Option<u64>,
+    /// Firmware, if known.
+    pub firmware: Option<Firmware>,
+    /// Time of the hardware clock.
+    pub clock: Clock,
+    /// Disks, beginning with the boot disk.
+    pub disks: Vec<SurveyedDisk>,
+    /// Network interfaces, in the order in which the guest sees them.
+    pub nics: Vec<SurveyedNic>,
+    /// Features that are not imported, one phrase each.
+    pub omitted: Vec<String>,
+    /// Whether the whole file was available.
+    pub is_complete: bool,
+    /// Whether the reader can look into the guest.
+    pub has_guestfish: bool,
+}
+
+/// Part of a [`Survey`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurveyedDisk {
+    /// Identifier in the description.
+    pub id: String,
+    /// Whether it is a virtio block device.
+    pub is_virtio: bool,
+    /// Whether it has no content.
+    pub is_empty: bool,
+    /// Size, if known.
+    pub size_bytes: Option<u64>,
+    /// Names of its files.
+    pub files: Vec<String>,
+    /// Reason why it cannot be imported.
+    pub problem: Option<String>,
+}
+
+/// Part of a [`Survey`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurveyedNic {
+    /// Name of its network on the old platform.
+    pub network: String,
+    /// MAC address, if the description has one.
+    pub mac: Option<String>,
+    /// Whether it is a virtio device.
+    pub is_virtio: bool,
+}
+
+/// Facts that are known when the disks have been converted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Conversion {
+    /// Sizes of the disks, by their identifiers.
+    pub sizes_bytes: BTreeMap<String, u64>,
+    /// Firmware according to the boot disk.
+    pub firmware: Option<Firmware>,
+    /// Interfaces that keep their names, by their positions in the plan.
+    pub interfaces: BTreeMap<usize, GuestInterface>,
+    /// Reason why the names of the interfaces may change.
+    pub remark: Option<String>,
+}
+
+/// Settings for the step inside the guest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuestOrder {
+    /// MAC address of each interface, except for those that are left out. Without any, the guest is not touched.
+    pub macs: Vec<Option<String>>,
+    /// Whether KVM works on this node.
+    pub has_kvm: bool,
+}
+
+/// Input of the unit.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReaderOrder {
+    /// Name of the uploaded file.
+    pub file_name: String,
+    /// Whether the file is complete. Otherwise, only its beginning has data.
+    pub is_complete: bool,
+    /// Identifiers of the disks that are left out.
+    pub without_disks: Vec<String>,
+    /// Absent: the unit only surveys the file. Otherwise, it converts the disks.
+    pub convert: Option<GuestOrder>,
+}
+
+/// A line of the unit's output.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ReaderMessage {
+    /// A step has begun.
+    Step(String),
+    /// Last message of a survey.
+    Surveyed(Survey),
+    /// Last message of a conversion.
+    Converted(Conversion),
+    /// Last message after a failure.
+    Failed(JobError),
+}

@@ -1,0 +1,187 @@
+//! Import of virtual machines from other platforms.
+
+use acp_base::{ByteSize, Name};
+use acp_wire_model::{
+    job::JobError,
+    system::{Clock, Firmware},
+};
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
+
+/// See [`UploadImportPart`](super::UploadImportPart).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ImportPartRequest {
+    /// Name of the upload, which the caller chooses.
+    pub upload: Name,
+    /// Offset of the part in the file.
+    pub offset: u64,
+    /// Length of the part, at most 1 MiB.
+    pub part_bytes: ByteSize,
+    /// Length of the file.
+    pub file_bytes: ByteSize,
+}
+
+/// Progress of an upload.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct UploadProgress {
+    /// Length of the beginning of the file that the node has stored. The next part starts there.
+    pub received_bytes: u64,
+}
+
+/// Last message of [`UploadImportPart`](super::UploadImportPart).
+pub type ImportPartEnd = Result<UploadProgress, JobError>;
+
+/// An upload.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct UploadRequest {
+    /// Name of the upload.
+    pub upload: Name,
+}
+
+/// Import of an uploaded file.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ImportMachineRequest {
+    /// Name of the upload.
+    pub upload: Name,
+    /// Name of the file, like `box.ova`.
+    pub file_name: String,
+    /// Length of the complete file.
+    pub file_bytes: ByteSize,
+    /// Differences from the description of the machine.
+    #[serde(default)]
+    pub options: ImportOptions,
+    /// Whether to start the system after the import.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub start: bool,
+}
+
+/// Differences between a new system and the description of the imported machine.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ImportOptions {
+    /// Name of the system; absent: derived from its old name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub r#as: Option<Name>,
+    /// Pool for the disks; absent: `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
+    /// Networks for the interfaces. Without a choice, an interface is in the network with the old name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<NetworkChoice>,
+    /// Disks that are left out, by their identifiers in the description.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub without_disks: Vec<String>,
+    /// Number of processors; absent: as described, or 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpus: Option<u32>,
+    /// Memory; absent: as described, or 2 GiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<ByteSize>,
+    /// Firmware; absent: as described, or detected from the boot disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firmware: Option<Firmware>,
+    /// Time of the hardware clock; absent: as described, or UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock: Option<Clock>,
+    /// Whether all disks and network interfaces use virtio. The guest must have the drivers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub virtio: bool,
+    /// Whether the interfaces get new MAC addresses, for a copy that runs next to the original.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub new_macs: bool,
+    /// Whether the content of the disks stays unchanged. Otherwise, a Linux guest gets a udev rule that keeps the names of
+    /// its network interfaces.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub untouched: bool,
+}
+
+/// Network for interfaces of an imported machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NetworkChoice {
+    /// Name of the network on the old platform; absent: all others. A machine without interfaces then gets one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// The new network; absent: the interfaces are left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<Name>,
+}
+
+/// The system that an import creates.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ImportPlan {
+    /// Name of the system.
+    pub name: Name,
+    /// Node of the system.
+    pub node: Name,
+    /// Pool of its disks.
+    pub pool: Name,
+    /// Number of processors.
+    pub cpus: u32,
+    /// Memory.
+    pub memory_bytes: ByteSize,
+    /// Firmware; absent: it is detected when the boot disk has been unpacked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firmware: Option<Firmware>,
+    /// Time of the hardware clock.
+    pub clock: Clock,
+    /// Disks that are imported, beginning with the boot disk.
+    pub disks: Vec<ImportedDisk>,
+    /// All network interfaces of the machine, in the order in which the guest sees them.
+    pub nics: Vec<ImportedNic>,
+    /// Features that are not imported, one phrase each.
+    pub omitted: Vec<String>,
+    /// Reasons why the import is not possible, each with its remedy.
+    pub problems: Vec<String>,
+    /// Whether the whole file was available. Otherwise, only its description was read.
+    pub is_complete: bool,
+}
+
+/// Part of an [`ImportPlan`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ImportedDisk {
+    /// Identifier in the description, like `scsi0`.
+    pub id: String,
+    /// Name in the spec.
+    pub name: Name,
+    /// The new volume.
+    pub volume: Name,
+    /// Size of the disk; absent: not known yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<ByteSize>,
+    /// Whether it is a virtio device. Otherwise, it is a SATA disk.
+    pub is_virtio: bool,
+    /// Whether it has no content.
+    pub is_empty: bool,
+    /// Names of the files with its content. A backup of Proxmox VE has none.
+    pub files: Vec<String>,
+}
+
+/// Part of an [`ImportPlan`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ImportedNic {
+    /// Name of its network on the old platform.
+    pub from: String,
+    /// Name in the spec; absent: the interface is left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Name>,
+    /// The new network; absent: the interface is left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Name>,
+    /// MAC address; absent: it gets a new one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<String>,
+    /// Whether it is a virtio device. Otherwise, it is an e1000e card.
+    pub is_virtio: bool,
+}
