@@ -131,6 +131,11 @@ export const restore = (repository: string, system: string, { at, disk, as, isRu
   ]);
 export const deleteBackup = (repository: string, system: string, at: string): Action => act("deleteBackup", "Delete", { repository, system, at });
 
+/** `upload`: the name of a file on the node `on`. `importCommand` returns the command for the whole import. */
+export const planImport = (on: string, upload: string, request: Json): Action => act("planImport", "Plan", { upload, ...request }, on);
+export const startImport = (on: string, upload: string, request: Json): Action => act("startImport", "Import", { upload, ...request }, on);
+export const discardUpload = (on: string, upload: string): Action => act("discardUpload", "Discard", { upload }, on);
+
 export const syncReplica = (target: string, system: string): Action => act("syncReplica", "Sync now", { target, system });
 /** `isOrphan`: the system was deleted, so the node with the replica executes it. */
 export const deleteReplica = (target: string, system: string, isOrphan: boolean): Action => act("deleteReplica", "Delete", { target, system }, isOrphan ? target : undefined);

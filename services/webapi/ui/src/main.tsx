@@ -18,6 +18,7 @@ import "./css/tokens.css";
 import "./css/frame.css";
 import "./css/parts.css";
 import "./css/pages.css";
+import "./css/import.css";
 import "./css/protection.css";
 import "./css/system.css";
 

@@ -37,6 +37,8 @@ export interface Search {
   console?: "screen" | "program";
   /** The node whose failure the overview simulates. */
   lose?: string;
+  /** Whether the dialog that imports a virtual machine is open. */
+  import?: string;
   /** Whether the placement of a system is explained. */
   why?: string;
   /** For a monitor on a wall: no buttons, and twice as large. */
@@ -61,6 +63,7 @@ function read(search: Record<string, unknown>): Search {
     way: text(search.way),
     last: text(search.last),
     lose: text(search.lose),
+    import: text(search.import),
     why: text(search.why),
     console: search.console === "screen" || search.console === "program" ? search.console : undefined,
     wall: search.wall === undefined ? undefined : "yes",

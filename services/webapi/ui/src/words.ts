@@ -86,6 +86,10 @@ export const listed = (all: string[], most = 4): string => {
   if (rest > 0) return `${shown.join(", ")} and ${rest} more`;
   return shown.length < 2 ? shown.join("") : `${shown.slice(0, -1).join(", ")} and ${shown.at(-1)}`;
 };
+const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
+/** Why a new system cannot have this name. */
+export const nameFault = (name: string, systems: { name: string }[]): string | undefined =>
+  systems.some((one) => one.name === name) ? `System ${name} exists already.` : NAME.test(name) ? undefined : "Use letters, digits, dots and dashes; begin with a letter or digit.";
 /** For the beginning of a sentence. What is no word, like `root@n1` or `n2`, is a name and stays as it is. */
 export const upper = (text: string): string => (/^\S*[\d@]/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1));
 

@@ -3,7 +3,7 @@
 
 import { link } from "./link";
 import { PAGE, pageSecret } from "./page";
-import { Refusal, type Problem } from "./problem";
+import { Refusal, statusOf, type Problem } from "./problem";
 
 const PART_BYTES = 1 << 20;
 /** Between two attempts to send a part. */
@@ -79,20 +79,28 @@ function connected(signal: AbortSignal | undefined): Promise<void> {
   });
 }
 
-/** Sends a part until the server answers something that a repetition does not change. */
-async function insist(path: string, part: Blob, signal: AbortSignal | undefined, waiting: () => void): Promise<Answer> {
+/** Sends a part until the server answers something that a repetition does not change. `limitedMax`: attempts while a limit is reached. */
+async function insist(path: string, part: Blob, signal: AbortSignal | undefined, waiting: () => void, limitedMax = Infinity): Promise<Answer> {
   const begun = Date.now();
-  for (let attempt = 0; ; attempt += 1) {
+  for (let attempt = 0, limited = 0; ; attempt += 1) {
+    signal?.throwIfAborted();
     const answer = await post(path, part, signal).catch((error) => error as Interrupted);
     signal?.throwIfAborted();
     const isFinal = !(answer instanceof Error) && answer.status < 500 && ![401, 408, 429].includes(answer.status);
     if (isFinal) return answer;
+    if (!(answer instanceof Error) && answer.status === 429 && ++limited >= limitedMax) return answer;
     if (Date.now() - begun > PATIENCE_MS) throw answer instanceof Error ? answer : refusal(answer);
     waiting();
     await new Promise((done) => setTimeout(done, PAUSE_MS[attempt] ?? PAUSE_MS.at(-1)));
     await connected(signal);
   }
 }
+
+/** Reads a part before it is sent, so that a file that was changed or removed is not taken for a lost connection. */
+const readPart = (file: File, offset: number): Promise<ArrayBuffer> =>
+  file.slice(offset, offset + PART_BYTES).arrayBuffer().catch(() => {
+    throw new Error(`${file.name} was changed or removed during the upload. Choose it again.`);
+  });
 
 /** Sends a file in parts; answers the job that makes something of it. `target`: an image or a volume of the node. */
 async function send(node: string, target: string, file: File, tell: Tell, signal?: AbortSignal): Promise<Accepted> {
@@ -101,10 +109,7 @@ async function send(node: string, target: string, file: File, tell: Tell, signal
   let restarts = 0;
   signal?.addEventListener("abort", () => job && void link.call("POST", `/v1/nodes/${encodeURIComponent(node)}/jobs/${job.job}/cancel`).catch(() => {}));
   for (let offset = 0; offset < file.size; ) {
-    // Read here, so that a file that was changed or removed is not taken for a lost connection.
-    const bytes = await file.slice(offset, offset + PART_BYTES).arrayBuffer().catch(() => {
-      throw new Error(`${file.name} was changed or removed during the upload. Choose it again.`);
-    });
+    const bytes = await readPart(file, offset);
     const answer = await insist(`${path}&offset=${offset}${job ? `&job=${job.job}` : ""}`, new Blob([bytes]), signal, () => tell({ sent: offset, isWaiting: true }));
     if (answer.status === 409 && offset > 0 && restarts < RESTARTS_MAX) {
       restarts += 1;
@@ -126,6 +131,34 @@ export const sendImage = (node: string, name: string, file: File, tell: Tell, si
 
 /** Sends the file of a new volume to a node; answers the job that creates it. `name`: with its pool. */
 export const sendVolume = (node: string, name: string, file: File, tell: Tell, signal?: AbortSignal): Promise<Accepted> => send(node, `volumes/${name}`, file, tell, signal);
+
+/** The status 429 means a busy server, which passes, or a node without room for the file, which the user has to be told. */
+const LIMITED_MAX = 3;
+
+/** Sends a part of a virtual machine's file, and returns the number of bytes that the node has. */
+async function sendImportPart(node: string, upload: string, file: File, offset: number, waiting: () => void, signal?: AbortSignal): Promise<number> {
+  const path = `/v1/nodes/${encodeURIComponent(node)}/imports/${upload}/parts?offset=${offset}&file_bytes=${file.size}`;
+  const answer = await insist(path, new Blob([await readPart(file, offset)]), signal, waiting, LIMITED_MAX);
+  if (answer.status >= 400) throw refusal(answer);
+  const received = (answer.body as { received_bytes?: number } | null)?.received_bytes;
+  if (!received) throw new Error(`${node} did not confirm the upload.`);
+  return received;
+}
+
+/** Sends the first part of a virtual machine's file, which is enough for a plan. Returns the number of bytes that the node has. */
+export const beginImport = (node: string, upload: string, file: File, waiting: () => void, signal?: AbortSignal): Promise<number> => sendImportPart(node, upload, file, 0, waiting, signal);
+
+/** Sends the parts of a virtual machine's file that the node does not have. The answer to the first part tells where to continue. */
+export async function sendImport(node: string, upload: string, file: File, tell: Tell, signal?: AbortSignal): Promise<void> {
+  for (let offset = 0, restarts = 0; offset < file.size; tell({ sent: offset })) {
+    const sent = offset;
+    offset = await sendImportPart(node, upload, file, sent, () => tell({ sent, isWaiting: true }), signal).catch((error) => {
+      // The node has lost the upload, or the end of it.
+      if (sent > 0 && [404, 409].includes(statusOf(error)) && ++restarts <= RESTARTS_MAX) return 0;
+      throw error;
+    });
+  }
+}
 
 /** The URL of a volume as a file. `name`: with its pool. */
 export const volumeFile = (node: string, name: string): string => `/v1/nodes/${encodeURIComponent(node)}/volumes/${name}/file`;

@@ -1,18 +1,20 @@
 //! The list of systems: filter, groups, selection, bulk actions, and a panel with one system.
 
 import { SegmentedControl } from "@mantine/core";
-import { IconLayoutGrid, IconList } from "@tabler/icons-react";
+import { IconLayoutGrid, IconList, IconUpload } from "@tabler/icons-react";
 import { Link, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
-import { useMembers, useThings } from "../api/live";
+import { may } from "../actions";
+import { useLink, useMembers, useThings } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { matches, parse, wrong } from "../filter";
 import { Bulk } from "../parts/bulk";
 import { Waiting } from "../parts/bits";
 import { Create } from "../parts/create";
+import { FileDrop } from "../parts/drop";
 import { FilterField } from "../parts/filter";
 import { Glyph } from "../parts/glyph";
-import { onDemand } from "../parts/guard";
+import { Guard, onDemand } from "../parts/guard";
 import { Page, Panel } from "../parts/page";
 import { SystemPanel } from "../parts/systempanel";
 import { SystemTable } from "../parts/systemtable";
@@ -24,6 +26,7 @@ import { fieldNames, fieldsOf } from "../systems";
 import { some } from "../words";
 
 const Screens = onDemand(() => import("../parts/screens"));
+const ImportMachine = onDemand(() => import("../parts/importmachine"));
 
 /** A filter that has not changed for so long is not being typed. */
 const SETTLED_MS = 1_000;
@@ -59,6 +62,17 @@ export function SystemsPage() {
   }, [where]);
   const opened = systems.find((one) => one.name === show);
   const close = useCallback(() => set({ show: undefined }), [set]);
+  const mayImport = may(useLink().identity?.scope, "write") && search.at === undefined && !wall;
+  const [dropped, setDropped] = useState<File>();
+  const isImport = mayImport && !!search.import && !isNew;
+  const closeImport = () => set({ import: undefined });
+  const drop = (file: File) => {
+    setDropped(file);
+    void navigate({ to: "/systems", search: (now: Search) => ({ ...now, import: "yes" }) });
+  };
+  useEffect(() => {
+    if (!isImport) setDropped(undefined);
+  }, [isImport]);
 
   return (
     <Page
@@ -93,6 +107,12 @@ export function SystemsPage() {
         <button type="button" className="btn phone" aria-label={isWall ? "Show the list" : "Show the screens"} onClick={() => look(isWall ? "node" : "screens")}>
           {isWall ? <IconList size={18} stroke={1.75} /> : <IconLayoutGrid size={18} stroke={1.75} />}
         </button>
+        {mayImport && (
+          <button type="button" className="btn" aria-label="Import" aria-haspopup="dialog" title="Import a virtual machine" onClick={() => set({ import: "yes" })}>
+            <IconUpload size={15} stroke={1.75} className="icon" />
+            <span className="optional">Import</span>
+          </button>
+        )}
       </div>}
       {!ready && !shown.length ? (
         <Waiting rows={10} />
@@ -131,6 +151,13 @@ export function SystemsPage() {
       )}
       <Bulk systems={chosen} clear={() => setSelected(new Set())} />
       {isNew && <Create close={() => void navigate({ to: "/systems" })} />}
+      {isImport ? (
+        <Guard part="The import" isOver close={closeImport}>
+          <ImportMachine dropped={dropped} close={closeImport} />
+        </Guard>
+      ) : (
+        mayImport && <FileDrop title="Drop the file to import it" take={drop} />
+      )}
     </Page>
   );
 }

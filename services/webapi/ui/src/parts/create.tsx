@@ -2,7 +2,7 @@
 
 import { Modal, NativeSelect, SegmentedControl, TextInput } from "@mantine/core";
 import { IconDatabase, IconDisc, IconFileOff, IconPackage, IconServer2, IconShield, IconWorld } from "@tabler/icons-react";
-import { useNavigate } from "@tanstack/react-router";
+import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect, useState } from "react";
 import * as actions from "../actions";
 import { useIsPhone, useMembers, useNow } from "../api/live";
@@ -10,7 +10,7 @@ import type { Thing } from "../api/shapes";
 import { offered, preferred } from "../choices";
 import { flagsOf, readVariables, word } from "../spec";
 import { memberLook } from "../states";
-import { flagSize, readSize, size, some } from "../words";
+import { flagSize, nameFault, readSize, size, some } from "../words";
 import { Lines } from "./ask";
 import { Cmd } from "./cmd";
 import { Do, useRun } from "./do";
@@ -24,7 +24,6 @@ const SIZES = [
 ];
 /** Where the browser keeps the key that was given last. */
 const KEY = "acp.key";
-const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 
 /** `web-4` after `web-3`, `demo-2` after `demo`; `first` if there is none. */
 export function nextName(systems: Thing[]): string {
@@ -175,10 +174,9 @@ export function Create({ close }: { close: () => void }) {
     env: typeof env === "string" ? {} : env,
   };
   const submit = useRun(() => created());
-  // While the request is under way, the system appears in the list before the answer does.
-  const isTaken = !made && !submit.busy && systems.some((one) => one.name === name);
   const faults = {
-    name: isTaken ? `System ${name} exists already.` : name && !NAME.test(name) ? "Use letters, digits, dots and dashes; begin with a letter or digit." : undefined,
+    // While the request is under way, the system appears in the list before the answer does.
+    name: name ? nameFault(name, made || submit.busy ? [] : systems) : undefined,
     size: fixed ? undefined : !(Number(cpus) >= 1) ? "Enter at least one CPU." : (choice.memory ?? 0) < 32 * 1024 ** 2 ? "Enter a size like 512 MiB, at least 32 MiB." : undefined,
     disk: disk && readSize(disk) === undefined ? "Enter a size like 20 GiB." : !from && !disk ? "Enter the size of the empty disk." : undefined,
   };
@@ -216,7 +214,12 @@ export function Create({ close }: { close: () => void }) {
     <Modal opened onClose={close} withCloseButton={false} size={984} padding={0} yOffset="8vh" fullScreen={useIsPhone()} attributes={{ content: { "aria-label": "New system" } }} transitionProps={{ duration: 120 }}>
       <div className="create">
         <div className="create-form">
-          <h1 className="say">New system</h1>
+          <div className="row">
+            <h1 className="say grow">New system</h1>
+            <Link to="/systems" search={{ import: "yes" }} className="btn quiet">
+              Import file
+            </Link>
+          </div>
           <TextInput data-autofocus autoFocus label="Name" value={name} onChange={(event) => setName(event.target.value)} error={faults.name} spellCheck={false} autoComplete="off" />
           <Cards
             label="Image"

@@ -45,6 +45,7 @@ const PAGES: [string, string, string][] = [
   ["Access", "/access", "g k"],
   ["New system", "/systems/new", "n"],
 ];
+const IMPORT: (typeof PAGES)[number] = ["Import a virtual machine", "/systems?import=yes", ""];
 
 export function Palette() {
   const open = useSyncExternalStore(subscribe, () => isOpen);
@@ -82,7 +83,7 @@ function useTargets(): Target[] {
     const rest = (["network", "firewall", "pool", "image"] as const).flatMap((kind) =>
       (of[kind] ?? []).map(({ name }): Target => ({ name, beside: kind, glyph: "runs", to: { network: `/network/${name}`, firewall: "/network", pool: `/storage/${name}`, image: "/storage" }[kind], actions: [], also: [] })),
     );
-    const pages = PAGES.map(([name, to, keys]): Target => ({ name, beside: keys, to, actions: [], also: [], isPage: true }));
+    const pages = [...PAGES, ...(actions.may(identity?.scope, "write") ? [IMPORT] : [])].map(([name, to, keys]): Target => ({ name, beside: keys, to, actions: [], also: [], isPage: true }));
     return [...pages, ...nodes, ...systems, ...rest];
   }, [of, members, identity]);
 }
