@@ -75,7 +75,7 @@ function RestorePoints({ system, systems, all, chosen, choose }: { system: Thing
       <p className="s2">{about.filter(Boolean).join(" ") || snapshotAbout(system)}</p>
       {all.length + backups.length > 0 && <Course snapshots={all} backups={backups.map((one) => one.state.taken_ms)} clones={clones} chosen={chosen} choose={choose} />}
       <section className="sec">
-        <Head title="Snapshots" beside={all.length ? `select one to revert${system.spec.type === "container" ? "" : " or clone"}` : "none yet"} more={<TakeSnapshot system={system} />} />
+        <Head title="Snapshots" beside={all.length ? "select one to revert or clone" : "none yet"} more={<TakeSnapshot system={system} />} />
         {all.length > 0 && (
           <div className="scroll">
             <table className="snapshots">
@@ -188,26 +188,22 @@ function Plans({ system, systems, snapshot, close }: { system: Thing; systems: T
         <Cmd text={revert.command} />
         <Do action={revert} look="pri" />
       </section>
-      {/* Containers cannot be cloned. */}
-      {actions.may(identity?.scope, "write") && system.spec.type === "container" && (
-        <section className="sec">
-          <AskButton question={deletion(system.name, snapshot.name)} look="danger" done={close}>
-            Delete snapshot
-          </AskButton>
-        </section>
-      )}
-      {actions.may(identity?.scope, "write") && system.spec.type !== "container" && (
+      {actions.may(identity?.scope, "write") && (
         <section className="sec stack">
           <h3 className="box-title">Or inspect it in a clone</h3>
           <ul className="effects">
-            <Effect icon={IconCopy} title={<><b>{to}</b> is ready at once</>}>it uses space only for data that changes</Effect>
+            {system.spec.type === "container" ? (
+              <Effect icon={IconCopy} title={<><b>{to}</b> gets a copy of the disks</>}>on ext4, this takes time and as much space as their data</Effect>
+            ) : (
+              <Effect icon={IconCopy} title={<><b>{to}</b> is ready at once</>}>it uses space only for data that changes</Effect>
+            )}
             <Effect icon={IconServer} title={`It is created on ${nodeOf(system)}, stopped`} />
             {system.spec.nics && <Effect icon={IconWorld} title="It gets its own addresses">{system.name} is not affected</Effect>}
           </ul>
           <Cmd text={clone.command} />
           <div className="row top-aligned">
             <Do action={clone} done={() => void navigate({ to: "/systems/$name", params: { name: to } })} />
-            <More questions={copies(system.name, snapshot.name)} />
+            <More questions={copies(system, snapshot.name)} />
             <AskButton question={deletion(system.name, snapshot.name)} look="danger end" done={close}>
               Delete snapshot
             </AskButton>

@@ -5,7 +5,7 @@ import { Link } from "@tanstack/react-router";
 import * as actions from "../actions";
 import { useLink, useOthers } from "../api/live";
 import type { Thing } from "../api/shapes";
-import { isOff } from "../states";
+import { hasVolumes, isOff } from "../states";
 import { ask, AskButton, YES_NO, type Question } from "./ask";
 import { Time } from "./bits";
 import { RollbackEffects } from "./effects";
@@ -27,21 +27,25 @@ const taking = (system: Thing, taken: string[]): Question =>
     make: ({ as, days, memory }) => (!as ? "Enter a name." : taken.includes(as) ? `Snapshot ${as} exists already.` : days && !/^[1-9]\d*$/.test(days) ? "Enter a number of days, like 7." : actions.snapshot(system.name, as, Number(days) || undefined, memory === "yes" && !isOff(system))),
   });
 
-/** Copies of the disks as they are now, or as of a snapshot. */
-export const copies = (name: string, from?: string): Question[] => [
-  ask({
+/** Copies of the disks as they are now, or as of a snapshot. A clone needs a snapshot, which a container without disks cannot have. */
+export function copies(system: Thing, from?: string): Question[] {
+  const { name } = system;
+  const isContainer = system.spec.type === "container";
+  const effect = !isContainer ? "It is ready at once" : from ? "The disks are copied" : `${name} is paused while its disks are copied`;
+  const clone = ask({
     title: "Clone",
-    about: `Creates a system like ${name}, with the disks ${from ? `as of snapshot ${from}` : "as they are now"}. It is ready at once, and either system can be deleted later.`,
+    about: `Creates a system like ${name}, with the disks ${from ? `as of snapshot ${from}` : "as they are now"}. ${effect}, and either system can be deleted later.`,
     fields: { to: { label: "Name of the clone", value: `${name}-2` } },
     make: ({ to }) => (to && to !== name ? actions.clone(name, to, from) : "Enter another name."),
-  }),
-  ask({
+  });
+  const image = ask({
     title: "Create image",
     about: "Creates an image of the boot disk, from which new systems can be created.",
     fields: { image: { label: "Name of the image", value: `${name}-image` } },
     make: ({ image }) => (image ? actions.publish(name, image, from) : "Enter a name."),
-  }),
-];
+  });
+  return !isContainer ? [clone, image] : hasVolumes(system) ? [clone] : [];
+}
 
 export interface Snapshot {
   uid: string;

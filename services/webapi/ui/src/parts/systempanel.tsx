@@ -27,12 +27,11 @@ const asked = (action: actions.Action, danger = false): Question => ({ title: ac
 /** The menu of a system. */
 function questions(system: Thing): (Question | false)[] {
   const { name, state } = system;
-  const isContainer = system.spec.type === "container";
   return [
     state === "running" && asked(actions.pause(name)),
     ["running", "paused"].includes(state) && asked(actions.reset(name), true),
     !isOff(system) && asked(actions.stop(name), true),
-    ...(isContainer ? [] : copies(name)),
+    ...copies(system),
     ask({
       title: "Rename",
       about: "The guest keeps its own host name until it is changed in the guest.",
