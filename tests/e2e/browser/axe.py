@@ -151,6 +151,6 @@ with protection(), browsers(node["net"]) as (chromium,):
                         found.append(f"{path}, {theme}, {width}: wider than the window")
             # The dialogs of the new objects must not be missed because a page was slow.
             for look in looks.values():
-                assert {("Browse files", "dialog"), ("Add to axe", "dialog")} <= look.seen, look.seen
+                assert {("Browse files", "dialog"), ("Schedule backups", "dialog")} <= look.seen, look.seen
             replicas(page, looks)
 assert not found, f"{len(found)} findings:\n" + "\n".join(found[:60])

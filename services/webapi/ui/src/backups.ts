@@ -143,10 +143,8 @@ export function causesOf(rows: Protected[], score: Score | undefined): Cause[] {
   return [...causes.values()].sort((a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind));
 }
 
-/** More names than this make a filter unreadable. The health report has the same limit. */
-const NAMED_MAX = 5;
-/** Adds systems to the filter of a schedule; `undefined` if the filter is not a list of names, or there are too many. */
-export const widened = (filter: string, names: string[]): string | undefined => (/[ =<>]/.test(filter) || names.length > NAMED_MAX ? undefined : [filter, ...names].join(","));
+/** Adds systems to the filter of a schedule; `undefined` if the filter is not a list of names. */
+export const widened = (filter: string, names: string[]): string | undefined => (/[ =<>]/.test(filter) ? undefined : [filter, ...names].join(","));
 
 export const newest = (copies: Copies[]): Copies | undefined => [...copies].sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0))[0];
 

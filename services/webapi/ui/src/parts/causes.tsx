@@ -5,11 +5,12 @@ import { declare } from "../actions";
 import { useThings } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { widened, type Cause } from "../backups";
-import { rhythm, selectionChange, selector } from "../schedule";
+import { free } from "../choices";
+import { rhythm, selectionChange } from "../schedule";
 import { hasVolumes } from "../states";
 import { remedyOf } from "../troubles";
 import { listed, some } from "../words";
-import { ask, AskButton } from "./ask";
+import { ask, AskButton, type Question } from "./ask";
 import { Said } from "./bits";
 import { Effect } from "./effects";
 import { Remedy } from "./score";
@@ -38,22 +39,35 @@ export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Thing
   );
 }
 
-/** A longer list of names is no useful filter. */
+/** Creates a schedule like an existing one, for other systems. */
+function secondSchedule({ name, spec }: Thing, names: string[], schedules: Thing[]): Question {
+  const { backup, every_s, at, keep } = spec;
+  return ask({
+    title: "Schedule backups",
+    about: <>Names cannot be added to the filter <code className="mono">{spec.systems}</code> of the schedule {name}. A second schedule also runs {rhythm(spec)}, and stores its backups in {backup}.</>,
+    fields: { as: { label: "Name", value: free(name, schedules.map((one) => one.name)) }, filter: { label: "Systems", value: names.join(",") } },
+    make: ({ as, filter }) => (filter.trim() ? declare("schedule", as, { systems: filter, backup, every_s, at, keep }) : "Enter systems."),
+  });
+}
+
+/** Names that a preview lists. */
 const NAMES_MAX = 20;
 
 function AddToSchedule({ names, schedules }: { names: string[]; schedules: Thing[] }) {
   const systems = useThings("system").things.filter(hasVolumes);
   // The health report names the same schedule.
-  const [schedule] = schedules.filter(({ spec }) => spec.backup).sort((a, b) => (a.name < b.name ? -1 : 1));
+  const all = schedules.filter(({ spec }) => spec.backup).sort((a, b) => (a.name < b.name ? -1 : 1));
+  const schedule = all.find(({ spec }) => widened(spec.systems, names)) ?? all[0];
   if (!schedule) return null;
   const before: string = schedule.spec.systems;
+  const after = widened(before, names);
   // A filter cannot say "this condition, or these names".
-  const all = [...systems.filter(selector(before)).map((one) => one.name), ...names];
+  if (!after) return <AskButton question={secondSchedule(schedule, names, schedules)} look="s" />;
   const isExtended = (filter: string) => !/[ =<>]/.test(filter) && filter.startsWith(`${before},`);
   const question = ask({
     title: `Add to ${schedule.name}`,
     about: <>The schedule {schedule.name} runs {rhythm(schedule.spec)} and stores its backups in {schedule.spec.backup}. Its filter is <code className="mono">{before}</code>.</>,
-    fields: { filter: { label: "New filter", value: widened(before, names) ?? (all.length > NAMES_MAX ? "*" : all.join(",")) } },
+    fields: { filter: { label: "New filter", value: after } },
     preview: ({ filter }) => {
       if (!filter.trim() || filter === before) return null;
       const { added, removed } = selectionChange(systems, before, filter);
