@@ -58,6 +58,12 @@ pub(crate) fn protect(schedule: &str, systems: &str) -> Step {
     Step { command: format!("acpctl schedule set {schedule} --systems '{systems}'"), host: None, post: None }
 }
 
+/// Command that creates a schedule of daily backups. There is no button for it, because backups need space.
+pub(crate) fn add_schedule(schedule: &str, systems: &str, repository: &str) -> Step {
+    let command = format!("acpctl schedule create {schedule} --systems '{systems}' --backup {repository}");
+    Step { command, host: None, post: None }
+}
+
 /// Command that exports the key of a repository.
 pub(crate) fn export_key(repository: &str) -> Step {
     Step { command: format!("acpctl repository key {repository} > {repository}.key"), host: None, post: None }

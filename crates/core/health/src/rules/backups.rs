@@ -14,8 +14,8 @@ use crate::{
     remedy,
 };
 
-/// Maximum number of systems that a remedy adds to a schedule. If there are more, it adds all systems.
-const NAMED_MAX: usize = 5;
+/// Maximum number of systems that a remedy names. If there are more, the operator has to fill them in.
+const NAMED_MAX: usize = 20;
 
 /// Returns the findings about backups.
 pub(super) fn backups(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
@@ -108,12 +108,14 @@ fn unprotected(known: &RuleInput<'_>) -> Vec<Finding> {
         backups.systems.keys().filter(|uid| !is_covered(uid)).filter_map(|uid| known.subjects.get(uid)).collect();
     let names: Vec<&str> = others.iter().map(|system| system.name.as_str()).collect();
     // The same command for each of them, so that nobody undoes one with the next.
-    let is_list = !first.filter.contains([' ', '=', '>', '<']);
-    let systems = match names.len() {
-        ..=NAMED_MAX if is_list => format!("{},{}", first.filter, names.join(",")),
-        _ => "*".to_owned(),
+    let systems = if names.len() <= NAMED_MAX { names.join(",") } else { "NAMES".to_owned() };
+    // A filter cannot say "this condition, or these names", and replacing it would change what is backed up.
+    let lists = schedules().filter(|schedule| !schedule.filter.contains([' ', '=', '>', '<']));
+    let remedy = if let Some(list) = lists.min_by_key(|schedule| &schedule.name) {
+        remedy::protect(&list.name, &format!("{},{systems}", list.filter))
+    } else {
+        remedy::add_schedule(&format!("{}-2", first.name), &systems, &first.repository)
     };
-    let remedy = remedy::protect(&first.name, &systems);
     let others = others.into_iter().map(|system| {
         let found = finding(UNPROTECTED, system, "no schedule backs it up".to_owned());
         Finding { remedy: vec![remedy.clone()], ..found }

@@ -129,6 +129,10 @@ fn systems_without_a_schedule_are_reported_with_one_command_for_all() {
     let said = world.says(700);
     let remedy = "no schedule backs it up; ; acpctl schedule set nightly --systems 'web,db,mail'";
     assert_eq!(said.matches(remedy).count(), 2, "{said}");
+    schedule(&mut world, "name=www,web");
+    let said = world.says(1);
+    let remedy = "acpctl schedule create nightly-2 --systems 'db,mail' --backup nas";
+    assert_eq!(said.matches(remedy).count(), 2, "a condition is not replaced: {said}");
     schedule(&mut world, "*");
     assert_eq!(world.says(1), "100");
 }
