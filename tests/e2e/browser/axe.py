@@ -6,6 +6,7 @@ import os
 import tempfile
 
 from axe_playwright_python.sync_playwright import Axe
+from ova import choose, ova
 from tab import Tab, acpctl, browsers, expect, lab
 
 PAGES = ["/", "/systems", "/systems?show=web", "/systems/new", "/systems/web", "/nodes", "/nodes/n1", "/nodes/n1/park", "/nodes/n1/services/hub"]
@@ -133,6 +134,19 @@ def replicas(page, looks):
     expect(row.get_by_role("button", name="Sync now")).to_be_enabled(timeout=OFFLINE_MS)
 
 
+def import_dialog(page, looks):
+    """Opens the import with a file, and with all its options."""
+    page.goto(page.evaluate("location.origin") + "/systems?import=yes")
+    with ova(2) as path:
+        choose(page, path)
+        expect(page.get_by_role("button", name="Upload and import")).to_be_enabled()
+    page.locator(DIALOG).get_by_text("More:").click()
+    for width, look in looks.items():
+        page.set_viewport_size({"width": width, "height": 900})
+        look.check("import", DIALOG)
+    page.get_by_role("button", name="Cancel", exact=True).click()
+
+
 with protection(), browsers(node["net"]) as (chromium,):
     for theme in RULES:
         with Tab(chromium, run=node["run"], color_scheme=theme, reduced_motion="reduce") as page:
@@ -152,5 +166,6 @@ with protection(), browsers(node["net"]) as (chromium,):
             # The dialogs of the new objects must not be missed because a page was slow.
             for look in looks.values():
                 assert {("Browse files", "dialog"), ("Schedule backups", "dialog")} <= look.seen, look.seen
+            import_dialog(page, looks)
             replicas(page, looks)
 assert not found, f"{len(found)} findings:\n" + "\n".join(found[:60])

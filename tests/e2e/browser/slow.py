@@ -9,6 +9,7 @@ import tempfile
 import time
 
 from line import Line
+from ova import choose, ova
 from tab import Tab, acpctl, browsers, expect, new_key, sign_in
 
 KEY = new_key("slow", "admin")
@@ -127,6 +128,31 @@ def interrupted_upload(chromium):
     acpctl("--yes", "image", "delete", "cut-off")
 
 
+def interrupted_import(chromium):
+    """The upload of a virtual machine continues when the same file is chosen again after a reload, and the machine is imported."""
+    line, parts = Line(kilobits=20_000), []
+    with Far(chromium, line, "/systems") as page, ova(12) as path:
+        page.on("response", lambda answer: "/parts?" in answer.url and answer.ok and parts.append(int(re.search(r"offset=(\d+)", answer.url)[1])))
+        # The browser asks before it leaves an upload.
+        page.on("dialog", lambda question: question.accept())
+        page.get_by_role("button", name="Import", exact=True).click()
+        choose(page, path)
+        with page.expect_response(re.compile(f"offset={3 << 20}&"), timeout=LOADED_MS):
+            page.get_by_role("button", name="Upload and import").click()
+        page.reload()
+        choose(page, path)
+        expect(page.get_by_text("The upload continues")).to_be_visible()
+        page.get_by_text("More:").click()
+        page.get_by_label("Change nothing inside the guest").check()
+        expect(page.locator(".cmd")).to_contain_text("erp.ova --as erp-2019 --network 'VM Network=default' --network 'Backup LAN=none' --untouched")
+        page.get_by_role("button", name="Upload and import").click()
+        expect(page).to_have_url(re.compile("/systems/erp-2019$"), timeout=LOADED_MS)
+    assert parts.count(1 << 20) == 1, f"the upload started over: {parts}"
+    spec = json.loads(acpctl("-o", "json", "system", "show", "erp-2019"))["spec"]
+    assert (spec["cpus"], len(spec["disks"]), [nic["mac"] for nic in spec["nics"].values()]) == (2, 2, ["00:50:56:9a:1c:07"]), spec
+    acpctl("--yes", "system", "delete", "erp-2019")
+
+
 def blocked(chromium):
     """A proxy that passes no WebSockets on is named."""
     tab = Tab(chromium, key=KEY)
@@ -151,5 +177,5 @@ def lost_scripts(chromium):
 
 
 with browsers() as (chromium,):
-    for trial in (long_answers, silent_cut, lost_answer, interrupted_upload, blocked, lost_scripts):
+    for trial in (long_answers, silent_cut, lost_answer, interrupted_upload, interrupted_import, blocked, lost_scripts):
         trial(chromium)
