@@ -52,14 +52,29 @@ def interrupted(page, name):
     typed(page)
 
 
+def type_name(page):
+    """Replaces the suggested name. The list of systems arrives after the name was selected, and changes the suggestion."""
+    name, held = page.get_by_label("Name", exact=True), []
+    page.route("**/session", lambda route: held.append(route), times=1)
+    page.goto("https://localhost:9943/systems/new")
+    expect(name).to_have_value("first")
+    name.select_text()
+    held[0].continue_()
+    expect(name).not_to_have_value("first")
+    page.keyboard.insert_text("half-typed")
+    typed(page)
+
+
 def ends(page):
     """The server is killed, then the key is revoked."""
-    page.goto("https://localhost:9943/systems/new")
-    page.get_by_label("Name", exact=True).fill("half-typed")
+    type_name(page)
     acpctl("service", "stop", "webapi")
-    expect(page.get_by_text("No connection to the server")).to_be_attached()
-    typed(page)
-    acpctl("service", "start", "webapi")
+    try:
+        expect(page.get_by_text("No connection to the server")).to_be_attached()
+        typed(page)
+    finally:
+        # The next cases use the same node, also if this one fails.
+        acpctl("service", "start", "webapi")
     interrupted(page, "first")
     acpctl("key", "revoke", "first")
     interrupted(page, "second")
@@ -70,11 +85,13 @@ def certificate(page):
     page.get_by_label("Name", exact=True).fill("half-typed")
     config = pathlib.Path(os.environ["ACP_E2E_CONFIG"]) / "webapi.toml"
     config.write_text(os.environ["ACP_E2E_EXPIRED"])
-    acpctl("service", "restart", "webapi")
-    expect(page.get_by_text("certificate may have expired")).to_be_attached()
-    typed(page)
-    config.unlink()
-    acpctl("service", "restart", "webapi")
+    try:
+        acpctl("service", "restart", "webapi")
+        expect(page.get_by_text("certificate may have expired")).to_be_attached()
+        typed(page)
+    finally:
+        config.unlink()
+        acpctl("service", "restart", "webapi")
     interrupted(page, "third")
 
 

@@ -60,6 +60,8 @@ class Line:
             self.open |= both
             await asyncio.gather(self.pump(reader, far_writer, "up"), self.pump(far_reader, writer, "down"))
             self.open -= both
+        # If the server is not there, the browser must not wait for it.
+        writer.close()
 
     async def pump(self, reader, writer, way):
         """Passes one direction on, as fast as the line is."""

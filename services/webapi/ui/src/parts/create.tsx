@@ -3,7 +3,7 @@
 import { Modal, NativeSelect, SegmentedControl, TextInput } from "@mantine/core";
 import { IconDatabase, IconDisc, IconFileOff, IconPackage, IconServer2, IconShield, IconWorld } from "@tabler/icons-react";
 import { Link, useNavigate } from "@tanstack/react-router";
-import { useEffect, useState } from "react";
+import { useEffect, useLayoutEffect, useRef, useState } from "react";
 import * as actions from "../actions";
 import { useIsPhone, useMembers, useNow } from "../api/live";
 import type { Thing } from "../api/shapes";
@@ -127,6 +127,11 @@ export function Create({ close }: { close: () => void }) {
   const [own, setName] = useState<string>();
   const [made, setMade] = useState<string>();
   const name = made ?? own ?? nextName(systems);
+  const nameField = useRef<HTMLInputElement>(null);
+  // The suggestion changes when systems arrive, which clears the selection: the next keystroke would be appended to it.
+  useLayoutEffect(() => {
+    if (own === undefined && document.activeElement === nameField.current) nameField.current?.select();
+  }, [own, name]);
   // Without one the cluster chooses it.
   const [node, setNode] = useState("");
   const [pools, networks] = [offered(of.pool ?? [], node), offered(of.network ?? [], node)];
@@ -220,7 +225,7 @@ export function Create({ close }: { close: () => void }) {
               Import file
             </Link>
           </div>
-          <TextInput data-autofocus autoFocus label="Name" value={name} onChange={(event) => setName(event.target.value)} error={faults.name} spellCheck={false} autoComplete="off" />
+          <TextInput ref={nameField} data-autofocus autoFocus label="Name" value={name} onChange={(event) => setName(event.target.value)} error={faults.name} spellCheck={false} autoComplete="off" />
           <Cards
             label="Image"
             value={chosenImage}
