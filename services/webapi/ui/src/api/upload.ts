@@ -5,7 +5,7 @@ import { link } from "./link";
 import { PAGE, pageSecret } from "./page";
 import { Refusal, statusOf, type Problem } from "./problem";
 
-const PART_BYTES = 1 << 20;
+export const PART_BYTES = 1 << 20;
 /** Between two attempts to send a part. */
 const PAUSE_MS = [1_000, 2_000, 5_000];
 /** An upload that makes no progress for so long is given up. */

@@ -9,9 +9,9 @@ import { useEffect, useRef, useState } from "react";
 import * as actions from "../actions";
 import { link } from "../api/link";
 import { useIsPhone, useMembers, useNow } from "../api/live";
-import { inWords } from "../api/problem";
+import { inWords, statusOf } from "../api/problem";
 import { placeOn, type Json, type Thing } from "../api/shapes";
-import { beginImport, sendImport, type Progress } from "../api/upload";
+import { beginImport, PART_BYTES, sendImport, type Progress } from "../api/upload";
 import { offered, type Choice } from "../choices";
 import { defaultOptions, fileFault, importCommand, macOwner, oldDisks, oldNetworks, uploadName, withoutOptions, type ImportOptions, type ImportPlan } from "../import";
 import { timeLeft, type Progress as Moment } from "../jobs";
@@ -42,6 +42,8 @@ interface Upload {
 }
 type Place = Pick<Upload, "node" | "name">;
 
+/** More than the first part is there only after an earlier upload. */
+const isResumed = ({ received }: Upload): boolean => received > PART_BYTES;
 const fileOf = (file: File) => ({ file_name: file.name, file_bytes: file.size });
 const send = <T,>({ method, path, body }: actions.Action) => link.call<T>(method, path, body);
 const planOf = async ({ node, name }: Place, file: File, options?: ImportOptions) => (await send<ImportPlan>(actions.planImport(node, name, { ...fileOf(file), options }))).body;
@@ -171,7 +173,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
 
   const action = { ...actions.startImport(node, upload?.name ?? "", { ...(file && fileOf(file)), options, start }), command: importCommand(node, file?.name ?? "FILE", options, start) };
   const obstacle = useObstacle()(action) ?? (complete && !online.includes(node) ? (node ? `${node} is not online.` : "No node is online.") : undefined);
-  const isReady = !!upload && !obstacle && !mistake && isChecked && !problems.length && !running;
+  const isReady = !!upload && !obstacle && !mistake && isChecked && !problems.length && statusOf(planned.error) !== 400 && !running;
   const submit = () => {
     if (!isReady) return;
     // The defaults would change when the new system appears.
@@ -207,8 +209,8 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   const owner = found && !running ? macOwner(found, systems) : undefined;
 
   return (
-    // A key or a stray click must not end an upload that has taken an hour.
-    <Modal opened onClose={running ? close : cancel} closeOnEscape={!isUploading && link.state !== "signed-out"} closeOnClickOutside={!file} withCloseButton={false} size={984} padding={0} yOffset="8vh" fullScreen={useIsPhone()} attributes={{ content: { "aria-label": "Import a virtual machine" } }} transitionProps={{ duration: 120 }}>
+    // A key or a stray click must not end or discard an upload that has taken an hour.
+    <Modal opened onClose={running || refused || (upload && isResumed(upload)) ? close : cancel} closeOnEscape={!isUploading && link.state !== "signed-out"} closeOnClickOutside={!file} withCloseButton={false} size={984} padding={0} yOffset="8vh" fullScreen={useIsPhone()} attributes={{ content: { "aria-label": "Import a virtual machine" } }} transitionProps={{ duration: 120 }}>
       <FileDrop title="Drop the file to import it" take={running ? undefined : choose} />
       <div className="create import">
         <fieldset className="create-form" disabled={!!running}>
@@ -389,16 +391,15 @@ const Device = ({ icon: Shape, name, about, children }: { icon: Icon; name: stri
 );
 
 /** `owner`: the system that has the old MAC addresses. */
-function Effects({ upload: { file, node, received }, plan, options, owner, networks }: { upload: Upload; plan: ImportPlan; options: ImportOptions; owner?: string; networks: Thing[] }) {
+function Effects({ upload, plan, options, owner, networks }: { upload: Upload; plan: ImportPlan; options: ImportOptions; owner?: string; networks: Thing[] }) {
+  const { file, node, received } = upload;
   const nics = plan.nics.filter((nic) => nic.network);
   const keepsMacs = !options.new_macs && nics.some((nic) => nic.mac);
   const assigning = networks.filter(({ name, spec }) => spec.address && nics.some((nic) => nic.network === name)).map((one) => one.name);
   const emulated = [plan.disks.some((disk) => !disk.is_virtio) && "SATA", nics.some((nic) => !nic.is_virtio) && "e1000e"].filter((one) => one !== false);
-  // More than the first part is there only if an earlier upload was interrupted.
-  const isResumed = received > 1 << 20;
   return (
     <ul className="effects">
-      <Effect icon={IconUpload} title={isResumed ? `The upload continues: ${node} has ${sizeOf(received, file.size)}` : `${size(file.size)} are uploaded to ${node}`}>
+      <Effect icon={IconUpload} title={isResumed(upload) ? `The upload continues: ${node} has ${sizeOf(received, file.size)}` : `${size(file.size)} are uploaded to ${node}`}>
         keep this tab open; after an interruption, choose the same file to continue
       </Effect>
       {nics.length > 0 && (
