@@ -69,7 +69,8 @@ export function SystemActions({ system, silent, isMended, hasSnapshot }: { syste
   // The buttons stay while a job runs: one of them shows its result.
   const isAtWork = !!statusOf(system).job;
   const isUp = state === "running" || isAtWork;
-  const quiet = silent.has(nodeOf(system)) ? `${nodeOf(system)} does not respond.` : isAtWork ? "Another job is running." : undefined;
+  const down = silent.has(nodeOf(system)) ? `${nodeOf(system)} does not respond.` : undefined;
+  const quiet = down ?? (isAtWork ? "Another job is running." : undefined);
   const isMoving = !!useMove(system);
   const isLost = useNoQuorum();
   const obstacle = useObstacle();
@@ -91,7 +92,7 @@ export function SystemActions({ system, silent, isMended, hasSnapshot }: { syste
             <IconArrowRight size={15} stroke={1.75} className="icon optional" /> Move
           </Link>
         ))}
-      {hasSnapshot && <TakeSnapshot system={system} isShort not={isMoving ? "The system is being migrated." : restoring} />}
+      {hasSnapshot && <TakeSnapshot system={system} isShort not={down ?? (isMoving ? "The system is being migrated." : restoring)} />}
       <More questions={questions(system)} />
     </>
   );
