@@ -395,6 +395,7 @@ function Effects({ upload, plan, options, owner, networks }: { upload: Upload; p
   const { file, node, received } = upload;
   const nics = plan.nics.filter((nic) => nic.network);
   const keepsMacs = !options.new_macs && nics.some((nic) => nic.mac);
+  const isTouched = !options.untouched && nics.length > 0 && !plan.omitted.some((one) => one.includes("guestfish"));
   const assigning = networks.filter(({ name, spec }) => spec.address && nics.some((nic) => nic.network === name)).map((one) => one.name);
   const emulated = [plan.disks.some((disk) => !disk.is_virtio) && "SATA", nics.some((nic) => !nic.is_virtio) && "e1000e"].filter((one) => one !== false);
   return (
@@ -405,14 +406,14 @@ function Effects({ upload, plan, options, owner, networks }: { upload: Upload; p
       {nics.length > 0 && (
         <Effect icon={IconNetwork} title={keepsMacs ? "Its MAC addresses are kept" : "It gets new MAC addresses"}>
           {!keepsMacs && owner && `${owner} has the old ones; `}
-          {assigning.length ? `ACP assigns its IP address on ${listed(assigning)}; set a static one in Hardware before the first start` : keepsMacs ? "a DHCP server gives it its old IP address" : "a DHCP server gives it a new IP address"}
+          {assigning.length ? `ACP assigns the IP addresses on ${listed(assigning)}; if the guest has a static one, check it before the first start` : keepsMacs ? "a DHCP server gives it its old IP address" : "a DHCP server gives it a new IP address"}
         </Effect>
       )}
       {keepsMacs && <Effect title="Shut down the original first">both use the same addresses</Effect>}
       <Effect icon={IconDeviceDesktop} title={`Boots with ${listed([...(plan.firmware ? [plan.firmware.toUpperCase()] : []), ...(emulated.length ? emulated : ["virtio"])])}`}>
         {emulated.length ? "most guests have drivers for them" : "the guest must have the virtio drivers"}
       </Effect>
-      {!options.untouched && keepsMacs && <Effect icon={IconPencil} title="A Linux guest gets a udev rule">so that its interfaces keep their names</Effect>}
+      {isTouched && <Effect icon={IconPencil} title="A Linux guest keeps its network settings">a udev rule keeps the names of its interfaces</Effect>}
       {emulated.length > 0 && <Effect icon={IconBolt} title="Switch to virtio later">for faster disks and network, with one restart</Effect>}
     </ul>
   );
