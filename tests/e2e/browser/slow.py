@@ -129,7 +129,7 @@ def interrupted_upload(chromium):
 
 
 def interrupted_import(chromium):
-    """The upload of a virtual machine continues when the same file is chosen again after a reload, and the machine is imported."""
+    """The upload of a virtual machine continues after a reload, with the same file, and after a new sign-in. The machine is imported."""
     line, parts = Line(kilobits=20_000), []
     with Far(chromium, line, "/systems") as page, ova(12) as path:
         page.on("response", lambda answer: "/parts?" in answer.url and answer.ok and parts.append(int(re.search(r"offset=(\d+)", answer.url)[1])))
@@ -145,7 +145,10 @@ def interrupted_import(chromium):
         page.get_by_text("More:").click()
         page.get_by_label("Change nothing inside the guest").check()
         expect(page.locator(".cmd")).to_contain_text("erp.ova --as erp-2019 --network 'VM Network=default' --network 'Backup LAN=none' --untouched")
-        page.get_by_role("button", name="Upload and import").click()
+        with page.expect_response(re.compile(f"offset={7 << 20}&"), timeout=LOADED_MS):
+            page.get_by_role("button", name="Upload and import").click()
+        acpctl("service", "restart", "webapi")
+        sign_in(page, KEY)
         expect(page).to_have_url(re.compile("/systems/erp-2019$"), timeout=LOADED_MS)
     assert parts.count(1 << 20) == 1, f"the upload started over: {parts}"
     spec = json.loads(acpctl("-o", "json", "system", "show", "erp-2019"))["spec"]
