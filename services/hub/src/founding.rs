@@ -11,6 +11,7 @@ use acp_core_cdb::{Image, State};
 use acp_core_membership::Command;
 use acp_io_client::Client;
 use acp_io_daemon::new_uid;
+use acp_io_failpoint::point;
 use acp_io_pki::{Authority, CheckpointKey};
 use acp_wire_api::{
     Empty,
@@ -246,6 +247,7 @@ impl LogLifecycle {
         self.keep_authority(&state)?;
         let image = blocking(move || state.image().map(Image::encode)).await?.ok_or_else(no_log)?;
         self.begin_with(&mut record, image, "restore").await?;
+        point("hub.restore.begun")?;
         self.finish(&mut record).await
     }
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::s7_moves::while_it_moves;
 use crate::{
-    cluster::{Cluster, NodeId},
+    cluster::{Cluster, GUEST, NodeId},
     harness::Case,
 };
 
@@ -58,6 +58,10 @@ fn spread_and_leave(cluster: &Cluster) -> Result<()> {
     let lost = cluster.run(NodeId::N1, &["what-if", "drain n2"]);
     ensure!(format!("{lost:?}").contains("picky has no place"), "what if: {lost:?}");
     cluster.run(NodeId::N1, &[&["--yes", "system", "delete", "picky"], &NAMES[..]].concat())?;
+    // The guest of other cases may be back on n1, but without the log of its console. They wait for its greeting there.
+    if objects::find(cluster.layout(NodeId::N1), "system", GUEST)?.is_some() {
+        cluster.run(NodeId::N1, &["--yes", "system", "stop", GUEST])?;
+    }
     cluster.run(NodeId::N1, &["--yes", "pool", "delete", POOL]).map(drop)
 }
 

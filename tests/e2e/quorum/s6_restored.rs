@@ -73,7 +73,7 @@ fn restored(five: &Five) -> Result<()> {
 /// Node whose hardware is replaced.
 const REPLACED: usize = 4;
 /// Failpoint: the hub has started with the backup, and has not written an entry yet.
-const BEGUN: &str = "hub.batch.taken";
+const BEGUN: &str = "hub.restore.begun";
 
 fn replaced(five: &Five) -> Result<()> {
     let file = five.scratch("replaced")?.join("lab.backup");
