@@ -68,6 +68,12 @@ export function oldDisks({ disks, problems }: ImportPlan): { id: string; size_by
   return [...disks, ...[...new Set(unreadable)].map((id) => ({ id, isUnreadable: true }))];
 }
 
+/** Whether the imported system has a MAC address of the original. */
+export const keepsMacs = ({ nics }: ImportPlan, options: ImportOptions): boolean => !options.new_macs && nics.some((nic) => nic.network && nic.mac);
+
+/** Whether an entry of `omitted` says that the node cannot keep the network settings of the guest. */
+export const needsGuestfish = (omitted: string): boolean => omitted.includes("guestfish");
+
 /** The system that has one of the machine's MAC addresses. */
 export function macOwner({ nics }: ImportPlan, systems: Thing[]): string | undefined {
   const macs = new Set(nics.flatMap((nic) => nic.mac?.toLowerCase() ?? []));

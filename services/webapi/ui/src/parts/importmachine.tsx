@@ -13,7 +13,7 @@ import { inWords, statusOf } from "../api/problem";
 import { placeOn, type Json, type Thing } from "../api/shapes";
 import { beginImport, PART_BYTES, sendImport, type Progress } from "../api/upload";
 import { offered, type Choice } from "../choices";
-import { defaultOptions, fileFault, importCommand, macOwner, oldDisks, oldNetworks, uploadName, withoutOptions, type ImportOptions, type ImportPlan } from "../import";
+import { defaultOptions, fileFault, importCommand, keepsMacs, macOwner, needsGuestfish, oldDisks, oldNetworks, uploadName, withoutOptions, type ImportOptions, type ImportPlan } from "../import";
 import { timeLeft, type Progress as Moment } from "../jobs";
 import { roomOf } from "../room";
 import { memberLook } from "../states";
@@ -27,7 +27,7 @@ import { Effect } from "./effects";
 /** Pause after the last keystroke before the plan is requested again. */
 const TYPED_MS = 300;
 const [CPUS_MAX, MEMORY_MIN] = [255, 32 * 1024 ** 2];
-/** Value of a list that leaves a disk or an interface out. */
+/** Value of a list that leaves an interface out. */
 const LEFT_OUT = "";
 
 /** A file whose first part is on a node. */
@@ -206,6 +206,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
     close();
   };
   const isUploading = !!running && !running.job;
+  const omitted = plan?.omitted.filter((one) => !needsGuestfish(one)) ?? [];
   const owner = found && !running ? macOwner(found, systems) : undefined;
 
   return (
@@ -236,7 +237,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
           {found && plan && (
             <>
               <Devices found={found} plan={plan} options={options} pools={pools.map((one) => withRoom(one, of.pool ?? [], node))} networks={networks} change={change} />
-              {plan.omitted.length > 0 && <p className="s2 small wrapped">Not imported: {plan.omitted.join("; ")}.</p>}
+              {omitted.length > 0 && <p className="s2 small wrapped">Not imported: {omitted.join("; ")}.</p>}
               <details>
                 <summary>More: firmware, clock, drivers, MAC addresses</summary>
                 <div className="pair">
@@ -269,6 +270,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                 {[...new Set([refused, ...(running ? [] : [obstacle, ...problems, planned.error && inWords(planned.error)])])].map((text) => text && <p key={text}><Said text={upper(withoutOptions(text))} /></p>)}
               </div>
             )}
+            {upload && plan && !running && <Warnings node={node} plan={plan} options={options} />}
             {running && upload && <Status running={running} bytes={upload.file.size} />}
             {running?.job ? (
               <div className="row wrap">
@@ -352,18 +354,23 @@ function Devices({ found, plan, options, pools, networks, change }: DevicesProps
   // More is known about the disks after the upload.
   const disks = [...new Map([...oldDisks(found), ...oldDisks(plan)].map((disk) => [disk.id, disk])).values()];
   const old = oldNetworks(found);
-  const setPool = (id: string, pool: string) => change(pool === LEFT_OUT ? { without_disks: [...without, id] } : { pool, without_disks: without.filter((one) => one !== id) });
+  const toggle = (id: string) => change({ without_disks: without.includes(id) ? without.filter((one) => one !== id) : [...without, id] });
   const connect = (from: string | undefined, to: string) => change({ networks: mapped.map((one) => (one.from === from ? { from, to: to || undefined } : one)) });
   return (
     <>
       <div>
-        <h2 className="label">Disks {disks.length > 1 && <span className="s2">all in one pool</span>}</h2>
+        <h2 className="label">Disks</h2>
         {disks.map(({ id, size_bytes: bytes, isUnreadable }) => (
           <Device key={id} icon={IconDatabase} name={id} about={isUnreadable ? "cannot be read" : size(bytes) || "size not known yet"}>
-            <NativeSelect aria-label={`Pool for ${id}`} value={without.includes(id) ? LEFT_OUT : options.pool} onChange={(event) => setPool(id, event.target.value)} data={[...pools, ...(disks.length > 1 ? [{ value: LEFT_OUT, label: "not imported" }] : [])]} />
+            {disks.length > 1 && (
+              <label className="row import-option">
+                <Tick label={`Import ${id}`} checked={!without.includes(id)} change={() => toggle(id)} /> Import
+              </label>
+            )}
           </Device>
         ))}
       </div>
+      <NativeSelect label="Pool" value={options.pool} onChange={(event) => change({ pool: event.target.value })} data={pools} />
       <div>
         <h2 className="label">Networks</h2>
         {mapped.map(({ from, to }) => {
@@ -385,7 +392,7 @@ const Device = ({ icon: Shape, name, about, children }: { icon: Icon; name: stri
     <Shape size={17} stroke={1.75} className="icon s2" />
     <b className="ell" title={name}>{name}</b>
     <span className="s2 ell">{about}</span>
-    <IconArrowRight size={15} stroke={1.75} className="icon s2 optional" />
+    {children && <IconArrowRight size={15} stroke={1.75} className="icon s2 optional" />}
     {children}
   </div>
 );
@@ -394,8 +401,8 @@ const Device = ({ icon: Shape, name, about, children }: { icon: Icon; name: stri
 function Effects({ upload, plan, options, owner, networks }: { upload: Upload; plan: ImportPlan; options: ImportOptions; owner?: string; networks: Thing[] }) {
   const { file, node, received } = upload;
   const nics = plan.nics.filter((nic) => nic.network);
-  const keepsMacs = !options.new_macs && nics.some((nic) => nic.mac);
-  const isTouched = !options.untouched && nics.length > 0 && !plan.omitted.some((one) => one.includes("guestfish"));
+  const hasOldMacs = keepsMacs(plan, options);
+  const isTouched = !options.untouched && nics.length > 0 && !plan.omitted.some(needsGuestfish);
   const assigning = networks.filter(({ name, spec }) => spec.address && nics.some((nic) => nic.network === name)).map((one) => one.name);
   const emulated = [plan.disks.some((disk) => !disk.is_virtio) && "SATA", nics.some((nic) => !nic.is_virtio) && "e1000e"].filter((one) => one !== false);
   return (
@@ -404,17 +411,32 @@ function Effects({ upload, plan, options, owner, networks }: { upload: Upload; p
         keep this tab open; after an interruption, choose the same file to continue
       </Effect>
       {nics.length > 0 && (
-        <Effect icon={IconNetwork} title={keepsMacs ? "Its MAC addresses are kept" : "It gets new MAC addresses"}>
-          {!keepsMacs && owner && `${owner} has the old ones; `}
-          {assigning.length ? `ACP assigns the IP addresses on ${listed(assigning)}; if the guest has a static one, check it before the first start` : keepsMacs ? "a DHCP server gives it its old IP address" : "a DHCP server gives it a new IP address"}
+        <Effect icon={IconNetwork} title={hasOldMacs ? "Its MAC addresses are kept" : "It gets new MAC addresses"}>
+          {!hasOldMacs && owner && `${owner} has the old ones; `}
+          {assigning.length ? `ACP assigns the IP addresses on ${listed(assigning)}; if the guest has a static one, check it before the first start` : hasOldMacs ? "a DHCP server gives it its old IP address" : "a DHCP server gives it a new IP address"}
         </Effect>
       )}
-      {keepsMacs && <Effect title="Shut down the original first">both use the same addresses</Effect>}
       <Effect icon={IconDeviceDesktop} title={`Boots with ${listed([...(plan.firmware ? [plan.firmware.toUpperCase()] : []), ...(emulated.length ? emulated : ["virtio"])])}`}>
         {emulated.length ? "most guests have drivers for them" : "the guest must have the virtio drivers"}
       </Effect>
       {isTouched && <Effect icon={IconPencil} title="A Linux guest keeps its network settings">a udev rule keeps the names of its interfaces</Effect>}
       {emulated.length > 0 && <Effect icon={IconBolt} title="Switch to virtio later">for faster disks and network, with one restart</Effect>}
+    </ul>
+  );
+}
+
+/** The warnings stand directly above the button, which stays in view on a phone. */
+function Warnings({ node, plan, options }: { node: string; plan: ImportPlan; options: ImportOptions }) {
+  const [losesAddresses, hasOldMacs] = [plan.omitted.some(needsGuestfish), keepsMacs(plan, options)];
+  if (!losesAddresses && !hasOldMacs) return null;
+  return (
+    <ul className="effects">
+      {losesAddresses && (
+        <Effect title="A Linux guest may lose its static IP addresses">
+          to keep them, first run on node {node}: <code className="import-install">apt install guestfish</code>
+        </Effect>
+      )}
+      {hasOldMacs && <Effect title="Shut down the original first">both use the same MAC addresses</Effect>}
     </ul>
   );
 }

@@ -2,7 +2,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import * as actions from "../actions";
 import { toThing } from "../api/shapes";
 import { sendImport } from "../api/upload";
-import { defaultOptions, fileFault, importCommand, oldDisks, uploadName, withoutOptions, type ImportPlan } from "../import";
+import { defaultOptions, fileFault, importCommand, keepsMacs, oldDisks, uploadName, withoutOptions, type ImportPlan } from "../import";
 
 vi.mock("../api/link", () => ({ link: { state: "open", subscribe: () => () => {} } }));
 vi.mock("../api/page", () => ({ PAGE: "X-Page", pageSecret: () => "" }));
@@ -24,6 +24,11 @@ test("descriptions and empty files are refused before the upload", () => {
   expect(fileFault({ name: "my box.VMX", size: 9 })).toContain("acpctl system import 'my box.VMX'");
   expect(fileFault({ name: "box.ova", size: 0 })).toContain("empty");
   expect(fileFault({ name: "vzdump-qemu-100.vma.zst", size: 9 })).toBeUndefined();
+});
+
+test("only an imported interface keeps its MAC address", () => {
+  const [kept, left] = [nic("LAN", "lan", "00:50:56:00:00:01"), { ...nic("DMZ", "dmz", "00:50:56:00:00:02"), network: undefined }];
+  expect([keepsMacs(plan({ nics: [kept] }), {}), keepsMacs(plan({ nics: [kept] }), { new_macs: true }), keepsMacs(plan({ nics: [left] }), {})]).toEqual([true, false, false]);
 });
 
 test("the defaults exist in the cluster, and separate networks stay separate", () => {
