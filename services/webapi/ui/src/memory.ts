@@ -15,5 +15,5 @@ export function memoryChart({ spec }: Thing, values: (number | null)[] = []) {
   if (spec.type === "container") return { title: "Memory", top: own, say: (value: number) => sizeOf(value, own), sayAxis: size };
   // The axis ends at a multiple of half the guest's memory, above all values.
   const top = (Math.floor(Math.max(own, ...values.map((one) => one ?? 0)) / (own / 2)) + 1) * (own / 2);
-  return { title: "Host memory", top, level: own, say: (value: number) => `${size(value)} with QEMU, ${size(own)} configured`, sayAxis: size };
+  return { title: "Host memory", top, level: own, say: (value: number) => `${size(value)} with QEMU`, sayAxis: size };
 }

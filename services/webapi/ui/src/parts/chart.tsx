@@ -92,7 +92,7 @@ export function Chart({ title, series, lines, top, level, small, say, sayAxis = 
     <figure className="chart" ref={box}>
       <figcaption className="row small">
         <span className="s2">{title}</span>
-        <span className="end num">
+        <span className="end num ell">
           {shown.map(({ name, colour, value }, at) => (
             <span key={name ?? at} style={{ color: lines.length > 1 ? colour : undefined }}>
               {at > 0 && " · "}

@@ -6,9 +6,9 @@ import { useLink, useMembers, useOthers } from "../api/live";
 import { nodeOf, type Thing } from "../api/shapes";
 import { canPromote, isReplicaOf, type SystemReplica, toReplica } from "../replicas";
 import { silentNodes } from "../states";
-import { count, moment, size, span, upper } from "../words";
+import { count, moment, size, span, upper, when } from "../words";
 import { ask, AskButton, More, YES_NO, type Question } from "./ask";
-import { Age, Head, Said, SystemLink } from "./bits";
+import { Age, Head, NodeLink, Said, SystemLink } from "./bits";
 import { Do } from "./do";
 import { Effect } from "./effects";
 import { Glyph } from "./glyph";
@@ -33,8 +33,8 @@ function promotion({ node, taken = 0, restorePoint }: SystemReplica, system: Thi
   });
 }
 
-/** `system`: absent if it was deleted. */
-export function ReplicaActions({ replica, system, look = "s" }: { replica: SystemReplica; system?: Thing; look?: string }) {
+/** `system`: absent if it was deleted. `look`: replaces the look of the buttons, on a page that has another primary button. */
+export function ReplicaActions({ replica, system, look }: { replica: SystemReplica; system?: Thing; look?: string }) {
   const silent = silentNodes(useMembers());
   const mayWrite = actions.may(useLink().identity?.scope, "write");
   const name = system?.name ?? replica.system;
@@ -49,9 +49,9 @@ export function ReplicaActions({ replica, system, look = "s" }: { replica: Syste
   return (
     <>
       {system && canPromote(replica, system, silent) ? (
-        <AskButton question={promotion(replica, system)} look="s pri">Promote</AskButton>
+        <AskButton question={promotion(replica, system)} look={look ?? "s pri"}>Promote</AskButton>
       ) : (
-        system && system.spec.type !== "container" && <Do action={actions.syncReplica(replica.node, name)} look={look} not={down && `${down} does not respond.`} />
+        system && system.spec.type !== "container" && <Do action={actions.syncReplica(replica.node, name)} look={look ?? "s"} not={down && `${down} does not respond.`} />
       )}
       <More look="quiet s" questions={[deletion]} />
     </>
@@ -70,7 +70,8 @@ export function NodeDown({ system }: { system: Thing }) {
       <li className="row wrap">
         <Glyph shape="warn" />
         <span className="grow">
-          <b>{nodeOf(system)} does not respond.</b> {system.name} does not start on another node by itself.{newest && <> It has a replica on <ReplicaAge replica={newest} />.</>}
+          <b>Node <NodeLink name={nodeOf(system)} /> does not respond.</b> {system.name} may still be running there, and does not start on another node by itself.
+          {newest && <> It has a replica on <ReplicaAge replica={newest} />. If you start from the replica, everything written since {newest.taken ? when(newest.taken) : "then"} is lost.</>}
         </span>
         {newest && mayAdminister && <AskButton question={promotion(newest, system)} look="s pri">Start from replica</AskButton>}
       </li>
