@@ -184,7 +184,7 @@ export function Ask({ question, close, done }: Props) {
 }
 
 /** The three dots: all that is done more seldom. */
-export function More({ questions, look = "", done }: { questions: (Question | Download | false | undefined)[]; look?: string; done?: (answer: Answer<Json>) => void }) {
+export function More({ questions, look = "", opensUp, done }: { questions: (Question | Download | false | undefined)[]; look?: string; opensUp?: boolean; done?: (answer: Answer<Json>) => void }) {
   const [title, setTitle] = useState<string>();
   const isReader = useIsReader();
   const all = questions.filter((one) => !!one).filter((one) => !isReader || "href" in one);
@@ -193,7 +193,7 @@ export function More({ questions, look = "", done }: { questions: (Question | Do
   if (!all.length) return null;
   return (
     <>
-      <Menu position="bottom-end">
+      <Menu position={opensUp ? "top-end" : "bottom-end"}>
         <Menu.Target>
           <button type="button" className={`btn ${look}`} aria-label="More">
             <IconDots size={15} stroke={1.75} />
@@ -206,7 +206,7 @@ export function More({ questions, look = "", done }: { questions: (Question | Do
                 {one.title}
               </Menu.Item>
             ) : (
-              <Menu.Item key={one.title} aria-haspopup="dialog" onClick={() => setTitle(one.title)} disabled={!!hindrance(one)} title={hindrance(one)}>
+              <Menu.Item key={one.title} className={one.danger ? "danger" : undefined} aria-haspopup="dialog" onClick={() => setTitle(one.title)} disabled={!!hindrance(one)} title={hindrance(one)}>
                 {one.title}
               </Menu.Item>
             ),

@@ -11,9 +11,9 @@ export function Effect({ icon: Shape, title, children }: { icon?: Icon; title: R
   return (
     <li>
       {Shape ? <Shape size={16} stroke={1.75} className="icon s3" /> : <Glyph shape="warn" size={14} />}
-      <span className="wrapped">
+      <span className={Shape ? "wrapped" : "wrapped warn"}>
         {title}
-        {children && <small className="small s3">{children}</small>}
+        {children && <small className={Shape ? "small s3" : "small"}>{children}</small>}
       </span>
     </li>
   );
@@ -32,7 +32,7 @@ export function RollbackEffects({ system, taken, hasMemory, children }: { system
       )}
       <Effect title={`The disks lose the last ${span(Date.now() - taken)}`}>everything written since {when(taken)}</Effect>
       <Effect icon={IconArchive} title={`You can undo this until ${when(Date.now() + WEEK_MS)}`}>
-        before-revert keeps the current state
+        the snapshot before-revert keeps the current state
       </Effect>
       {!system.spec.floating && system.spec.type !== "container" && (
         <Effect icon={IconArrowsRightLeft} title="It cannot migrate afterwards">

@@ -96,7 +96,7 @@ function Choice({ system, from, id, setId }: { system?: Thing; from: Copies; id?
       </div>
       <Days days={days} chosen={day} />
       {system && <div><BrowseFiles source={{ system: name, repository, at: timeOf(taken) }} title={`backup of ${moment(taken)}`} look="s" /></div>}
-      {system ? <Plan system={system} repository={repository} backup={backup} isNewest={!place} /> : <Recreate name={name} repository={repository} taken={taken} />}
+      {system ? <Plan system={system} repository={repository} backup={backup} /> : <Recreate name={name} repository={repository} taken={taken} />}
     </>
   );
 }
@@ -111,7 +111,7 @@ const Recreate = ({ name, repository, taken }: { name: string; repository: strin
   </section>
 );
 
-function Plan({ system, repository, backup, isNewest }: { system: Thing; repository: string; backup: Backup; isNewest: boolean }) {
+function Plan({ system, repository, backup }: { system: Thing; repository: string; backup: Backup }) {
   const { name } = system;
   const [only, setDisk] = useState("");
   const [target, setTarget] = useState("itself");
@@ -126,7 +126,7 @@ function Plan({ system, repository, backup, isNewest }: { system: Thing; reposit
   // Other systems are restored first, and then started.
   const isInstant = isNew && system.spec.type !== "container" && !system.spec.floating;
   const isCreated = useThings("system").things.some((one) => one.name === copy);
-  const action = actions.restore(repository, name, { at: isNewest ? undefined : timeOf(taken), disk, as: isNew ? copy : undefined, isRunning, start });
+  const action = actions.restore(repository, name, { at: timeOf(taken), disk, as: isNew ? copy : undefined, isRunning, start });
   return (
     <>
       <h3 className="label restore-label">Restore to</h3>
@@ -169,5 +169,5 @@ function Plan({ system, repository, backup, isNewest }: { system: Thing; reposit
 function Deletion({ name, repository, taken }: { name: string; repository: string; taken: number }) {
   if (!actions.may(useLink().identity?.scope, "write")) return null;
   const question = { title: "Delete this backup", about: `${name} cannot be restored to ${moment(taken)} any more. Other backups are not affected.`, make: () => actions.deleteBackup(repository, name, timeOf(taken)), danger: true };
-  return <More look="quiet" questions={[question]} />;
+  return <More look="quiet" opensUp questions={[question]} />;
 }
