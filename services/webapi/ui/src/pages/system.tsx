@@ -87,6 +87,7 @@ function System({ system }: { system: Thing }) {
 
   return (
     <>
+      {at === undefined && <NodeDown system={system} />}
       <div className="row wrap" style={{ marginBottom: 12 }}>
         {at === undefined && <Glyph shape={move ? "moving" : look.glyph} size={14} title={look.word} />}
         <h1 className="state">{at !== undefined ? "Configuration at that time" : move ? "Migrating" : look.word}</h1>
@@ -113,7 +114,6 @@ function System({ system }: { system: Thing }) {
         )}
       </div>
       <Tags thing={system} hasKey />
-      {at === undefined && <NodeDown system={system} />}
       {isWhy && (
         <Guard part="The placement">
           <WhyHere system={system} />

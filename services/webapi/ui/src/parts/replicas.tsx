@@ -71,7 +71,7 @@ export function NodeDown({ system }: { system: Thing }) {
         <Glyph shape="warn" />
         <span className="grow">
           <b>Node <NodeLink name={nodeOf(system)} /> does not respond.</b> {system.name} may still be running there, and does not start on another node by itself.
-          {newest && <> It has a replica on <ReplicaAge replica={newest} />. If you start from the replica, everything written since {newest.taken ? when(newest.taken) : "then"} is lost.</>}
+          {newest && <> It has a replica on <ReplicaAge replica={newest} />. Before you start from the replica, make sure that the node is powered off. <b>Everything written since {newest.taken ? when(newest.taken) : "then"} is lost.</b></>}
         </span>
         {newest && mayAdminister && <AskButton question={promotion(newest, system)} look="s pri">Start from replica</AskButton>}
       </li>
