@@ -79,6 +79,7 @@ pub(crate) async fn start(api: Api, call: Call<StartImport>) -> Result<StartedJo
 
 /// Ends a job that a restart of the service has interrupted. Its converted disks are gone, but the upload is still there.
 pub(crate) async fn after_restart(api: &Api, detail: &Value) -> Result<(), Failure> {
+    reader::stop_conversion(api).await;
     if api.exists(detail.as_str().unwrap_or_default()).await? {
         return Ok(());
     }

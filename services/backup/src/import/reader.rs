@@ -1,6 +1,6 @@
 //! Runs the unit `import@`, which reads an uploaded file. Its output depends on that file, so it is not trusted.
 
-use std::{fs::File, io, os::fd::OwnedFd, time::Duration};
+use std::{fs::File, io, os::fd::OwnedFd, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_core_import::reader::{Conversion, GuestOrder, ReaderMessage, ReaderOrder, Survey};
@@ -10,12 +10,16 @@ use acp_io_jobs::JobHandle;
 use acp_wire_api::{backup::import::ImportMachineRequest, framework::SpawnUnitRequest};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    sync::OwnedMutexGuard,
+    sync::{Mutex, OwnedMutexGuard},
     time::{interval, timeout},
 };
 
 use super::uploads::{Upload, ensure_room};
 use crate::api::Api;
+
+/// Instances of the unit. A plan does not wait for a conversion.
+const PLAN: &str = "plan";
+const CONVERT: &str = "convert";
 
 /// Time limits for a survey and for a conversion, including the wait for those of other callers.
 const SURVEY_LIMIT: Duration = Duration::from_secs(25);
@@ -30,11 +34,7 @@ const ROOM_PERIOD: Duration = Duration::from_millis(250);
 /// Reads the description, and the headers of the disks if the upload is complete.
 pub(super) async fn survey(api: &Api, request: &ImportMachineRequest, upload: &Upload) -> Result<Survey, Failure> {
     let surveyed = async {
-        let reader = Reader {
-            context: api.context.clone(),
-            instance: "plan",
-            turn: Some(api.shared.surveying.clone().lock_owned().await),
-        };
+        let reader = Reader::take(api, PLAN, &api.shared.surveying).await;
         reader.run(&order(request, upload, None), upload, &[], |_step| {}).await
     };
     match timeout(SURVEY_LIMIT, surveyed).await {
@@ -55,17 +55,18 @@ pub(super) async fn convert(
     let files = (0..count).map(|_index| upload.new_file()).collect::<Result<Vec<_>, _>>()?;
     let converted = async {
         job.step("waiting for another import", None);
-        let reader = Reader {
-            context: api.context.clone(),
-            instance: "convert",
-            turn: Some(api.shared.converting.clone().lock_owned().await),
-        };
+        let reader = Reader::take(api, CONVERT, &api.shared.converting).await;
         reader.run(&order(request, upload, Some(guest)), upload, &files, |step| job.step(step, None)).await
     };
     match timeout(CONVERT_LIMIT, converted).await {
         Ok(Ok(ReaderMessage::Converted(conversion))) => Ok((conversion, files)),
         other => Err(unexpected(other.ok(), CONVERT_LIMIT)),
     }
+}
+
+/// Stops a conversion that an earlier process of this service has started. Nobody checks the free space for it any more.
+pub(super) async fn stop_conversion(api: &Api) {
+    drop(Reader::take(api, CONVERT, &api.shared.converting).await);
 }
 
 fn order(request: &ImportMachineRequest, upload: &Upload, convert: Option<GuestOrder>) -> ReaderOrder {
@@ -93,6 +94,10 @@ struct Reader {
 }
 
 impl Reader {
+    async fn take(api: &Api, instance: &'static str, turns: &Arc<Mutex<()>>) -> Self {
+        Self { context: api.context.clone(), instance, turn: Some(Arc::clone(turns).lock_owned().await) }
+    }
+
     fn unit(&self) -> Unit {
         Unit::new(&self.context.client, "import", self.instance)
     }
