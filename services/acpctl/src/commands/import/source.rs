@@ -8,8 +8,8 @@ use std::{
 
 use acp_base::{Failure, to_hex};
 use acp_core_import::{
-    Algorithm, Disk, DiskFile, DiskSource, FileReference, ImportError, Machine, ManifestEntry, base_name,
-    has_extension, is_description, read_description, read_manifest, recognise_disk, to_name, vma,
+    Algorithm, Disk, DiskSource, FileReference, ImportError, Machine, ManifestEntry, base_name, has_extension,
+    is_description, read_description, read_manifest, recognise_disk, to_name, vma,
 };
 use sha2::Digest;
 
@@ -143,12 +143,13 @@ impl Source {
             return refuse("the archive does not begin with an .ovf file; pack it again with that file first");
         }
         let source = Self::open(part, Location::Archive(Vec::new()), scratch)?;
-        // Storage checks a raw disk too, but only when all of it has arrived.
+        // The beginning of a disk shows these problems. All others may be due to the missing end.
         if let Some(disk) = &source.bare_disk
             && disk.compression(false)?.is_none()
-            && let Ok(DiskFile::Raw(length)) = recognise_disk(&disk.name, &head, &disk.tail()?, disk.length, false)
+            && let Err(error @ (ImportError::Unsupported(_) | ImportError::HasParent)) =
+                recognise_disk(&disk.name, &head, &disk.tail()?, disk.length, false)
         {
-            acp_core_storeplan::inspect(&head, length).map_err(|error| Failure::invalid(error.to_string()))?;
+            return Err(invalid(error));
         }
         Ok(source)
     }
