@@ -66,7 +66,7 @@ impl Lab {
     /// voters.
     pub fn is_united(&self) -> Result<bool> {
         for member in self.members() {
-            if !runs(member)? || !is_healthy(member)? || !hears(&status(member)?) {
+            if !runs(member)? || !node::is_recovered(&member.layout)? || !hears(&status(member)?) {
                 return Ok(false);
             }
         }
@@ -85,18 +85,6 @@ impl Lab {
         }
         wait_heard(member).map(|()| ClusterRelation::Member)
     }
-}
-
-/// Whether the node reports no problem. Failures that a test has caused count as repeated for some minutes, and are no
-/// problem here.
-fn is_healthy(member: &Member) -> Result<bool> {
-    let said = node::acpctl(&member.layout, &["-o", "json", "status"])?;
-    let status: Value = serde_json::from_str(&said.stdout).unwrap_or_default();
-    let is_repeated = |problem: &Value| {
-        let parts = problem.as_str().and_then(|text| text.split_once("keeps failing: "));
-        parts.is_some_and(|(before, _failure)| !before.contains("; "))
-    };
-    Ok(said.status == 0 || status["problems"].as_array().is_some_and(|problems| problems.iter().all(is_repeated)))
 }
 
 fn runs(member: &Member) -> Result<bool> {

@@ -197,7 +197,7 @@ impl Lab {
     pub fn start(&self, name: MemberName) -> Result<()> {
         self.turn_on(name)?;
         let layout = &self.member(name)?.layout;
-        node::wait_ready(layout).with_context(|| format!("see {}", layout.log().display()))
+        node::wait_recovered(layout).with_context(|| format!("see {}", layout.log().display()))
     }
 
     /// Starts a node without waiting until it is ready, because it may need other nodes for that.

@@ -77,6 +77,26 @@ pub fn wait_ready(layout: &Layout) -> Result<()> {
     })
 }
 
+/// Whether the node reports no problem. Failures that a test has caused count as repeated for some minutes, and are no
+/// problem here.
+pub fn is_recovered(layout: &Layout) -> Result<bool> {
+    let said = acpctl(layout, &["-o", "json", "status"])?;
+    let status: Value = serde_json::from_str(&said.stdout).unwrap_or_default();
+    let is_repeated = |problem: &Value| {
+        let parts = problem.as_str().and_then(|text| text.split_once("keeps failing: "));
+        parts.is_some_and(|(before, _failure)| !before.contains("; "))
+    };
+    Ok(said.status == 0 || status["problems"].as_array().is_some_and(|problems| problems.iter().all(is_repeated)))
+}
+
+/// Waits until [`is_recovered`] holds.
+pub fn wait_recovered(layout: &Layout) -> Result<()> {
+    wait_for("the node to be ready", READY_LIMIT, || match is_recovered(layout) {
+        Ok(true) => Ok(()),
+        _ => Err(run(layout, &["status"]).unwrap_or_else(|error| format!("{error:#}"))),
+    })
+}
+
 /// Returns the framework's name of a unit. That of a pool's worker contains the uid of the pool.
 pub fn unit_name(layout: &Layout, unit: &str) -> Result<String> {
     let Some((template, pool)) = unit.split_once('@').filter(|(template, _)| template.starts_with("storage-")) else {
