@@ -9,7 +9,7 @@ use std::{
     io::{self, BufRead as _, BufReader, Read as _, Write as _},
     path::Path,
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use acp_base::Failure;
@@ -17,6 +17,9 @@ use acp_core_import::{
     guest_network::{GuestInterface, PATTERNS, RULE_PATH, assign, rule},
     reader::GuestOrder,
 };
+
+use acp_io_client::until;
+use tokio::time::Instant;
 
 use super::files::Scratch;
 use crate::progress::Progress;
@@ -43,15 +46,15 @@ pub(super) fn has_guestfish() -> bool {
 }
 
 /// Writes the udev rule to the guest on these qcow2 files.
-pub(super) fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scratch) -> Result<Outcome, Failure> {
+pub(super) async fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scratch) -> Result<Outcome, Failure> {
     let (progress, directory, mut messages) = (Progress::new(), scratch.directory()?, scratch.file()?);
     progress.say(STEP);
-    let work = || {
+    let work = async {
         let (mut servers, mut commands) = (Vec::new(), "set-backend direct\n".to_owned());
         for (index, file) in files.iter().enumerate() {
             // libguestfs cannot open a file without a name.
             let socket = directory.path().join(index.to_string());
-            servers.push(serve(file, &socket, &messages)?);
+            servers.push(serve(file, &socket, &messages).await?);
             let server = quoted(&format!("server:unix:{}", socket.display()));
             commands.extend(["add-drive \"\" protocol:nbd ", &server, " format:raw\n"]);
         }
@@ -61,14 +64,14 @@ pub(super) fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scratch) 
         let outcome = adjust(&mut fish, &order.macs)?;
         fish.run("shutdown")?;
         for Process(server) in &mut servers {
-            wait_until(|| Ok(server.try_wait()?.is_some()))?;
+            wait_until(|| Ok(server.try_wait()?.is_some())).await?;
             if !server.wait()?.success() {
                 return Err(io::Error::other("qemu-nbd has failed"));
             }
         }
         Ok(outcome)
     };
-    work().map_err(|error: io::Error| {
+    work.await.map_err(|error: io::Error| {
         let mut text = String::new();
         drop(io::Seek::rewind(&mut messages).and_then(|()| messages.take(1 << 16).read_to_string(&mut text)));
         let reason = text.lines().rfind(|line| line.contains("error")).map_or_else(|| error.to_string(), str::to_owned);
@@ -118,23 +121,18 @@ fn adjust(fish: &mut Guestfish, macs: &[Option<String>]) -> io::Result<Outcome> 
 }
 
 /// Serves a qcow2 file to one client.
-fn serve(file: &File, socket: &Path, messages: &File) -> io::Result<Process> {
+async fn serve(file: &File, socket: &Path, messages: &File) -> io::Result<Process> {
     let mut command = Command::new("qemu-nbd");
     command.args(["--format=qcow2", "/proc/self/fd/0", "--socket"]).arg(socket);
     let mut server =
         Process(command.stdin(file.try_clone()?).stdout(Stdio::null()).stderr(messages.try_clone()?).spawn()?);
-    wait_until(|| Ok(socket.exists() || server.0.try_wait()?.is_some())).map(|()| server)
+    wait_until(|| Ok(socket.exists() || server.0.try_wait()?.is_some())).await.map(|()| server)
 }
 
-fn wait_until(mut is_done: impl FnMut() -> io::Result<bool>) -> io::Result<()> {
-    let until = Instant::now() + SERVER_LIMIT;
-    while !is_done()? {
-        if Instant::now() > until {
-            return Err(io::Error::other("qemu-nbd does not respond"));
-        }
-        std::thread::sleep(SERVER_PERIOD);
-    }
-    Ok(())
+async fn wait_until(mut is_done: impl FnMut() -> io::Result<bool>) -> io::Result<()> {
+    let silent = || io::Error::other("qemu-nbd does not respond");
+    let check = || std::future::ready(is_done().and_then(|is_done| is_done.then_some(()).ok_or_else(silent)));
+    until(Instant::now() + SERVER_LIMIT, SERVER_PERIOD, "qemu-nbd", check).await
 }
 
 /// Quotes an argument of a command.

@@ -125,7 +125,7 @@ impl OpenMachine {
         }
         if self.survey.has_guestfish && !order.macs.is_empty() && !files.is_empty() {
             on_step(guest::STEP);
-            match guest::keep_names(files, order, scratch)? {
+            match guest::keep_names(files, order, scratch).await? {
                 Ok(interfaces) => conversion.interfaces = interfaces,
                 Err(reason) => {
                     conversion.remark = Some(format!("the guest's interfaces may get other names: {reason}"))
