@@ -66,7 +66,7 @@ pub(super) fn ensure_room(directory: &Path, bytes: u64) -> Result<(), Failure> {
     }
     let text = format!(
         "{} has {} free, and the import needs at least {}; make room there, or copy the file to the node and use `acpctl \
-         system import` with --scratch",
+         system import FILE --scratch DIRECTORY`",
         directory.display(),
         ByteSize(free >> 20 << 20),
         ByteSize(needed >> 20 << 20)

@@ -128,8 +128,9 @@ impl Source {
 
     /// Does the same for an uploaded file, which has no files next to it. If it is not complete, only its first MiB has data.
     pub(super) fn open_upload(part: Part, is_complete: bool, scratch: &Scratch) -> Result<Self, Failure> {
-        let refuse =
-            |why: &str| Err(Failure::invalid(format!("{why}, or copy it to a node and use `acpctl system import`")));
+        let refuse = |why: &str| {
+            Err(Failure::invalid(format!("{why}, or copy it to a node and use `acpctl system import FILE`")))
+        };
         let head = part.head()?;
         if let Some(program) = part.compression(false)? {
             // Unpacking takes too long for a plan.
