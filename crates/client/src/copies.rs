@@ -81,7 +81,12 @@ impl Systems<'_> {
         let incomplete = || Failure::precondition(format!("{node} has no complete replica of {name}"));
         let (restore_point, places) = state.ok_or_else(incomplete)?;
         let snapshot = FrozenVolume::of_replica(name.clone(), restore_point).snapshot;
-        let copy = copy_of(&read_spec(&origin)?, &DiskSnapshot { snapshot, volumes: Some(places) });
+        // The replica names its pools by their ids.
+        let (spec, has) =
+            (read_spec(&origin)?, |volume| places.iter().any(|place| place.ends_with(&format!("/{volume}"))));
+        let own = spec.disks.0.values().filter_map(DiskSpec::place).filter(|(_pool, volume)| has(*volume));
+        let volumes = Some(own.map(|(pool, volume)| format!("{pool}/{volume}")).collect());
+        let copy = copy_of(&spec, &DiskSnapshot { snapshot, volumes });
         let copy = SystemSpec { node, nics: Named::default(), shares: Named::default(), autostart: false, ..copy };
         self.connection.objects().create(Kind::System, to, serde_json::json!(copy)).await
     }
