@@ -123,6 +123,8 @@ fn never_twice(cluster: &Cluster) -> Result<()> {
     run(&["--yes", "system", "revert", "once", "early"])?;
     run(&["system", "start", "once"])?;
     run(&["volume", "create", "default/once-root", "--size", "1MiB"])?;
+    let (directory, mut labels) = (volumes(cluster, NodeId::N2)?, layers(cluster, NodeId::N2, "once-root")?);
+    labels.retain(|name| name.ends_with(".label"));
     cluster.kill(NodeId::N2)?;
     let promote = ["--yes", "replica", "promote", "n1/once"];
     let refused = cluster.acpctl(NodeId::N1, &promote)?;
@@ -132,9 +134,8 @@ fn never_twice(cluster: &Cluster) -> Result<()> {
     let points = Failpoints::open(cluster.layout(NodeId::N2))?;
     points.arm(SPAWNED, Mode::Error, 1)?;
     // A full pool gives up its restore points.
-    for label in layers(cluster, NodeId::N2, "once-root")?.iter().filter(|name| name.ends_with(".label")) {
-        fs::remove_file(volumes(cluster, NodeId::N2)?.join(label))?;
-    }
+    ensure!(!labels.is_empty(), "the old node has no restore point");
+    labels.iter().try_for_each(|label| fs::remove_file(directory.join(label)))?;
     cluster.cut("n2|n1,n3")?;
     cluster.turn_on(NodeId::N2)?;
     wait_for("the old node to wait for a quorum", LIMIT, || {
