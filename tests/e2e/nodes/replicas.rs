@@ -144,13 +144,13 @@ fn never_twice(cluster: &Cluster) -> Result<()> {
     })?;
     cluster.heal()?;
     cluster.wait_united()?;
-    wait_for_replica(cluster, "n2/once", |replica| replica["status"].is_object())?;
+    let superseded = wait_for("the old node to keep its disk aside", LIMIT, || {
+        let names = cluster.names(NodeId::N2, "volume").map_err(|error| format!("{error:#}"))?;
+        names.iter().find(|name| name.contains("once-root-superseded")).cloned().ok_or_else(|| format!("{names:?}"))
+    })?;
     ensure!(!points.has_fired(SPAWNED), "the old node has started a second guest");
     drop(points);
-    run(&["--yes", "replica", "delete", "n2/once"])?;
-    let superseded =
-        cluster.names(NodeId::N2, "volume")?.into_iter().find(|name| name.contains("once-root-superseded"));
-    cluster.run(NodeId::N2, &["--yes", "volume", "delete", &superseded.context("its old disk is kept")?])?;
+    cluster.run(NodeId::N2, &["--yes", "volume", "delete", &superseded])?;
     run(&["--yes", "system", "delete", "--force", "once"])?;
     wait_until_gone(cluster, "once-")
 }
