@@ -168,6 +168,28 @@ pub(crate) fn tags(world: &World) -> Result<()> {
     world.delete("shop")
 }
 
+/// Sends a request with a method, a path, additional headers and a body. Returns the status and the body.
+type RestClient<'a> = dyn Fn(&str, &str, &str, &Value) -> Result<(u16, Value)> + 'a;
+
+/// Plans and unchanged specs write no log entry, and PUT reverts a change.
+fn replaces_and_plans(ask: &RestClient<'_>, path: &str, made: &Value, spec: &Value, patch: &Value) -> Result<()> {
+    let ok = |method: &str, query: &str, body: &Value| {
+        let (status, answer) = ask(method, &format!("{path}?{query}"), "", body)?;
+        ensure!(status == 200, "{method} ?{query} {body}: {status} {answer}");
+        Ok(answer)
+    };
+    ensure!(ok("PATCH", "plan=true", patch)?["changes"] != json!([]), "the plan of {patch} is empty");
+    ensure!(ok("PUT", "plan=true", spec)?["changes"] == json!([]), "the plan of {spec} is not empty");
+    ensure!(ok("DELETE", "plan=true", &Value::Null)?["after"].is_null(), "a deletion has a result");
+    for (method, body) in [("PUT", spec), ("PUT", &made["spec"]), ("PATCH", &made["spec"])] {
+        ensure!(ok(method, "wait=false", body)?["version"] == made["version"], "{method} {body} has changed it");
+    }
+    ensure!(ask("PUT", path, "", &Value::Null)?.0 == 400, "PUT needs a body");
+    ok("PATCH", "wait=false", &json!({"notes": {"description": "by hand"}}))?;
+    ensure!(ok("PUT", "wait=false", spec)?["spec"] == made["spec"], "PUT has not removed the description");
+    Ok(())
+}
+
 /// Every kind is created, listed, selected, shown, changed and deleted with the same verbs, on the command line and
 /// with REST.
 pub(crate) fn kinds_are_alike(world: &World) -> Result<()> {
@@ -208,8 +230,14 @@ pub(crate) fn kinds_are_alike(world: &World) -> Result<()> {
         spec["notes"] = json!({"tags": {"same": ""}});
         // Corresponds to `--no-wait` on the command line.
         let wait = if is_applied { "" } else { "?wait=false" };
-        let (status, made) = ask("POST", &format!("{all}{wait}"), "", &json!({"name": "alike", "spec": spec}))?;
+        let new = json!({"name": "alike", "spec": spec});
+        let (status, plan) = ask("POST", &format!("{all}?plan=true"), "", &new)?;
+        ensure!(status == 200 && plan["after"]["notes"] == spec["notes"], "POST {all}?plan: {status} {plan}");
+        ensure!(!plan.to_string().contains("alike-alike"), "the plan shows a secret: {plan}");
+        let (status, made) = ask("POST", &format!("{all}{wait}"), "", &new)?;
         ensure!(status == 201, "POST {all}: {status} {made}");
+        let by_uid = format!("{all}/{}", made["uid"].as_str().unwrap_or_default());
+        replaces_and_plans(&ask, &by_uid, &made, &spec, &patch).with_context(|| by_uid.clone())?;
         let (status, changed) = ask("PATCH", &one, "If-Match: \"1\"\r\n", &patch)?;
         ensure!(status == 412, "PATCH {one} of another version: {status} {changed}");
         let (status, changed) = ask("PATCH", &format!("{one}{wait}"), "", &patch)?;
@@ -218,7 +246,7 @@ pub(crate) fn kinds_are_alike(world: &World) -> Result<()> {
         ensure!(shown["spec"] == by_command, "{noun}: {shown} by REST, {by_command} by command");
         let (_, list) = ask("GET", &format!("{all}?where=name=alike&fields=name"), "", &Value::Null)?;
         ensure!(list["items"] == json!([{"name": "alike"}]), "GET {all}?where&fields: {list}");
-        let (status, gone) = ask("DELETE", &one, "", &Value::Null)?;
+        let (status, gone) = ask("DELETE", &by_uid, "", &Value::Null)?;
         ensure!((200..300).contains(&status), "DELETE {one}: {status} {gone}");
         wait_for(&format!("the end of {one}"), LIMIT, || match ask("GET", &one, "", &Value::Null) {
             Ok((404, _)) => Ok(()),

@@ -8,8 +8,9 @@ use acp_wire_api::{
     Method,
     cluster::{
         Create, CreateRequest, Delete, DeleteRequest, Get, GetAt, GetAtReply, GetAtRequest, GetRequest, ListAt,
-        ListAtReply, ListAtRequest, ListRequest, Rename, RenameRequest, Selector, Update, UpdateRequest, Watch,
-        WatchEvent, WatchReply, WatchRequest, WriteReply,
+        ListAtReply, ListAtRequest, ListRequest, ObjectPlan, Plan, PlanRequest, PlanStep, Rename, RenameRequest,
+        Replace, ReplaceRequest, Selector, Update, UpdateRequest, Watch, WatchEvent, WatchReply, WatchRequest,
+        WriteReply,
     },
 };
 use acp_wire_model::{Kind, Object};
@@ -108,6 +109,25 @@ impl<'a> Objects<'a> {
         if_version: Option<u64>,
     ) -> Result<WriteReply, Failure> {
         self.order::<Update>(UpdateRequest { kind, uid, patch, if_version }).await
+    }
+
+    /// Replaces the spec of a declared object. Omitted fields return to their defaults, unless the cluster has set them.
+    ///
+    /// # Errors
+    /// `Conflict` if the object's version is not `if_version`. `None` accepts any version.
+    pub async fn replace(
+        self,
+        kind: Kind,
+        uid: Uid,
+        spec: Value,
+        if_version: Option<u64>,
+    ) -> Result<WriteReply, Failure> {
+        self.order::<Replace>(ReplaceRequest { kind, uid, spec, if_version }).await
+    }
+
+    /// Returns the results that these changes would have, one after the other. Changes nothing.
+    pub async fn plan(self, steps: Vec<PlanStep>) -> Result<Vec<ObjectPlan>, Failure> {
+        self.order::<Plan>(PlanRequest { steps }).await.map(|reply| reply.plans)
     }
 
     /// Renames a declared object, and updates all references to it.

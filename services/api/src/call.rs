@@ -249,14 +249,16 @@ fn read_body<B: DeserializeOwned>(bytes: &[u8]) -> Result<B, Failure> {
     decode(body)
 }
 
-/// Converts sizes with a unit, such as `"64MiB"`, into numbers. The values of tags remain texts.
+/// Converts sizes with a unit, such as `"64MiB"`, into numbers. The values of tags and of environment variables remain
+/// texts.
 fn with_sizes(path: &str, value: Value) -> Result<Value, Failure> {
     let inner = |key: &str| if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
+    let has_texts = matches!(path.trim_start_matches("spec."), "notes.tags" | "env" | "environment");
     match value {
         Value::Object(fields) => {
             let read = |(key, value): (String, Value)| {
                 let value = match &value {
-                    Value::String(text) if key.ends_with("_bytes") && !path.ends_with("notes.tags") => {
+                    Value::String(text) if key.ends_with("_bytes") && !has_texts => {
                         let size: ByteSize = text
                             .parse()
                             .map_err(|error| Failure::invalid(format!("the body: {}: {error}", inner(&key))))?;

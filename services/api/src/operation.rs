@@ -28,17 +28,19 @@ pub(crate) type Handler = Arc<dyn Fn(Call) -> BoxFuture<Result<Reply, Failure>> 
 pub(crate) enum Verb {
     Get,
     Post,
+    Put,
     Patch,
     Delete,
 }
 
 impl Verb {
-    pub(crate) const ALL: [Self; 4] = [Self::Get, Self::Post, Self::Patch, Self::Delete];
+    pub(crate) const ALL: [Self; 5] = [Self::Get, Self::Post, Self::Put, Self::Patch, Self::Delete];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Get => "GET",
             Self::Post => "POST",
+            Self::Put => "PUT",
             Self::Patch => "PATCH",
             Self::Delete => "DELETE",
         }
@@ -48,6 +50,7 @@ impl Verb {
         match self {
             Self::Get => MethodFilter::GET,
             Self::Post => MethodFilter::POST,
+            Self::Put => MethodFilter::PUT,
             Self::Patch => MethodFilter::PATCH,
             Self::Delete => MethodFilter::DELETE,
         }
@@ -57,6 +60,7 @@ impl Verb {
         match self {
             Self::Get => HttpMethod::Get,
             Self::Post => HttpMethod::Post,
+            Self::Put => HttpMethod::Put,
             Self::Patch => HttpMethod::Patch,
             Self::Delete => HttpMethod::Delete,
         }
@@ -66,7 +70,7 @@ impl Verb {
     pub(crate) const fn media_type(self) -> &'static str {
         match self {
             Self::Patch => MERGE_PATCH,
-            Self::Get | Self::Post | Self::Delete => JSON,
+            Self::Get | Self::Post | Self::Put | Self::Delete => JSON,
         }
     }
 }
@@ -215,6 +219,21 @@ impl Operation {
         A: ApiResponse,
     {
         Self::taking(Verb::Patch, path, id, about, handler)
+    }
+
+    /// Creates an operation that replaces a whole spec of the type `S` (PUT).
+    pub(crate) fn put<S, B, H, F, A>(path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self
+    where
+        S: ToSchema,
+        B: DeserializeOwned + ToSchema,
+        H: Fn(Call, B) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<A, Failure>> + Send + 'static,
+        A: ApiResponse,
+    {
+        let mut operation = Self::taking(Verb::Put, path, id, about, handler);
+        collect::<S>(&mut operation.schemas);
+        operation.body = operation.body.map(|body| BodySpec { schema: reference::<S>(), is_required: true, ..body });
+        operation
     }
 
     fn taking<B, H, F, A>(verb: Verb, path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self

@@ -82,6 +82,10 @@ pub(crate) async fn serve(
     let working = connection.map(Connection::work);
     let body = read_body(&operation, &parts.headers, body).await?;
     let call = Call { until, working, body, ..prepare(app, &operation, path, &parts, identity, &id)? };
+    if call.body.is_empty() && operation.verb == Verb::Put {
+        // Otherwise a forgotten body would reset every field, and detach all disks of a system.
+        return Err(Failure::invalid("the body is missing: send the whole spec").into());
+    }
     match idempotency_key(&operation, &parts.headers)? {
         Some(key) => once(operation, call, &key, &parts).await,
         None => execute(&operation, call).await.map(|reply| (reply, false)),

@@ -10,6 +10,7 @@ mod jobs;
 mod messages;
 mod nodes;
 mod objects;
+mod plan;
 mod scrape;
 mod services;
 mod storage;

@@ -10,6 +10,7 @@ mod list;
 mod log;
 mod objects;
 mod placement;
+mod plan;
 mod promotion;
 mod publish;
 pub(crate) mod secrets;
@@ -108,6 +109,8 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     let mut routes = router.with(app);
     routes.once::<api::Create, _>(objects::create);
     routes.once::<api::Update, _>(objects::update);
+    routes.once::<api::Replace, _>(objects::replace);
+    routes.once::<api::Plan, _>(plan::plan);
     routes.once::<api::Rename, _>(objects::rename);
     routes.once::<api::Delete, _>(objects::delete);
     routes.once::<api::Note, _>(objects::note);

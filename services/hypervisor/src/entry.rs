@@ -268,21 +268,7 @@ impl Entry {
 
     /// Lists the changed fields that need a restart.
     pub(crate) fn fixed(&self) -> Vec<String> {
-        let (now, then) = (&self.spec, self.run());
-        let plain = [
-            ("cpus", now.cpus != then.cpus),
-            ("memory", now.memory_bytes != then.memory_bytes),
-            ("firmware", now.firmware() != then.firmware()),
-            ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),
-            ("clock", now.clock.unwrap_or_default() != then.clock.unwrap_or_default()),
-            ("shares", now.shares != then.shares),
-            ("cloud", now.cloud != then.cloud),
-            ("command", now.command != then.command),
-            ("env", now.env != then.env),
-            ("restart", now.restart != then.restart),
-            ("init", now.init != then.init),
-        ];
-        plain.into_iter().filter(|(_, is_other)| *is_other).map(|(field, _)| field.to_owned()).collect()
+        self.spec.restart_reasons(self.run())
     }
 
     /// Lists the changed parts that the running guest does not have yet.

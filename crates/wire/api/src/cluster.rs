@@ -5,6 +5,7 @@ mod failover;
 mod history;
 mod log;
 mod placement;
+mod plan;
 mod replica;
 
 use acp_base::{Name, Uid};
@@ -26,6 +27,7 @@ pub use placement::{
     Drain, GetDrainRequest, GiveSystemRequest, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest,
     RankedNode, RemainingSystem, UnplaceableSystems, WhatIfReply, WhatIfRequest,
 };
+pub use plan::{ObjectPlan, PlanAction, PlanReply, PlanRequest, PlanStep, PlannedChange, ReplaceRequest};
 pub use replica::{
     Checkpoint, ControllerKey, FollowReply, FollowRequest, JoinLogReply, JoinLogRequest, Lease, ListLeasesReply,
     SnapshotPiece,
@@ -38,6 +40,10 @@ interface! {
     Once Create(CreateRequest) -> WriteReply, Write, ["backup", "monitor", "storage"], object name;
     /// Changes fields of an object's spec with a JSON merge patch.
     Once Update(UpdateRequest) -> WriteReply, Write, ["backup", "hypervisor", "monitor", "storage"], object uid;
+    /// Replaces an object's spec. Omitted fields return to their defaults, except for those that the cluster has set.
+    Once Replace(ReplaceRequest) -> WriteReply, Write, [], object uid;
+    /// Returns the results that changes would have, or the error of the first one that would fail. Changes nothing.
+    Once Plan(PlanRequest) -> PlanReply, Write, [], cluster;
     /// Renames a declared object and updates all references to it.
     Once Rename(RenameRequest) -> WriteReply, Write, [], object uid;
     /// Deletes a declared object.

@@ -193,6 +193,7 @@ impl Resource for PipelineSpec {
     ];
     const IS_ADMINS: bool = true;
     const SECRETS: &'static [&'static str] = &["to", "environment"];
+    const SERVER_SET: &'static [&'static str] = &["started_ms"];
 
     fn home(&mut self) -> Home<'_> {
         Home::Nodes(&mut self.nodes)

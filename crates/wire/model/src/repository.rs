@@ -53,6 +53,8 @@ impl Resource for RepositorySpec {
     // Whoever chooses the server and the key can read all disks that are backed up there.
     const IS_ADMINS: bool = true;
     const SECRETS: &'static [&'static str] = &["key", "login"];
+    const SERVER_SET: &'static [&'static str] = &["key"];
+    const LOSES: &'static str = "its key, without which nobody can read its backups";
 
     fn home(&mut self) -> Home<'_> {
         Home::Nodes(&mut self.nodes)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use acp_base::{Failure, Name};
 use acp_wire_api::{
     Method,
-    cluster::{Create, Update},
+    cluster::{Create, PlanAction, Update},
     hypervisor::{
         DeleteSystem, DeleteSystemRequest, MoveSystem, MoveSystemRequest, StartSystem, StopSystem, SystemRequest,
     },
@@ -35,7 +35,9 @@ const ELSEWHERE_MAX: Duration = Duration::from_secs(20);
 
 pub(super) fn operations() -> Vec<Operation> {
     let all = vec![
-        Operation::of::<DeleteSystem, _, _, _>(delete).takes(&[&parameter::FORCE]),
+        Operation::of::<DeleteSystem, _, _, _>(delete)
+            .takes(&[&parameter::FORCE])
+            .plans(PlanAction::Delete, Kind::System),
         Operation::of::<StartSystem, _, _, _>(power::<StartSystem>),
         Operation::of::<StopSystem, _, _, _>(power::<StopSystem>),
         Operation::of::<MoveSystem, _, _, _>(move_system),

@@ -57,7 +57,7 @@ async fn every_documented_operation_has_its_route_and_no_path_has_others() {
         if known.contains("GET") {
             known.insert("HEAD".to_owned());
         }
-        let refused = world.request("PUT", target).key(&admin()).send().await;
+        let refused = world.request("TRACE", target).key(&admin()).send().await;
         assert_eq!(refused.status, 405, "{path}: {refused:?}");
         let allowed: BTreeSet<_> = refused.header("allow").split(',').map(str::to_owned).collect();
         assert_eq!(allowed, known, "{path}");

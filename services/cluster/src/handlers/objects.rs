@@ -3,14 +3,15 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Change, Code, Failure, Name, Uid, sentence};
-use acp_core_cdb::{Key, SlotView, check_patch_keys, check_spec_keys, limits::ENTRY_BYTES_MAX};
+use acp_core_cdb::{Key, SlotView, View, check_patch_keys, check_spec_keys, limits::ENTRY_BYTES_MAX};
 use acp_core_system::seed;
-use acp_io_daemon::{Call, boot_now, new_uid};
+use acp_io_daemon::{Call, Caller, boot_now, new_uid};
 use acp_wire_api::{
     Method,
     cluster::{
         Create, CreateRequest, Delete, DeleteReply, DeleteRequest, Get, GetReply, GetRequest, GiveSystem,
-        GiveSystemRequest, Note, NoteRequest, Rename, RenameRequest, Update, UpdateRequest, WriteReply,
+        GiveSystemRequest, Note, NoteRequest, Rename, RenameRequest, Replace, ReplaceRequest, Update, UpdateRequest,
+        WriteReply,
     },
     hub::Proposal,
 };
@@ -22,6 +23,7 @@ use acp_wire_model::{
     node::NodeStatus,
     notes::without_notes,
     object::Facet,
+    resource::{conceal, has_secrets},
     system::{DiskSpec, SystemSpec, SystemState},
 };
 use serde::Deserialize as _;
@@ -70,41 +72,56 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteRep
 }
 
 /// Creates the key of a repository: 256 random bits as hexadecimal digits.
-fn random_key() -> Result<String, Failure> {
+pub(super) fn random_key() -> Result<String, Failure> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| Failure::internal(format!("there are no random numbers: {error}")))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<WriteReply, Failure> {
-    let UpdateRequest { kind, uid, patch, if_version } = call.request.clone();
+    let UpdateRequest { kind, uid, mut patch, if_version } = call.request.clone();
     check_patch_keys(kind, &patch)?;
-    check_size(&patch)?;
-    check_first_boot(kind, &patch)?;
-    let mut disks = patch["disks"].as_object().into_iter().flatten();
-    if let Some((name, _disk)) = disks.find(|(_name, disk)| disk.get("restoring").is_some())
-        && call.caller.daemon() != Some("backup")
-    {
-        return Err(Failure::precondition(format!(
-            "disks.{name}: restoring: only the restore changes this, because the disk lacks data until it is done; to give \
-             up the restore, delete the system"
-        )));
+    if has_secrets(kind, &patch) {
+        let revealed = app.database.look(move |state| {
+            state.reveal(kind, uid, &mut patch);
+            patch
+        });
+        patch = revealed.await?;
     }
-    let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
-    if changes(&["cpus", "memory_bytes", "machine", "node", "of", "when", "systems"]) {
-        // If the object does not exist, the log rejects the entry.
-        let known = app.database.get(kind, Key::Uid(uid)).await.ok().and_then(|found| found.view.record);
-        let mut after = known.map(|record| Value::clone(&record.value)).unwrap_or_default();
-        merge(&mut after, &patch);
-        check_conditions(kind, &after)?;
-        app.check_host(kind, &after).await?;
+    app.check_patch(&call.caller, kind, uid, &patch).await?;
+    let written = app.propose(&call, &Action::Update { kind, uid, patch, if_version }).await?;
+    Ok(reply_for(&call.caller, kind, written))
+}
+
+pub(super) async fn replace(app: Arc<App>, call: Call<Replace>) -> Result<WriteReply, Failure> {
+    let ReplaceRequest { kind, uid, spec, if_version } = call.request.clone();
+    check_declares(&call.caller, kind)?;
+    check_spec_keys(kind, &spec)?;
+    // The patch must also undo the changes that were confirmed on other nodes a moment ago.
+    app.reach(Some(app.hubs.read_index().await?)).await?;
+    let patch = app.database.look(move |state| state.replacement(kind, uid, &spec)).await??;
+    app.check_patch(&call.caller, kind, uid, &patch).await?;
+    let written = app.propose(&call, &Action::Update { kind, uid, patch, if_version }).await?;
+    Ok(reply_for(&call.caller, kind, written))
+}
+
+/// Returns the reply to a change, without the secrets that the caller may not see.
+fn reply_for(caller: &Caller, kind: Kind, mut written: WriteOutcome) -> WriteReply {
+    if caller.daemon().is_none() && !Viewer::new(caller).sees_secrets(kind) {
+        conceal(kind, &mut written.spec);
     }
-    app.propose(&call, &Action::Update { kind, uid, patch, if_version }).await.map(write_reply)
+    write_reply(written)
+}
+
+/// Returns whether the guest of a system is running or paused, according to its last report.
+pub(super) fn is_running(system: &View) -> bool {
+    let state = system.status().and_then(|slot| serde_json::from_value(slot.data.to_value()["state"].take()).ok());
+    matches!(state, Some(SystemState::Running | SystemState::Paused))
 }
 
 /// Rejects cloud-init user data that a guest would not understand at its first start. This is not a rule of the log,
 /// because cloud-init changes with its versions.
-fn check_first_boot(kind: Kind, spec: &Value) -> Result<(), Failure> {
+pub(super) fn check_first_boot(kind: Kind, spec: &Value) -> Result<(), Failure> {
     match spec["cloud"]["user_data"].as_str().filter(|_| kind == Kind::System) {
         Some(text) => seed::check_user_data(text).map_err(|why| Failure::invalid(format!("cloud.user_data: {why}"))),
         None => Ok(()),
@@ -226,6 +243,37 @@ impl App {
         Ok(WriteOutcome { index, uid, spec: record.map(|record| Value::clone(&record.value)).unwrap_or_default() })
     }
 
+    /// Checks the parts of a patch that the log cannot check.
+    pub(super) async fn check_patch(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        uid: Uid,
+        patch: &Value,
+    ) -> Result<(), Failure> {
+        check_size(patch)?;
+        check_first_boot(kind, patch)?;
+        let mut disks = patch["disks"].as_object().into_iter().flatten();
+        if let Some((name, _disk)) = disks.find(|(_name, disk)| disk.get("restoring").is_some())
+            && caller.daemon() != Some("backup")
+        {
+            return Err(Failure::precondition(format!(
+                "disks.{name}: restoring: only the restore changes this, because the disk lacks data until it is done; to \
+                 give up the restore, delete the system"
+            )));
+        }
+        let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
+        if changes(&["cpus", "memory_bytes", "machine", "node", "of", "when", "systems"]) {
+            // If the object does not exist, the log rejects the entry.
+            let known = self.database.get(kind, Key::Uid(uid)).await.ok().and_then(|found| found.view.record);
+            let mut after = known.map(|record| Value::clone(&record.value)).unwrap_or_default();
+            merge(&mut after, patch);
+            check_conditions(kind, &after)?;
+            self.check_host(kind, &after).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the object if the action would not change it. Then no entry is created, and watchers get no event.
     async fn unchanged_by(&self, action: &Action) -> Result<Option<WriteOutcome>, Failure> {
         let look = async || {
@@ -247,14 +295,13 @@ impl App {
 
     /// Rejects a patch that removes the boot disk of a running guest, because the guest would lose its file system
     /// immediately. This is checked here because the log does not know which systems run.
-    async fn keeps_boot_disk(&self, uid: Uid, patch: &Value) -> Result<(), Failure> {
+    pub(super) async fn keeps_boot_disk(&self, uid: Uid, patch: &Value) -> Result<(), Failure> {
         if patch.get("disks").is_none() {
             return Ok(());
         }
         // If the system does not exist or the spec is invalid, the log rejects the entry.
         let Ok(ObjectLookup { view, .. }) = self.database.get(Kind::System, Key::Uid(uid)).await else { return Ok(()) };
-        let state = view.status().and_then(|slot| serde_json::from_value(slot.data.to_value()["state"].take()).ok());
-        let runs = matches!(state, Some(SystemState::Running | SystemState::Paused));
+        let runs = is_running(&view);
         let Some(record) = view.record.filter(|_| runs) else { return Ok(()) };
         let mut after = Value::clone(&record.value);
         merge(&mut after, patch);
@@ -282,7 +329,7 @@ impl App {
     /// Returns the status of a new system's node. Rejects a spec that the node can never fulfil: more processors or
     /// memory than it has, or a machine type that its QEMU does not support. This is checked here because the log does
     /// not contain properties of hosts. If a node has not reported yet, the check happens when the system starts.
-    async fn check_host(&self, kind: Kind, spec: &Value) -> Result<Option<NodeStatus>, Failure> {
+    pub(super) async fn check_host(&self, kind: Kind, spec: &Value) -> Result<Option<NodeStatus>, Failure> {
         let Some(node) = spec["node"].as_str().filter(|_| kind == Kind::System) else { return Ok(None) };
         let known = self.database.get(Kind::Node, Key::Name(node.to_owned())).await;
         let Ok(ObjectLookup { view: known, .. }) = known else { return Ok(None) };
@@ -345,7 +392,7 @@ pub(super) fn write_reply(WriteOutcome { index, uid, spec }: WriteOutcome) -> Wr
 }
 
 /// Rejects a value that does not fit into an entry.
-fn check_size(value: &Value) -> Result<(), Failure> {
+pub(super) fn check_size(value: &Value) -> Result<(), Failure> {
     let bytes = serde_json::to_vec(value).map_or(usize::MAX, |bytes| bytes.len());
     let most = ENTRY_BYTES_MAX - ENTRY_FRAME_BYTES;
     if bytes > most {

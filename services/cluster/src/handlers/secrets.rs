@@ -17,7 +17,7 @@ impl Viewer {
         Self(Arc::new(caller.clone()))
     }
 
-    fn sees_secrets(&self, kind: Kind) -> bool {
+    pub(crate) fn sees_secrets(&self, kind: Kind) -> bool {
         kind.secrets().is_empty() || self.0.daemon() == kind.owner() || is_admin(&self.0)
     }
 

@@ -86,3 +86,26 @@ async fn only_admins_can_read_secrets_and_declare_programs() {
     assert!(refused.expect_err("no secret").message.contains("shown in place of a secret"));
     node.stop().await;
 }
+
+#[tokio::test]
+async fn changes_and_plans_keep_a_secret_without_showing_it() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    let (kind, cloud) = (Kind::System, |password: &str| json!({"cloud": {"password": password}}));
+    let written = node.create(kind, "web", cloud("$6$salt$hush")).await.expect("root may");
+    let (uid, mut writer) = (written.uid, acting(&node, Scope::Write).await);
+    let update = api::UpdateRequest { kind, uid, patch: cloud("***"), if_version: None };
+    let replace = api::ReplaceRequest { kind, uid, spec: cloud("***"), if_version: None };
+    for answer in [said::<api::Update>(&mut writer, update).await, said::<api::Replace>(&mut writer, replace).await] {
+        let reply: api::WriteReply = serde_json::from_str(&answer).expect(&answer);
+        assert_eq!((reply.index, &reply.spec["cloud"]["password"]), (written.index, &json!("***")));
+    }
+    let step = api::PlanStep::new(api::PlanAction::Replace, kind, valid("web"));
+    let steps = vec![api::PlanStep { spec: Some(cloud("$6$other$hush")), ..step }];
+    let plan = said::<api::Plan>(&mut acting(&node, Scope::Admin).await, api::PlanRequest { steps }).await;
+    assert!(plan.contains(r#"{"path":"cloud.password","old":"***","new":"***"}"#) && !plan.contains("hush"), "{plan}");
+    let steps = vec![api::PlanStep::new(api::PlanAction::Delete, Kind::Pipeline, valid("ops"))];
+    let refused = writer.call::<api::Plan>(&api::PlanRequest { steps }, CallContext::default()).await;
+    assert_eq!(refused.expect_err("only admins may").code, Code::PermissionDenied);
+    node.stop().await;
+}

@@ -14,6 +14,7 @@ mod notes;
 mod own;
 mod random;
 mod random_cluster;
+mod replace;
 mod rules;
 mod slots;
 mod subnets;

@@ -1,0 +1,186 @@
+//! Replacing whole specs, and plans.
+
+use acp_core_cdb::Refusal;
+use acp_wire_api::cluster::{PlanAction, PlanStep};
+use acp_wire_model::{
+    Kind,
+    entry::Action,
+    merge,
+    resource::{ABOUT, conceal},
+};
+use serde_json::{Value, json};
+
+use crate::world::{World, image, name};
+
+const PASSWORD: &str = "$6$salt$hash";
+
+/// Creates a cluster with everything that the examples refer to.
+fn world() -> World {
+    let mut world = World::of_two();
+    let mut templated = image("default");
+    templated["template"] = json!({"cpus": 2, "memory_bytes": 128 << 20, "firmware": "uefi"});
+    let others = [
+        (Kind::Firewall, "open", json!({})),
+        (Kind::Network, "wire", json!({"uplink": "eth1"})),
+        (Kind::Share, "files", json!({})),
+        (Kind::Pool, "local", json!({})),
+        (Kind::Image, "sized", templated),
+        (Kind::System, "db", json!({"node": "n1"})),
+        (Kind::Repository, "nas", json!({"location": "/srv/nas", "key": "the key of a test"})),
+    ];
+    for (kind, name, spec) in others {
+        world.create(kind, name, spec).expect(name);
+    }
+    world
+}
+
+fn fullest_system() -> Value {
+    json!({
+        "node": "n2", "cpus": 4, "memory_bytes": 64 << 20, "firmware": "uefi", "clock": "local", "autostart": true,
+        "start_order": 3, "floating": true, "apart": "web", "shares": {"files": {"read_only": true}},
+        "disks": {"root": {"image": "base", "bus": "sata"}, "data": {"size_bytes": 1 << 20, "volume": "v", "slot": 7}},
+        "nics": {
+            "lan": {"mac": "52:54:00:AA:BB:CC", "firewall": "open", "trusted": false, "forwards": {"ssh": "2222:22/tcp"}},
+            "out": {"network": "wire", "model": "e1000e", "default_route": true},
+        },
+        "cloud": {"keys": ["ssh-ed25519 AAAA me"], "password": PASSWORD, "user_data": "#!/bin/sh"},
+    })
+}
+
+/// Returns the smallest and the fullest specs of a kind, also with values that the cluster writes differently. A new
+/// kind needs a row here, unless the empty spec is valid.
+fn examples(kind: Kind) -> Vec<Value> {
+    let examples = match kind {
+        Kind::Firewall => json!([{}, {"nodes": ["n1"], "rules": {
+            "all": {}, "web": {"direction": "in", "action": "drop", "protocol": "tcp", "port": 80, "peer": "10.0.0.0/8"}}}]),
+        Kind::Network => json!([{"address": "10.1.0.1/24"}, {"trunk": "wire", "vlan": 4, "nat": true},
+            {"uplink": "eth2+eth3", "bond": "lacp", "at": {"n2": {"uplink": "eth4"}}},
+            {"nodes": ["n2", "n1"], "address": "10.1.0.1/24", "address6": "FD00:0:0::1/64", "vni": 7, "encrypt": false,
+             "dhcp": false, "nat": false, "mtu": 1400, "firewall": "open"}]),
+        Kind::Pool => json!([{}, {"driver": "nfs", "source": "nas:/vms"},
+            {"nodes": ["n1"], "source": "/srv/a", "at": {"n1": {"source": "/srv/b"}}, "shared": false, "reserve_bytes": 0}]),
+        Kind::Share => json!([{}, {"nodes": ["n1"], "pool": "local", "size_bytes": 16 << 20}]),
+        Kind::Image => {
+            let mut fullest = image("default");
+            merge(
+                &mut fullest,
+                &json!({"nodes": ["n1"], "source": "a file", "firmware": "uefi", "template": {"cpus": 2}}),
+            );
+            json!([image("default"), fullest])
+        }
+        Kind::System => {
+            json!([{"node": "n1"}, {"node": "n1", "disks": {"root": {"image": "sized"}}}, fullest_system()])
+        }
+        Kind::Pipeline => {
+            json!([{"run": "true"}, {"nodes": ["n1"], "run": "cat", "gives": "copy", "changed_only": true,
+            "takes": ["alarm"], "only": "severity=error", "to": "https://example.org/a", "as": "text", "on": false,
+            "start": "by_hand", "restart": "never", "restarts_max": 3, "silent_s": 60, "alive_s": 60,
+            "environment": {"TOKEN": "secret"}, "memory_bytes": 64 << 20, "cpu_percent": 50}])
+        }
+        Kind::Zone => json!([{}, {"nodes": ["n1"], "domain": "example.org", "public": true,
+            "records": {"www": {"to": "db"}, "six": {"to": "FD00:0::9"}}}]),
+        Kind::Ingress => json!([{"host": "example.org", "systems": ["db"]},
+            {"nodes": ["n1"], "host": "example.org", "path": "/shop", "systems": ["db"], "port": 81}]),
+        Kind::Primary => json!([{"node": "n1"}]),
+        Kind::Mute => json!([{}, {"only": "severity=warning", "until_ms": 5, "note": "disks"}]),
+        Kind::Rule => json!([{"of": "system", "when": "cpu>=90"},
+            {"of": "pool", "when": "used>=90", "for_s": 0, "severity": "error", "text": "full", "remedy": "delete"}]),
+        Kind::Repository => json!([{"location": "/srv/b", "key": "the key of a test"},
+            {"location": "/srv/b", "key": "the key of a test", "nodes": ["n1"], "append_only": true}]),
+        Kind::Schedule => json!([{"systems": "*"}, {"systems": "db", "replicate": ["n2"], "keep": 3},
+            {"systems": "web-*", "backup": "nas", "every_s": 3600, "at": "02:30", "keep": "daily=7,last=3"}]),
+        _ => json!([{}]),
+    };
+    examples.as_array().cloned().expect("a list")
+}
+
+fn replace(world: &mut World, kind: Kind, name: &str, spec: &Value) -> Result<Value, Refusal> {
+    let uid = world.uid_of(kind, name);
+    let patch = world.state().replacement(kind, uid, spec)?;
+    world.update(kind, uid, patch).map(|done| Value::clone(&done.record.value))
+}
+
+#[test]
+fn writing_the_same_spec_again_needs_no_entry() {
+    // Nodes join, and only the monitor writes alarms.
+    for kind in Kind::DECLARED.iter().copied().filter(|kind| !matches!(kind, Kind::Node | Kind::Alarm)) {
+        for (at, mut written) in examples(kind).into_iter().enumerate() {
+            let mut world = world();
+            if at > 0 {
+                written["notes"] = json!({"description": "", "tags": {"prod": ""}});
+            }
+            let created = world.create(kind, "it", written.clone());
+            let record = created.unwrap_or_else(|refusal| panic!("{kind} {written}: {refusal}")).record;
+            let (uid, read) = (record.uid, Value::clone(&record.value));
+            let mut concealed = read.clone();
+            conceal(kind, &mut concealed);
+            for mut spec in [written, read, concealed] {
+                assert_eq!(world.state().replacement(kind, uid, &spec), Ok(json!({})), "PUT {kind} {spec}");
+                world.state().reveal(kind, uid, &mut spec);
+                let action = Action::Update { kind, uid, patch: spec, if_version: None };
+                assert!(world.state().unchanged_by(&action).is_some(), "PATCH {action:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn omitted_fields_return_to_their_defaults_unless_the_cluster_has_set_them() {
+    let mut world = world();
+    let mut fullest = fullest_system();
+    fullest["notes"] = json!({"description": "old"});
+    fullest["newer"] = json!(true);
+    let old = Value::clone(&world.create(Kind::System, "web", fullest).expect("valid").record.value);
+    let smaller = json!({"floating": true, "disks": {"root": {"image": "base"}}, "nics": {"lan": {}}});
+    let new = replace(&mut world, Kind::System, "web", &smaller).expect("valid");
+    assert_eq!((&new["cpus"], &new["autostart"]), (&json!(1), &json!(false)));
+    for gone in ["/cloud", "/notes", "/disks/data", "/disks/root/bus", "/nics/out", "/nics/lan/firewall"] {
+        assert_eq!(new.pointer(gone), None, "{gone}");
+    }
+    for kept in ["/node", "/firmware", "/newer", "/disks/root/size_bytes", "/nics/lan/mac", "/nics/lan/address"] {
+        assert!(new.pointer(kept).is_some() && new.pointer(kept) == old.pointer(kept), "{kept}");
+    }
+    world.create(Kind::Network, "dmz", json!({"address": "10.2.0.1/24"})).expect("valid");
+    let mut elsewhere = smaller;
+    elsewhere["nics"]["lan"] = json!({"network": "dmz"});
+    let nic = &replace(&mut world, Kind::System, "web", &elsewhere).expect("valid")["nics"]["lan"];
+    assert_eq!((&nic["mac"], &nic["address"]), (&old["nics"]["lan"]["mac"], &json!("10.2.0.2")));
+    let repository = replace(&mut world, Kind::Repository, "nas", &json!({"location": "/srv/nas"})).expect("valid");
+    assert_eq!(repository["key"], "the key of a test");
+    let refused = replace(&mut world, Kind::System, "db", &json!({"cloud": {"password": "***"}}));
+    assert!(refused.expect_err("it has no password to keep").message.contains("not a password hash"));
+}
+
+#[test]
+fn every_field_that_the_cluster_sets_exists() {
+    for about in ABOUT {
+        for path in about.server_set {
+            let found = path.split('.').try_fold(about.spec, |ty, key| {
+                let ty = ty.as_optional().map_or(ty, |inner| inner.inner());
+                match ty.as_map() {
+                    Some(part) => (key == "*").then(|| part.inner()),
+                    None => Some(ty.as_object()?.iter().find(|field| *field.name() == *key)?.ty()),
+                }
+            });
+            assert!(found.is_some(), "{}: {path}", about.kind);
+        }
+    }
+}
+
+#[test]
+fn each_step_of_a_plan_sees_the_earlier_ones() {
+    let world = world();
+    let step = |action, kind, called, spec| PlanStep { spec, ..PlanStep::new(action, kind, name(called)) };
+    let steps = [
+        step(PlanAction::Create, Kind::Network, "dmz", Some(json!({"address": "10.2.0.1/24", "nodes": ["n2"]}))),
+        step(PlanAction::Create, Kind::System, "web", Some(json!({"nics": {"dmz": {}}}))),
+        PlanStep { to: Some(name("shop")), ..step(PlanAction::Rename, Kind::System, "web", None) },
+        step(PlanAction::Delete, Kind::System, "shop", None),
+        step(PlanAction::Delete, Kind::Network, "dmz", None),
+    ];
+    let previews = world.state().plan(&steps).expect("valid in this order");
+    let web = &previews[1].after.as_ref().expect("it is created").value;
+    assert_eq!((&web["node"], &web["nics"]["dmz"]["address"]), (&json!("n2"), &json!("10.2.0.2")));
+    let (at, refusal) = world.state().plan(&[&steps[..3], &steps[4..]].concat()).expect_err("it is in use");
+    assert_eq!((at, refusal.message.as_str()), (3, "network \"dmz\" is used by system \"shop\""));
+}
