@@ -1,7 +1,7 @@
 //! List of all cases in the order in which they run. Those that stop daemons or the node come last.
 
 use crate::{
-    backups, bad_input, browser, cli, console, containers, copies, domain,
+    apply, backups, bad_input, browser, cli, console, containers, copies, domain,
     harness::{Case, Cases, Schedule},
     health, images, import, install, life_cycle, limits, nets, nodes, pipelines, plugging, pools, python, quick_start,
     quorum, snapshots, soak, survive, uplinks, volumes,
@@ -89,6 +89,7 @@ pub(crate) fn all() -> Cases {
         case("backups::a_restored_disk_equals_the_one_that_was_backed_up", backups::whole_life),
         case("backups::a_guest_boots_from_its_backup_while_processes_die", backups::instant::survives),
         case("cli::every_kind_has_the_same_verbs_in_acpctl_and_rest", cli::kinds_are_alike),
+        case("cli::files_are_planned_applied_and_pruned", apply::whole_life),
         case("cli::tags_are_found_grouped_and_undone", cli::tags),
         case("cli::lists_are_arrays_of_name_spec_status_age", cli::lists),
         case("cli::exit_codes_and_sentences", cli::exit_codes),

@@ -4,6 +4,7 @@
 //! created itself, and its name says what it checks. The cases run on two nodes, one after the other on each, and in
 //! labs in parallel with the first of them. `main` supports the options of libtest that cargo and nextest use.
 
+mod apply;
 mod backups;
 mod bad_input;
 mod browser;

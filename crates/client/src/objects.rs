@@ -82,6 +82,11 @@ impl<'a> Objects<'a> {
         self.order::<Create>(CreateRequest { kind, name, uid: None, spec }).await
     }
 
+    /// Creates a declared object with an ID that the caller has generated, so that it can record the ID first.
+    pub async fn create_as(self, kind: Kind, name: Name, uid: Uid, spec: Value) -> Result<WriteReply, Failure> {
+        self.order::<Create>(CreateRequest { kind, name, uid: Some(uid), spec }).await
+    }
+
     /// Deletes a declared object to which no other object refers. Returns the index of the log entry.
     pub async fn delete(self, kind: Kind, uid: Uid) -> Result<u64, Failure> {
         let index = self.order::<Delete>(DeleteRequest { kind, uid }).await?.index;

@@ -79,8 +79,9 @@ impl Objects<'_> {
     ) -> Result<(Object, Vec<PendingNode>), Failure> {
         let until = Instant::now() + within;
         let owner = kind.owner().ok_or_else(|| Failure::invalid(format!("{kind} objects cannot be declared")))?;
-        // No single service applies the spec of a node, so no reporter can confirm its version.
-        let nodes = if kind == Kind::Node { BTreeMap::new() } else { self.online(owner).await? };
+        // No single service applies the spec of a node or a manifest, so no reporter can confirm its version.
+        let nodes =
+            if matches!(kind, Kind::Node | Kind::Manifest) { BTreeMap::new() } else { self.online(owner).await? };
         let mut watch = self.watch(vec![kind], None);
         let mut newest = None;
         loop {

@@ -2,6 +2,7 @@
 
 mod alarm;
 mod aliases;
+mod apply;
 mod backup;
 mod cluster;
 mod declared;
@@ -30,6 +31,7 @@ use clap::{ArgMatches, Args, FromArgMatches as _, Parser, Subcommand, ValueEnum}
 pub use self::{
     alarm::AlarmVerb,
     aliases::command,
+    apply::{ApplyArgs, Prune},
     backup::{
         BackupName, BackupPattern, BackupVerb, FilesArgs, FilesSource, ReplicaVerb, RepositoryVerb, RestoreArgs,
         TestArgs,
@@ -152,6 +154,8 @@ pub enum Command {
     /// List, acknowledge and mute alarms
     #[command(subcommand)]
     Alarm(AlarmVerb),
+    /// Create and change objects so that they match YAML or JSON files
+    Apply(ApplyArgs),
     /// Show past measurements of a node, network, pool, system or source
     History(HistoryArgs),
     /// Show the state of this node

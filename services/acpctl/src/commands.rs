@@ -1,6 +1,7 @@
 //! Commands of acpctl: each one calls the services and prints the result.
 
 mod alarm;
+mod apply;
 mod backup;
 mod cluster;
 mod declare;
@@ -58,6 +59,7 @@ use crate::{
 pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, Failure> {
     match command {
         Command::Alarm(verb) => alarm::run(session, verb).await,
+        Command::Apply(args) => apply::run(session, args).await,
         Command::Health(args) => health::run(session, args).await,
         Command::History(args) => history::run(session, args).await,
         Command::Status => status::run(session).await,

@@ -61,7 +61,7 @@ pub(super) async fn declare(
 
 /// Replaces secrets of the form `@FILE` with the content of the file. This keeps them out of the process list and the
 /// shell history.
-fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure> {
+pub(super) fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure> {
     let fill = |value: &mut Value| -> Result<(), Failure> {
         let Some(file) = value.as_str().and_then(|text| text.strip_prefix('@')) else { return Ok(()) };
         let text = std::fs::read_to_string(file);

@@ -1,0 +1,153 @@
+//! Finds the steps that make the cluster match the files, in an order in which they can be made.
+//!
+//! **Invariant**: only objects whose uids are in the manifest are deleted.
+
+use std::collections::BTreeSet;
+
+use acp_base::{Failure, Name, Uid};
+use acp_wire_api::cluster::{PlanAction, PlanStep};
+use acp_wire_model::{
+    Kind, Object,
+    manifest::{ManifestEntry, ManifestSpec},
+    notes::without_notes,
+    resource::{KindInfo, Resource},
+};
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::files::DesiredObjects;
+use crate::args::Prune;
+
+/// A change of one object.
+#[derive(Clone, Debug)]
+pub(super) struct Step {
+    /// ID of the object, also of a new one.
+    pub(super) uid: Uid,
+    pub(super) change: PlanStep,
+}
+
+/// The steps of one run.
+#[derive(Debug, Default)]
+pub(super) struct Run {
+    pub(super) steps: Vec<Step>,
+    /// The objects in the files, and all that were in the manifest and still exist.
+    pub(super) manifest: ManifestSpec,
+    /// Messages about objects that have left the files but are not deleted.
+    pub(super) notes: Vec<String>,
+}
+
+/// Returns the key of an object in a manifest.
+pub(super) fn key(uid: Uid) -> Name {
+    uid.to_string().parse().expect("a uid is a valid name")
+}
+
+/// Returns the steps: renames, then specs in the order of the kinds, then deletions in the opposite order.
+pub(super) fn find(
+    desired: &DesiredObjects,
+    existing: &[Object],
+    recorded: &ManifestSpec,
+    prune: Option<Prune>,
+) -> Result<Run, Failure> {
+    let mut run = Run::default();
+    let mut writes = Vec::new();
+    for ((kind, name), spec) in desired {
+        let (kind, entry) = (*kind, ManifestEntry { kind: *kind, name: name.clone() });
+        let is_named = |object: &&Object| object.kind == kind && object.name == name.as_str();
+        let was_named = |object: &&Object| {
+            let is_in_files = || object.name.parse().is_ok_and(|name| desired.contains_key(&(kind, name)));
+            recorded.objects.0.get(&key(object.uid)) == Some(&entry) && !is_in_files()
+        };
+        let object = existing.iter().find(is_named).or_else(|| existing.iter().find(was_named));
+        if let Some(renamed) = object.filter(|object| !is_named(object)) {
+            let change = PlanStep { to: Some(name.clone()), ..step_for(PlanAction::Rename, renamed)? };
+            run.steps.push(Step { uid: renamed.uid, change });
+        }
+        if object.is_none() && kind == Kind::Image {
+            let text = format!("image {name} does not exist; import it first: acpctl image import {name}");
+            return Err(Failure::not_found(text));
+        }
+        let uid = object.map_or_else(|| uuid::Uuid::now_v7().into(), |object| object.uid);
+        let action = if object.is_some() { PlanAction::Replace } else { PlanAction::Create };
+        let if_version = object.map(|object| object.version);
+        let change = PlanStep { spec: Some(spec.clone()), if_version, ..PlanStep::new(action, kind, name.clone()) };
+        writes.push(Step { uid, change });
+        run.manifest.objects.0.insert(key(uid), entry);
+    }
+    if !run.steps.is_empty() {
+        // A rename changes the versions of all objects that refer to the name.
+        writes.iter_mut().for_each(|write| write.change.if_version = None);
+    }
+    run.steps.extend(in_order(writes));
+    run.prune(existing, recorded, prune)?;
+    Ok(run)
+}
+
+impl Run {
+    /// Adds the deletions of the recorded objects that are not in the files.
+    fn prune(&mut self, existing: &[Object], recorded: &ManifestSpec, prune: Option<Prune>) -> Result<(), Failure> {
+        let mut deletions = Vec::new();
+        for object in existing {
+            let (Object { kind, name, uid, .. }, key) = (object, key(object.uid));
+            let is_in_files = self.manifest.objects.0.contains_key(&key);
+            let Some(entry) = recorded.objects.0.get(&key).filter(|_| !is_in_files) else { continue };
+            self.manifest.objects.0.insert(key, entry.clone());
+            let has_data = KindInfo::of(*kind).is_some_and(|about| !about.loses.is_empty());
+            match prune {
+                Some(Prune::Specs) | None if has_data => {
+                    self.notes.push(format!(
+                        "{kind} {name} is not in the files; it holds data, so only --prune=data deletes it"
+                    ));
+                }
+                None => self.notes.push(format!("{kind} {name} is not in the files; --prune deletes it")),
+                Some(_) => {
+                    let spec = Some(object.spec.clone());
+                    let change = PlanStep { spec, force: true, ..step_for(PlanAction::Delete, object)? };
+                    deletions.push(Step { uid: *uid, change });
+                }
+            }
+        }
+        // The specs were only needed for the order.
+        let deletions = in_order(deletions).into_iter().rev();
+        self.steps.extend(deletions.map(|step| Step { change: PlanStep { spec: None, ..step.change }, ..step }));
+        Ok(())
+    }
+}
+
+fn step_for(action: PlanAction, object: &Object) -> Result<PlanStep, Failure> {
+    let name = object.name.parse().map_err(|error| Failure::internal(format!("{:?}: {error}", object.name)))?;
+    Ok(PlanStep::new(action, object.kind, name))
+}
+
+/// Sorts steps so that each object comes after those that it refers to, like a VLAN after its trunk. Objects that refer
+/// to each other keep their order.
+fn in_order(mut steps: Vec<Step>) -> Vec<Step> {
+    steps.sort_by_key(|step| step.change.kind);
+    let needs =
+        |step: Step| (step.change.spec.as_ref().map(|spec| peers(step.change.kind, spec)).unwrap_or_default(), step);
+    let mut waiting: Vec<(BTreeSet<Name>, Step)> = steps.into_iter().map(needs).collect();
+    let mut sorted = Vec::new();
+    while let Some((_, first)) = waiting.first() {
+        let of_kind = || waiting.iter().take_while(|(_, step)| step.change.kind == first.change.kind);
+        let is_ready = |(needs, step): &(BTreeSet<Name>, Step)| {
+            needs.is_empty() || of_kind().all(|(_, other)| other.uid == step.uid || !needs.contains(&other.change.name))
+        };
+        let next = of_kind().position(is_ready).unwrap_or(0);
+        sorted.push(waiting.remove(next).1);
+    }
+    sorted
+}
+
+macro_rules! peers {
+    ($(#[doc = $about:literal] $kind:ident $name:literal $plural:literal $spec:ty;)*) => {
+        /// Returns the objects of its own kind that a spec refers to.
+        fn peers(kind: Kind, spec: &Value) -> BTreeSet<Name> {
+            let mut found = BTreeSet::new();
+            $(if kind == Kind::$kind && let Ok(mut spec) = <$spec>::deserialize(&*without_notes(spec)) {
+                spec.names(&mut |of, name| found.extend((of == kind).then(|| name.clone())));
+            })*
+            found
+        }
+    };
+}
+
+acp_wire_model::declared!(peers);
