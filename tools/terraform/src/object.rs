@@ -1,0 +1,125 @@
+//! Requests about the objects of one kind. They accept and return fields, see [`crate::state`].
+
+use acp_base::{Code, Failure, Name};
+use acp_wire_model::{Kind, notes::without_notes, resource::KindInfo};
+use hyper::Method;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+
+use crate::{
+    api::Api,
+    schema::{ID, NAME, OWN_PREFIX, RUNNING, own_field},
+};
+
+/// The objects of one kind in a cluster.
+#[derive(Clone, Copy)]
+pub(crate) struct Objects<'a> {
+    pub(crate) api: &'a Api,
+    pub(crate) about: &'static KindInfo,
+}
+
+/// Returns the spec in the fields of an object.
+fn spec(fields: &Value) -> Value {
+    let all = fields.as_object().into_iter().flatten();
+    all.filter(|(key, _value)| !key.starts_with(OWN_PREFIX)).map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+/// Returns the fields of an object in a response.
+fn fields(object: &Value) -> Value {
+    let mut fields = spec(&object["spec"]);
+    fields[own_field(ID)] = object["uid"].clone();
+    fields[own_field(NAME)] = object["name"].clone();
+    fields[own_field(RUNNING)] = json!(object["status"]["intent"].as_str().map(|intent| intent == "on"));
+    fields
+}
+
+impl Objects<'_> {
+    fn path(self, name_or_uid: &str, rest: &str) -> Result<String, Failure> {
+        let name: Name = name_or_uid.parse().map_err(|error| Failure::invalid(format!("{name_or_uid:?}: {error}")))?;
+        Ok(format!("{}/{name}{rest}", self.about.plural))
+    }
+
+    /// Returns an object, or `None` if a quorum confirms that it does not exist. A node that lags behind must not make
+    /// Terraform forget an object.
+    pub(crate) async fn read(self, name_or_uid: &str) -> Result<Option<Value>, Failure> {
+        let read = async |path: &str| match self.api.send(Method::GET, path, None).await {
+            Err(failure) if failure.code == Code::NotFound => Ok(None),
+            other => other.map(|object| Some(fields(&object))),
+        };
+        match read(&self.path(name_or_uid, "")?).await? {
+            None => read(&format!("objects/{}/{name_or_uid}?consistent=true", self.about.kind)).await,
+            found => Ok(found),
+        }
+    }
+
+    /// Returns the cluster's plan for a new object, or for the object with this uid.
+    pub(crate) async fn plan(self, uid: Option<&str>, given: &Value) -> Result<Value, Failure> {
+        match uid {
+            Some(uid) => self.api.send(Method::PUT, &self.path(uid, "?plan=true")?, Some(&spec(given))).await,
+            None => self.post("plan=true", given).await,
+        }
+    }
+
+    async fn post(self, query: &str, given: &Value) -> Result<Value, Failure> {
+        let body = json!({ "name": given[own_field(NAME)], "spec": spec(given) });
+        self.api.send(Method::POST, &format!("{}?{query}", self.about.plural), Some(&body)).await
+    }
+
+    /// Creates an object without waiting for its nodes, so that its uid is known even if they fail.
+    pub(crate) async fn create(self, given: &Value) -> Result<Value, Failure> {
+        self.post("wait=false", given).await.map(|object| fields(&object))
+    }
+
+    /// Waits until the nodes have applied an object. An empty patch changes nothing, but waits like any other.
+    pub(crate) async fn settle(self, uid: &str) -> Result<(), Failure> {
+        self.api.send(Method::PATCH, &self.path(uid, "")?, Some(&json!({}))).await.map(drop)
+    }
+
+    pub(crate) async fn rename(self, uid: &str, name: &Value) -> Result<(), Failure> {
+        self.api.send(Method::POST, &self.path(uid, "/rename")?, Some(&json!({ "name": name }))).await.map(drop)
+    }
+
+    pub(crate) async fn replace(self, uid: &str, given: &Value) -> Result<Value, Failure> {
+        self.api.send(Method::PUT, &self.path(uid, "")?, Some(&spec(given))).await.map(|object| fields(&object))
+    }
+
+    /// Starts a system, or asks its guest to shut down.
+    pub(crate) async fn power(self, uid: &str, is_on: bool) -> Result<(), Failure> {
+        self.api.send(Method::POST, &self.path(uid, if is_on { "/start" } else { "/shutdown" })?, None).await.map(drop)
+    }
+
+    /// Deletes an object, if it still exists. A running system is powered off.
+    pub(crate) async fn delete(self, uid: &str) -> Result<(), Failure> {
+        let path = self.path(uid, if self.about.kind == Kind::System { "?force=true" } else { "" })?;
+        match self.api.send(Method::DELETE, &path, None).await {
+            Err(failure) if failure.code == Code::NotFound && self.read(uid).await?.is_none() => Ok(()),
+            other => other.map(drop),
+        }
+    }
+}
+
+/// Returns the fields that an imported object would also have if its configuration omitted them.
+pub(crate) fn defaults(kind: Kind, fields: &Value) -> Value {
+    let spec = without_notes(&spec(fields)).into_owned();
+    let all = spec.as_object().cloned().unwrap_or_default();
+    let is_default = |(key, _value): &(String, Value)| {
+        let mut without = all.clone();
+        without.remove(key);
+        is_same(kind, &spec, &without.into())
+    };
+    all.clone().into_iter().filter(is_default).collect()
+}
+
+macro_rules! is_same {
+    ($(#[doc = $about:literal] $kind:ident $name:literal $plural:literal $spec:ty;)*) => {
+        /// Whether two values are the same valid spec.
+        fn is_same(kind: Kind, one: &Value, other: &Value) -> bool {
+            match kind {
+                $(Kind::$kind => <$spec>::deserialize(one).is_ok_and(|one| <$spec>::deserialize(other).ok() == Some(one)),)*
+                _reported => false,
+            }
+        }
+    };
+}
+
+acp_wire_model::declared!(is_same);
