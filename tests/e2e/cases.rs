@@ -4,7 +4,7 @@ use crate::{
     apply, backups, bad_input, browser, cli, console, containers, copies, domain,
     harness::{Case, Cases, Schedule},
     health, images, import, install, life_cycle, limits, nets, nodes, pipelines, plugging, pools, python, quick_start,
-    quorum, snapshots, soak, survive, uplinks, volumes,
+    quorum, snapshots, soak, survive, tools, uplinks, volumes,
 };
 
 /// Cases of the gate, by the beginning of their names: from each area, those that protect users most. Together they may
@@ -150,12 +150,16 @@ pub(crate) fn all() -> Cases {
     if std::env::var_os("ACP_INSTALLER").is_some() {
         cases.push(case("install::debians_installer_asks_its_first_question", install::installer));
     }
-    let all = Cases {
+    // Terraform and Ansible must be installed: `cargo xtask soak tools`.
+    let has_tools = std::env::var_os(tools::PYTHON).is_some();
+    cases.extend(tools::CASES.iter().filter(|_case| has_tools));
+    let mut all = Cases {
         node: cases,
         cluster: nodes::all().chain(browser::OF_A_CLUSTER).chain(pools::CASES.iter().copied()).collect(),
         domains: domain::ROUTED.to_vec(),
         quorum: domain::CASES.iter().chain(soak::OF_A_CLUSTER).copied().chain(quorum::all()).collect(),
     };
+    all.cluster.extend(has_tools.then_some(tools::OF_A_CLUSTER));
     let names = all.names();
     for start in GATE {
         assert!(names.iter().any(|name| name.starts_with(start)), "the gate has a case {start} that there is not");

@@ -34,6 +34,7 @@ mod quorum;
 mod snapshots;
 mod soak;
 mod survive;
+mod tools;
 mod uplinks;
 mod volumes;
 mod world;

@@ -10,6 +10,7 @@ use crate::{
     deny, layers,
     metadata::Metadata,
     out,
+    soak::tools::provider_directory,
     test::EVERYTHING,
     tidy,
 };
@@ -21,6 +22,7 @@ type Check = (&'static str, fn(&mut String) -> Result<()>);
 const CHECKS: [Check; 6] = [
     ("fmt", |_note| {
         run(&mut cargo(&["fmt", "--all", "--check"]))?;
+        run(cargo(&["fmt", "--check"]).current_dir(provider_directory()))?;
         run(&mut backup_worker::cargo_there(&["fmt", "--check"]))
     }),
     ("tidy", |note| {
@@ -30,6 +32,7 @@ const CHECKS: [Check; 6] = [
     ("layers", |_note| layers::check(&Metadata::load()?)),
     ("deny", |note| {
         *note = deny::check(&Metadata::load()?)?;
+        deny::check(&Metadata::load_from(provider_directory())?)?;
         deny::check(&Metadata::load_from(backup_worker::directory())?).map(drop)
     }),
     ("clippy", |_note| {
@@ -81,6 +84,7 @@ pub(crate) fn fix() -> Result<()> {
     })?;
     out::noisy_step("fmt", |_note| {
         run(&mut cargo(&["fmt", "--all"]))?;
+        run(cargo(&["fmt"]).current_dir(provider_directory()))?;
         run(&mut backup_worker::cargo_there(&["fmt"]))
     })?;
     out::noisy_step("generated files", |_note| {

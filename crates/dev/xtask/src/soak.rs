@@ -5,6 +5,7 @@
 mod debian;
 mod package;
 mod systems;
+pub(crate) mod tools;
 
 use std::{
     fs,
@@ -68,6 +69,8 @@ enum SoakKind {
     Files,
     /// Imports a Debian server from an OVA and from a backup of Proxmox VE, once.
     Import,
+    /// Manages objects with Terraform, OpenTofu, Ansible and a generated Python client, once.
+    Tools,
 }
 
 /// Build profile of the programs.
@@ -133,7 +136,13 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             backup_worker::build_for(Build::Debug)?;
         }
         (
-            SoakKind::Cases | SoakKind::Move | SoakKind::Ha | SoakKind::Backup | SoakKind::Files | SoakKind::Import,
+            SoakKind::Cases
+            | SoakKind::Move
+            | SoakKind::Ha
+            | SoakKind::Backup
+            | SoakKind::Files
+            | SoakKind::Import
+            | SoakKind::Tools,
             _,
         )
         | (_, Programs::Debug) => {
@@ -173,6 +182,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             let disk = out::step("disk of a Debian server", |note| systems::disk(&systems::FOREIGN, note))?;
             command.env("ACP_FOREIGN", disk).args(["--", "import::"]);
         }
+        SoakKind::Tools => drop(command.env("ACP_TOOLS_PYTHON", tools::prepare()?).args(["--", "tools::"])),
         SoakKind::Machines => drop(command.env("ACP_MACHINES", "1").args(["--", "quick_start::a_lab_of_machines"])),
         SoakKind::Nets => {
             packages::install(packages::DISKS)?;
