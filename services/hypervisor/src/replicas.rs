@@ -50,9 +50,29 @@ pub(crate) async fn check_not_promoted(client: &Client, system: &Subject, disks:
     }
 }
 
-/// Returns whether another node may have a replica. The record lists those that this node has sent. Replicas from before a
-/// migration are known by their restore points, which a full pool gives up, and by their schedules.
+/// Lists the nodes that may have a replica after a migration. If the target has one, the source keeps one in its place.
+pub(crate) fn after_migration(system: &Subject, source: Option<Uid>, target: Option<Uid>) -> Vec<Uid> {
+    let mut nodes = system.replicas.clone();
+    nodes.retain(|node| Some(*node) != target);
+    // A migration removes the mark of a promotion from the spec.
+    let source_keeps_one = nodes.len() < system.replicas.len() || is_promoted(&system.spec);
+    nodes.extend(source.filter(|_source| source_keeps_one));
+    nodes
+}
+
+/// Whether the system has continued from a replica. Its old node had the list of other replicas, and keeps one itself.
+fn is_promoted(spec: &SystemSpec) -> bool {
+    spec.disks.0.values().any(|disk| {
+        let origin = disk.snapshot.as_ref().filter(|origin| origin.replica().is_some());
+        origin.is_some_and(|origin| Some(&origin.volume) == disk.volume.as_ref())
+    })
+}
+
+/// Returns whether another node may have a replica: by the record, the restore points, a promotion, or a schedule.
 async fn may_have_replica(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<bool, Failure> {
+    if is_promoted(&system.spec) {
+        return Ok(true);
+    }
     let cluster = client.service("cluster");
     for base in system.replicas.iter().chain(disks.iter().flat_map(|disk| &disk.bases)) {
         match cluster.call::<Get>(GetRequest { here: Some(true), ..GetRequest::of(Kind::Node, *base) }).await {

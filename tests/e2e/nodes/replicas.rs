@@ -114,12 +114,15 @@ fn fails_over(cluster: &Cluster) -> Result<()> {
     wait_until_gone(cluster, "twin-")
 }
 
-/// After a revert, the disks no longer depend on the layer that the replica has. The old node returns without a quorum.
+/// The replica was made before a migration. After a revert, the disks no longer depend on the layer that it has. The old
+/// node returns without a quorum.
 fn never_twice(cluster: &Cluster) -> Result<()> {
     let run = |arguments: &[&str]| cluster.run(NodeId::N1, arguments);
-    run(&["system", "create", "once", "--on", "n2", "--disk", "root,size=8MiB", "--autostart"])?;
+    run(&["system", "create", "once", "--on", "n3", "--disk", "root,size=8MiB", "--autostart"])?;
     run(&["system", "snapshot", "once", "early"])?;
     run(&["replica", "sync", "n1/once"])?;
+    run(&["system", "move", "once", "n2"])?;
+    wait_for_snapshots(cluster, "once", &["early"])?;
     run(&["--yes", "system", "revert", "once", "early"])?;
     run(&["system", "start", "once"])?;
     run(&["volume", "create", "default/once-root", "--size", "1MiB"])?;
@@ -134,7 +137,7 @@ fn never_twice(cluster: &Cluster) -> Result<()> {
     let points = Failpoints::open(cluster.layout(NodeId::N2))?;
     points.arm(SPAWNED, Mode::Error, 1)?;
     // A full pool gives up its restore points.
-    ensure!(!labels.is_empty(), "the old node has no restore point");
+    ensure!(!labels.is_empty(), "the old node has no labels");
     labels.iter().try_for_each(|label| fs::remove_file(directory.join(label)))?;
     cluster.cut("n2|n1,n3")?;
     cluster.turn_on(NodeId::N2)?;

@@ -256,6 +256,9 @@ pub struct ReceiveSystemRequest {
     /// Restore points of a replica on the target, by the names of the disks. Only the changes since then are sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bases: Option<Named<Uid>>,
+    /// Nodes that may have a replica after the migration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<Uid>,
 }
 
 /// Properties of a running QEMU. Only a QEMU with the same ones can take over the guest.

@@ -64,7 +64,8 @@ impl MigrationPlan {
     ) -> Result<(ReceiveCall, ReceiveSystemReply), Failure> {
         let machine = if self.is_running { Some(accelerator::machine_host(&self.system.verdict).await?) } else { None };
         let (system, version) = (self.system.uid, self.version);
-        let request = ReceiveSystemRequest { system, version, machine, disks, has_snapshots, bases };
+        let replicas = crate::replicas::after_migration(&self.system, self.context.node_uid(), self.target);
+        let request = ReceiveSystemRequest { system, version, machine, disks, has_snapshots, bases, replicas };
         let mut receiving = self.there().stream::<ReceiveSystem>(request).await?;
         let late = || Failure::unavailable(format!("{} did not answer within {READY_MAX:?}", self.to));
         let reply = timeout(READY_MAX, receiving.next()).await.map_err(|_elapsed| late())?;

@@ -33,7 +33,7 @@ pub(super) fn expected(
     let made = local().filter_map(|(_name, disk)| disks::key(disk)).map(|key| (key, None)).collect();
     let power = if request.machine.is_some() { PowerIntent::On } else { PowerIntent::Off };
     let comes = Some(IncomingRecord { version: object.version, progress: Progress::Partial });
-    Ok(Record { made, power, comes, ..Record::declared(object.uid, name, spec) })
+    Ok(Record { made, power, comes, replicas: request.replicas.clone(), ..Record::declared(object.uid, name, spec) })
 }
 
 /// Lists the slots of the disks to receive. A floating system has none, since its disks are in shared pools.
