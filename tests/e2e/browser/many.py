@@ -207,3 +207,9 @@ try:
 finally:
     SOCKET.unlink(missing_ok=True)
     acpctl("service", "start", "api")
+    # The framework notices the missing socket later, and restarts the API then. That must not hit the next case.
+    for _ in range(600):
+        if SOCKET.exists():
+            break
+        time.sleep(0.1)
+    acpctl("service", "start", "api")

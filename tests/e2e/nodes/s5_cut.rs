@@ -53,7 +53,8 @@ fn cut_and_heal(cluster: &Cluster) -> Result<()> {
         let disturbed = ["n1>n2", "n2>n1", "n1|n2"].into_iter().try_for_each(|groups| {
             calls.wait_more(true, 2 * CALLERS)?;
             cluster.cut(groups)?;
-            calls.wait_more(false, 2 * CALLERS).with_context(|| format!("with the cut {groups}"))?;
+            // Each caller loses at least one call. Later ones may succeed through n3.
+            calls.wait_more(false, CALLERS).with_context(|| format!("with the cut {groups}"))?;
             cluster.heal()
         });
         let disturbed = disturbed.and_then(|()| calls.wait_more(true, 2 * CALLERS));
