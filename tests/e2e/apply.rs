@@ -47,7 +47,8 @@ impl Files<'_> {
 
 pub(crate) fn whole_life(world: &World) -> Result<()> {
     const YES: &str = "--manifest shop --yes";
-    let (files, before) = (Files { world, directory: world.scratch("apply")? }, world.specs()?);
+    let (files, before) = (Files { world, directory: world.scratch("apply")?.join("shop") }, world.specs()?);
+    fs::create_dir(&files.directory)?;
     files.apply(YES, 64, &["contains no .yaml"])?;
     files.write(SHOP)?;
     files.apply("--manifest shop --plan", 0, &["+ system applied", "+ memory_bytes: 64MiB", "4 to create"])?;
@@ -57,7 +58,7 @@ pub(crate) fn whole_life(world: &World) -> Result<()> {
     ensure!(world.specs()? == before, "a plan or a refused run has changed something");
     files.write(SHOP)?;
     files.apply(YES, 0, &["all changes are made"])?;
-    files.apply(YES, 0, &["no changes"])?;
+    files.apply("--yes", 0, &["no changes"])?;
     files.apply("--manifest other --yes", 4, &["belongs to manifest shop"])?;
 
     let uid = world.show("applied")?.uid;
@@ -75,7 +76,7 @@ pub(crate) fn whole_life(world: &World) -> Result<()> {
     world.node.run(&["--yes", "network", "delete", "applied"])?;
     world.node.run(&["network", "create", "applied", "--address", "10.97.6.1/24"])?;
     files.write("[]")?;
-    files.apply("--manifest shop --prune --yes", 0, &["2 to delete", "only --prune=data deletes it"])?;
+    files.apply("--prune --yes", 0, &["2 to delete", "only --prune=data deletes it"])?;
     files.apply("--manifest shop --prune=data --yes", 0, &["- system applied", "loses the disks", "1 to delete"])?;
     let manifest = world.node.json(&["manifest", "show", "shop"])?;
     ensure!(manifest["spec"]["objects"] == json!({}), "{manifest}");

@@ -11,7 +11,8 @@ pub struct ApplyArgs {
     /// A file with objects, or a directory with .yaml, .yml and .json files; can be repeated
     #[arg(short, long = "file", value_name = "PATH", required = true)]
     pub files: Vec<PathBuf>,
-    /// Record the objects under this name, so that --prune finds those that leave the files
+    /// Record the objects under this name, so that --prune finds those that leave the files [default with --prune: the
+    /// name of the directory]
     #[arg(long, value_name = "NAME")]
     pub manifest: Option<Name>,
     /// Delete the objects of the manifest that are no longer in the files; those that hold data need --prune=data
@@ -22,8 +23,7 @@ pub struct ApplyArgs {
         num_args = 0..=1,
         require_equals = true,
         default_missing_value = "specs",
-        hide_possible_values = true,
-        requires = "manifest"
+        hide_possible_values = true
     )]
     pub prune: Option<Prune>,
     /// Only show what would change

@@ -26,9 +26,10 @@ use self::steps::{Run, Step, key};
 use super::declare::settle;
 use crate::{args::ApplyArgs, error, output::to_value, session::Session, wait};
 
-pub(super) async fn run(session: &mut Session, args: ApplyArgs) -> Result<u8, Failure> {
+pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8, Failure> {
     let desired = files::read(&args.files)?;
     let manifests = session.list(Kind::Manifest, Vec::new()).await?;
+    args.manifest = manifest_name(&args, &manifests)?;
     let is_own = |manifest: &Object| args.manifest.as_ref().is_some_and(|name| manifest.name == name.as_str());
     let (mut own, others): (Vec<_>, Vec<_>) = manifests.into_iter().partition(is_own);
     let recorded = own.first().map(entries).transpose()?.unwrap_or_default();
@@ -60,6 +61,21 @@ pub(super) async fn run(session: &mut Session, args: ApplyArgs) -> Result<u8, Fa
     let deleted = changes.iter().filter(|(step, _plan)| step.change.action == PlanAction::Delete);
     deleted.for_each(|(step, _plan)| drop(manifest.objects.0.remove(&key(step.uid))));
     record(session.acp(), name, Some(before), &manifest).await.map(|_manifest| crate::DONE)
+}
+
+/// Returns the manifest of a run. A single directory names it if the run prunes, or if an earlier run did.
+fn manifest_name(args: &ApplyArgs, manifests: &[Object]) -> Result<Option<Name>, Failure> {
+    let of_directory = match args.files.as_slice() {
+        [path] if path.is_dir() => path.canonicalize().ok().and_then(|path| path.file_name()?.to_str()?.parse().ok()),
+        _ => None,
+    };
+    let is_wanted = |name: &Name| args.prune.is_some() || manifests.iter().any(|found| found.name == name.as_str());
+    match args.manifest.clone().or(of_directory.filter(is_wanted)) {
+        None if args.prune.is_some() => {
+            Err(Failure::invalid("--prune needs a name under which it records the objects: add --manifest NAME"))
+        }
+        name => Ok(name),
+    }
 }
 
 fn entries(manifest: &Object) -> Result<ManifestSpec, Failure> {
