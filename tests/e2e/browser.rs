@@ -21,12 +21,13 @@ use crate::{
 };
 
 /// Cases that need a cluster, all for `cargo xtask soak web`.
-pub(crate) const OF_A_CLUSTER: [Case<Cluster>; 5] = [
+pub(crate) const OF_A_CLUSTER: [Case<Cluster>; 6] = [
     Case { name: "browser::long_a_join_request_is_approved", run: join },
     Case { name: "browser::long_a_day_on_pages_alone", run: day },
     Case { name: "browser::long_both_sides_of_a_partition_show_their_state", run: sides },
     Case { name: "browser::long_axe_finds_nothing_on_any_page_dialog_or_menu", run: axe },
     Case { name: "browser::long_daily_tasks_take_few_clicks", run: few_clicks },
+    Case { name: "browser::long_a_new_user_signs_in_and_approves_a_device", run: account },
 ];
 
 /// First use of a new node.
@@ -70,6 +71,10 @@ pub(crate) fn many(world: &World) -> Result<()> {
 fn join(cluster: &Cluster) -> Result<()> {
     in_cluster("join", cluster)?;
     cluster.wait_united()
+}
+
+fn account(cluster: &Cluster) -> Result<()> {
+    in_cluster("account", cluster)
 }
 
 fn day(cluster: &Cluster) -> Result<()> {

@@ -3,14 +3,14 @@
 use crate::{
     apply, backups, bad_input, browser, cli, console, containers, copies, domain,
     harness::{Case, Cases, Schedule},
-    health, images, import, install, life_cycle, limits, nets, nodes, pipelines, plugging, pools, python, quick_start,
-    quorum, snapshots, soak, survive, tools, uplinks, volumes,
+    health, images, import, install, life_cycle, limits, nets, nodes, people, pipelines, plugging, pools, python,
+    quick_start, quorum, snapshots, soak, survive, tools, uplinks, volumes,
 };
 
 /// Cases of the gate, by the beginning of their names: from each area, those that protect users most. Together they may
 /// take six minutes on two processors, so a new one must replace another. `cargo xtask soak cases` runs every case, and
 /// so does a command that names them.
-const GATE: [&str; 51] = [
+const GATE: [&str; 54] = [
     // A system and its parts: creation, console, changes, deletion.
     "life_cycle::",
     "console::",
@@ -25,6 +25,8 @@ const GATE: [&str; 51] = [
     // Interfaces for programs and people.
     "cli::",
     "bad_input::",
+    "people::every_method_",
+    "people::a_closed_account_",
     "python::",
     "browser::first_run_",
     "pipelines::",
@@ -48,6 +50,7 @@ const GATE: [&str; 51] = [
     "nodes::s7_whoever_dies_one_node_",
     "nodes::s8_",
     "nodes::replicas_",
+    "nodes::people_",
     "nodes::an_image_",
     "nodes::a_container_",
     "nodes::a_volume_",
@@ -122,6 +125,7 @@ pub(crate) fn all() -> Cases {
         case("pipelines::messages_reach_their_receivers", pipelines::messages_arrive),
         case("health::the_suggested_command_solves_the_problem", health::remedy),
     ];
+    cases.extend_from_slice(people::CASES);
     cases.extend(survive::all());
     cases.extend_from_slice(soak::CASES);
     cases.push(case("quick_start::up_twice_and_down", quick_start::up_and_down));
@@ -153,6 +157,9 @@ pub(crate) fn all() -> Cases {
     // Terraform and Ansible must be installed: `cargo xtask soak tools`.
     let has_tools = std::env::var_os(tools::PYTHON).is_some();
     cases.extend(tools::CASES.iter().filter(|_case| has_tools));
+    if std::env::var_os(people::certified::MODULES).is_some() {
+        cases.push(case("tools::users_sign_in_at_a_certified_provider", people::certified::run));
+    }
     let mut all = Cases {
         node: cases,
         cluster: nodes::all().chain(browser::OF_A_CLUSTER).chain(pools::CASES.iter().copied()).collect(),

@@ -119,6 +119,16 @@ fn declared(kind: Kind) -> Option<KindExample> {
             &["--append-only", "--no-wait"],
             || (json!({"location": "/srv/alike", "key": "alike-alike-alike"}), json!({"append_only": true})),
         ),
+        // Nothing answers at its address.
+        Kind::Provider => (
+            &["--issuer", "https://127.0.0.1:1", "--client-id", "a", "--no-wait"],
+            &["--recheck", "5m", "--no-wait"],
+            || (json!({"issuer": "https://127.0.0.1:1", "client_id": "a"}), json!({"recheck_s": 300})),
+        ),
+        Kind::User => (&["--may", "read"], &["--disabled"], || (json!({"may": "read"}), json!({"disabled": true}))),
+        Kind::Grant => (&["--groups", "none", "--may", "read"], &["--may", "write"], || {
+            (json!({"groups": ["none"], "may": "read"}), json!({"may": "write"}))
+        }),
         Kind::Pool => (&[], &["--nodes", "n1"], || (json!({}), json!({"nodes": ["n1"]}))),
         Kind::Share => (&["--size", "16MiB"], &["--size", "17MiB"], || {
             (json!({"size_bytes": 16 << 20}), json!({"size_bytes": 17 << 20}))
@@ -206,7 +216,7 @@ pub(crate) fn kinds_are_alike(world: &World) -> Result<()> {
     for kind in Kind::DECLARED.iter().copied().filter(is_written) {
         let noun = kind.name();
         let (create, change, json) = declared(kind).with_context(|| format!("this test has no {noun}"))?;
-        let is_applied = !matches!(kind, Kind::Ingress | Kind::Repository);
+        let is_applied = !matches!(kind, Kind::Ingress | Kind::Provider | Kind::Repository);
         let created = [&[noun, "create", "alike", "--tag", "same"], create].concat();
         world.node.run(&created)?;
         let list = world.node.json(&[noun, "list", "--where", "name=alike tag=same", "--fields", "name"])?;

@@ -25,6 +25,7 @@ mod life_cycle;
 mod limits;
 mod nets;
 mod nodes;
+mod people;
 mod pipelines;
 mod plugging;
 mod pools;

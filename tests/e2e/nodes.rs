@@ -9,6 +9,7 @@ mod members;
 mod names;
 mod overlay;
 mod peer;
+mod people;
 mod placing;
 mod replicas;
 mod s1_agents;
@@ -45,6 +46,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         images::CASES,
         overlay::CASES,
         placing::CASES,
+        people::CASES,
         s1_agents::CASES,
         members::CASES,
         succession::CASES,

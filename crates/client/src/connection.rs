@@ -1,9 +1,9 @@
 //! Connection to the daemons of this node, and through its agent to the daemons of other nodes.
 
-use std::{io, path::Path, time::Duration};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_io_client::{CallTrace, Client, ServiceClient, key_file};
+use acp_io_client::{CallTrace, Client, ServiceClient, key_file, remote::Remote};
 use acp_wire_api::{
     Empty, Method, agent, cluster,
     routing::{Placement, placement},
@@ -35,6 +35,16 @@ impl Connection {
         };
         let client = client.on(options.node.as_ref());
         Ok(Self { client, node: options.node, has_key: options.key_file.is_some(), timeout: options.timeout })
+    }
+
+    /// Creates a connection from outside the cluster, with an API key or a session token.
+    pub fn remote(remote: Arc<dyn Remote>, secret: &str, timeout: Duration) -> Self {
+        Self { client: Client::remote(remote, secret), node: None, has_key: true, timeout }
+    }
+
+    /// Returns whether the program runs outside the cluster.
+    pub fn is_remote(&self) -> bool {
+        self.client.is_remote()
     }
 
     /// Creates a connection from an existing client, which already has the key of its caller and calls services on
@@ -179,7 +189,7 @@ impl Connection {
     }
 
     fn check_socket(&self, noun: &str) -> Result<(), Failure> {
-        check(&self.client.run_dir().join(format!("{noun}.sock")), noun)
+        if self.is_remote() { Ok(()) } else { check(&self.client.run_dir().join(format!("{noun}.sock")), noun) }
     }
 }
 

@@ -11,8 +11,10 @@ use acp_base::{ByteSize, Uid};
 use acp_wire_api::cluster::{Get, GetAt, GetAtRequest, GetRequest};
 use acp_wire_model::{
     Kind,
+    account::AccountChange,
     entry::{Action, ArmingAct, Entry, LeaseAct, NodeStanding},
     merge,
+    resource::CONCEALED,
 };
 use serde_json::Value;
 
@@ -35,6 +37,27 @@ const FIELDS_MAX: usize = 8;
 
 /// Maximum number of characters that are shown of a value.
 const VALUE_CHARS_MAX: usize = 48;
+
+fn is_within(path: &str, field: &str) -> bool {
+    path.strip_prefix(field).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// Describes a change of an account.
+fn account_in_words(change: &AccountChange) -> String {
+    match change {
+        AccountChange::SignedIn { session, .. } => format!("signed in ({})", session.method),
+        AccountChange::Refused => "a sign-in was refused".to_owned(),
+        AccountChange::SessionEnded(session) => format!("session {} ended", session.uid.tail(ID_DIGITS)),
+        AccountChange::Credentials { what, .. } => what.clone(),
+        AccountChange::Confirmed { identity, .. } if identity.groups.is_empty() => {
+            "confirmed by the provider, without groups".to_owned()
+        }
+        AccountChange::Confirmed { identity, .. } => {
+            format!("confirmed by the provider, with the groups {}", acp_base::listed(&identity.groups, FIELDS_MAX))
+        }
+        AccountChange::Closed { .. } => "refused by the provider: sessions ended, keys suspended".to_owned(),
+    }
+}
 
 /// Cached data of an object.
 #[derive(Clone, Debug)]
@@ -108,6 +131,9 @@ impl EventFormatter {
                 let node = self.name(Kind::Node, *node, entry.index).await;
                 verdict_in_words(&node, *standing, evidence, *unsaid)
             }
+            Action::Account { user, change } => {
+                format!("user {}: {}", self.name(Kind::User, *user, entry.index).await, account_in_words(change))
+            }
             Action::Note { kind, uid, text } => {
                 format!("{kind} {}: {text}", self.name(*kind, *uid, entry.index).await)
             }
@@ -120,10 +146,16 @@ impl EventFormatter {
         let before = known.and_then(|known| known.spec);
         let mut after = before.clone().unwrap_or_default();
         merge(&mut after, patch);
-        let fields = match &before {
+        let mut fields = match &before {
             Some(before) => diff(before, &after),
             None => patched_fields(patch),
         };
+        // Admins may read secrets, but a list of events is often shown to others.
+        for field in
+            fields.iter_mut().filter(|field| kind.secrets().iter().any(|secret| is_within(&field.path, secret)))
+        {
+            field.old.iter_mut().chain(&mut field.new).for_each(|value| *value = Value::from(CONCEALED));
+        }
         if is_done && let (Some(known), Some(_)) = (self.known.get_mut(&uid), before) {
             known.spec = Some(after);
         }

@@ -11,6 +11,7 @@ type Main = fn() -> ExitCode;
 pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-agent", daemon_with_tls::<acp_agent::Agent>),
     ("acp-api", daemon::<acp_api::Api>),
+    ("acp-auth", daemon::<acp_auth::Auth>),
     ("acp-backup", daemon::<acp_backup::Backup>),
     ("acp-cluster", daemon::<acp_cluster::Cluster>),
     ("acp-container", acp_container::main),

@@ -17,6 +17,7 @@ mod method;
 mod node;
 mod notes;
 mod object;
+mod people;
 mod pipeline;
 mod short;
 mod storage;
@@ -46,6 +47,7 @@ pub use self::{
     method::MethodCalls,
     node::{JoinArgs, NodeListArgs, NodeOrTag, NodeVerb, RejoinArgs, TokenSource},
     object::ObjectVerb,
+    people::{AccessVerb, ContextVerb, LoginArgs, UserVerb},
     pipeline::PipelineVerb,
     storage::{DiskFormatArg, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
     system::SystemVerb,
@@ -95,6 +97,9 @@ pub struct Global {
     /// Run the command on this node [default: the local one]
     #[arg(id = "chosen_node", long = "node", global = true, value_name = "NODE")]
     pub node: Option<Name>,
+    /// Use this cluster from `acpctl login`, or local for this node [default: the current context]
+    #[arg(long, global = true, env = "ACP_CONTEXT", hide_env_values = true, value_name = "NAME")]
+    pub context: Option<String>,
     /// File with the API key to use [default: for other nodes, the key of this node's root user]
     #[arg(long, global = true, env = "ACP_KEY_FILE", hide_env_values = true, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
@@ -162,6 +167,19 @@ pub enum Command {
     Status,
     /// Print a link that signs a browser in to the web interface; it works once
     Web,
+    /// Sign in to a cluster from this machine; all commands then work on that cluster
+    Login(LoginArgs),
+    /// End the session of the current context, and remove the context
+    Logout,
+    /// Switch between the clusters that you have logged in to
+    #[command(subcommand)]
+    Context(ContextVerb),
+    /// Manage users: people who can sign in
+    #[command(subcommand)]
+    User(UserVerb),
+    /// Show who has access, and why
+    #[command(subcommand)]
+    Access(AccessVerb),
     /// Show the resource usage of all nodes and systems, the busiest first
     Top(TopArgs),
     /// Manage the cluster that this node belongs to

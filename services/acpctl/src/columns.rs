@@ -84,7 +84,16 @@ const REPLICA: Columns = &[
 ];
 
 /// Columns of lists whose items are no objects, by their commands.
-const LISTS: [(&str, Columns); 8] = [
+const LISTS: [(&str, Columns); 11] = [
+    ("access list", &[("WHO", "/name"), ("SCOPE", "/scope"), ("SESSIONS", "/sessions"), ("WHY", "/reason")]),
+    (
+        "context list",
+        &[("NAME", "/name"), ("CURRENT", "/current"), ("SERVERS", "/servers"), ("EXPIRES", "/expires_ms")],
+    ),
+    (
+        "session list",
+        &[("USER", "/user"), ("FROM", "/from"), ("METHOD", "/method"), ("STARTED", "/started_ms"), ("ID", "/uid")],
+    ),
     (
         "backup list",
         &[

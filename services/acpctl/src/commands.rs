@@ -8,6 +8,7 @@ mod declare;
 mod doctor;
 mod domain;
 mod event;
+mod guest_login;
 mod ha;
 mod health;
 mod history;
@@ -16,7 +17,7 @@ mod image;
 mod import;
 mod in_turn;
 mod job;
-mod login;
+pub(crate) mod login;
 mod method;
 mod node;
 mod object;
@@ -29,6 +30,7 @@ mod snapshot;
 mod status;
 mod system;
 mod top;
+mod user;
 mod volume;
 mod web;
 mod why;
@@ -49,7 +51,9 @@ use serde_json::Value;
 
 use self::in_turn::in_turn;
 use crate::{
-    args::{self, BackupVerb, Command, HaVerb, ListFilter, NetworkVerb, ReplicaVerb, RepositoryVerb},
+    args::{
+        self, AccessVerb, BackupVerb, Command, HaVerb, ListFilter, NetworkVerb, ReplicaVerb, RepositoryVerb, UserVerb,
+    },
     columns, error,
     output::Column,
     session::Session,
@@ -84,6 +88,11 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Object(verb) => object::run(session, verb).await,
         Command::Event(verb) => event::run(session, verb).await,
         Command::Ha(HaVerb::Status) => ha::run(session).await,
+        Command::Login(_) | Command::Logout | Command::Context(_) => {
+            Err(Failure::internal("this command needs no session"))
+        }
+        Command::User(UserVerb::Reset { name, second_factor }) => user::reset(session, name, second_factor).await,
+        Command::Access(AccessVerb::Why { user, object }) => user::why(session, user, object).await,
         Command::Web => web::run(session).await,
         Command::Kind(command) => declare::run(session, command).await,
         Command::Method(calls) => method::run(session, calls).await,

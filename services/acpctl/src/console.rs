@@ -248,8 +248,10 @@ impl Console {
                 let position = if session.acp().node() == before.as_ref() { self.position } else { 0 };
                 let request = AttachConsoleRequest { position: Some(position), ..Default::default() };
                 let Ok(vmm) = session.vmm(&self.system.uid) else { continue };
-                if let Ok((reply, io)) = vmm.deadline(ATTACH_LIMIT).upgrade::<AttachConsole>(request).await {
-                    return Ok(Ok((reply, io)));
+                match vmm.deadline(ATTACH_LIMIT).upgrade::<AttachConsole>(request).await {
+                    Ok(attached) => return Ok(Ok(attached)),
+                    Err(failure) if failure.code == Code::PermissionDenied => return Err(failure),
+                    Err(_not_yet) => {}
                 }
             }
         };

@@ -6,10 +6,12 @@ mod columns;
 mod commands;
 mod confirm;
 mod console;
+mod contexts;
 mod error;
 mod output;
 mod private_file;
 mod progress;
+mod remote;
 mod root_key;
 mod secret;
 mod session;
@@ -59,6 +61,10 @@ fn start(cli: Cli) -> Result<u8, Failure> {
     let runtime = runtime.map_err(|error| Failure::internal(format!("cannot start the runtime: {error}")))?;
     let run_dir = cli.global.run_dir.clone();
     runtime.block_on(async {
+        if let Some(done) = commands::login::run(&cli.global, &cli.command).await {
+            return done;
+        }
+        let is_local = contexts::selected(&cli.global)?.is_none();
         let work = async {
             let mut session = Session::open(&cli.global).await?;
             commands::run(&mut session, cli.command).await
@@ -66,7 +72,7 @@ fn start(cli: Cli) -> Result<u8, Failure> {
         tokio::select! {
             biased;
             done = work => done,
-            failure = absence::wait_until_detected(&run_dir) => Err(failure),
+            failure = absence::wait_until_detected(&run_dir), if is_local => Err(failure),
         }
     })
 }

@@ -47,6 +47,11 @@ pub(crate) fn password(file: &Path) -> Result<String, Failure> {
     Ok(password)
 }
 
+/// Reads a secret from the terminal, or the next line of standard input.
+pub(crate) fn line(prompt: &str) -> Result<String, Failure> {
+    read(Path::new(STDIN), prompt).map(|line| line.trim_end_matches(['\r', '\n']).to_owned())
+}
+
 fn is_typed(file: &Path) -> bool {
     file == Path::new(STDIN) && io::stdin().is_terminal()
 }

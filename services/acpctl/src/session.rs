@@ -1,6 +1,6 @@
 //! Session: the connection, the output and the global options that all commands use.
 
-use std::{fmt::Display, time::Duration};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{Connection, Options, ServiceClient};
@@ -11,7 +11,9 @@ use tokio::time::timeout;
 use crate::{
     args::Global,
     confirm::{confirm, confirm_by_name},
+    contexts,
     output::Output,
+    remote::Servers,
     trace,
 };
 
@@ -25,6 +27,8 @@ const HOME_LIMIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Session {
     acp: Connection,
+    /// Nodes of the context, if this program runs outside the cluster.
+    servers: Option<Arc<Servers>>,
     is_elsewhere: bool,
     is_agreed: bool,
     timeout: Option<Duration>,
@@ -38,11 +42,17 @@ impl Session {
         let (run_dir, key_file) = (global.run_dir.clone(), global.key_file.clone());
         let usual = Options::default();
         let timeout_of_calls = timeout.unwrap_or(usual.timeout);
-        let acp = Connection::new(Options { run_dir, key_file, timeout: timeout_of_calls, ..usual })?;
+        let (acp, servers) = match contexts::selected(global)? {
+            Some(context) => {
+                let (secret, servers) = (context.secret()?, Servers::new(context.servers));
+                (Connection::remote(servers.clone(), &secret, timeout_of_calls), Some(servers))
+            }
+            None => (Connection::new(Options { run_dir, key_file, timeout: timeout_of_calls, ..usual })?, None),
+        };
         let format = global.output;
         let acp = if global.trace { acp.tracing(move |call| trace::say(format, &call)) } else { acp };
         let out = Output::new(format);
-        let mut session = Self { acp, is_elsewhere: false, is_agreed: global.yes, timeout, out };
+        let mut session = Self { acp, is_elsewhere: servers.is_some(), servers, is_agreed: global.yes, timeout, out };
         if let Some(node) = &global.node {
             session.go_to(node).await?;
         }
@@ -104,9 +114,14 @@ impl Session {
 
     /// Directs all further calls to this node.
     pub(crate) async fn go_to(&mut self, node: &Name) -> Result<(), Failure> {
-        self.is_elsewhere = self.acp.here().await? != *node;
+        self.is_elsewhere = self.acp.is_remote() || self.acp.here().await? != *node;
         self.acp = self.acp.on(Some(node));
         Ok(())
+    }
+
+    /// Returns the address of the node through which a program outside the cluster calls.
+    pub(crate) fn server(&self) -> Option<String> {
+        self.servers.as_ref()?.address()
     }
 
     /// Returns the value of `--timeout`.

@@ -63,6 +63,7 @@ mod tests {
 
     fn directory(epoch: &str, revision: u64) -> Directory {
         Directory {
+            users: Default::default(),
             cluster: Cluster { uid: Uid::from_u128(1), name: "c".parse().expect("a name") },
             revision,
             authority: String::new(),

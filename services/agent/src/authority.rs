@@ -1,60 +1,82 @@
 //! Determines the caller of a connection, and how long its permissions last.
 //!
-//! **Invariant**: this never relies on another node. API keys are looked up in this node's own directory, and nodes are
-//! identified by their certificates.
+//! **Invariant**: this never relies on another node. API keys and users are looked up in this node's own directory, and
+//! nodes are identified by their certificates.
 
 use std::time::Duration;
 
-use acp_base::{Code, Failure, Uid};
+use acp_base::{Code, Failure, Uid, from_hex};
+use acp_core_access::{DecisionTime, Denial, key_scope, session_scope};
 use acp_io_daemon::wall_now;
-use acp_io_pki::Fingerprint;
+use acp_io_pki::{Authority, Fingerprint};
 use acp_wire_api::{
-    Scope,
-    hub::{Directory, Key},
-    principal::{Principal, PrincipalKind},
+    hub::{AccessList, Directory, Key, Users},
+    principal::{Principal, PrincipalKind, SessionClaims, TOKEN_PREFIX},
 };
 
 /// Prefix of every API key. 64 hexadecimal digits follow.
 const KEY_PREFIX: &str = "acpk.";
+
+/// Interval at which the permissions of a user are checked. Sessions, grants and grace periods end with time.
+const USER_CHECK: Duration = Duration::from_secs(1);
 
 /// Requirements of an open connection. If one of them ends, the connection is closed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AccessBasis {
     /// The other node.
     pub(crate) peer: Option<Uid>,
-    /// The API key.
-    pub(crate) key: Option<Key>,
+    /// The API key or the session.
+    pub(crate) key: Option<Credential>,
 }
 
 impl AccessBasis {
     /// Returns whether the requirements are fulfilled now, according to this directory.
-    pub(crate) fn holds(&self, directory: &Directory) -> bool {
+    pub(crate) fn holds(&self, directory: &Directory, offline: Duration) -> bool {
         let is_in = self.peer.is_none_or(|peer| !directory.removed.contains(&peer));
-        is_in && self.key.as_ref().is_none_or(|key| directory.keys.contains(key) && !is_over(key))
+        is_in && self.key.as_ref().is_none_or(|key| Verifier::of(directory, offline).holds(key))
+    }
+
+    /// Returns the time until the next check, if the requirements can end without a new directory.
+    pub(crate) fn left(&self) -> Option<Duration> {
+        let credential = self.key.as_ref()?;
+        let expires_ms = credential.key.as_ref().and_then(|key| key.expires_ms);
+        let left = expires_ms.map(|expires_ms| Duration::from_millis(expires_ms.saturating_sub(wall_now().0)));
+        left.into_iter().chain(credential.principal.user.map(|_user| USER_CHECK)).min()
     }
 }
 
-impl AccessBasis {
-    /// Returns the remaining lifetime of the key, or the maximum if it does not expire.
-    pub(crate) fn left(&self) -> Duration {
-        let expires = self.key.as_ref().and_then(|key| key.expires_ms);
-        expires.map_or(Duration::MAX, |expires| Duration::from_millis(expires.saturating_sub(wall_now().0)))
+/// A verified API key or session.
+#[derive(Clone, Debug)]
+pub(crate) struct Credential {
+    principal: Principal,
+    key: Option<Key>,
+}
+
+impl Credential {
+    /// Returns whether the lifetime of the key or the session is over.
+    pub(crate) fn has_expired(&self) -> bool {
+        let of_key = self.key.as_ref().and_then(|key| key.expires_ms);
+        of_key.or(self.principal.session.map(|session| session.ends_ms)).is_some_and(|end_ms| wall_now().0 >= end_ms)
+    }
+
+    /// Returns the principal for a connection through this node, from this address outside the cluster.
+    pub(crate) fn principal(&self, via: Option<Uid>, from: Option<&str>) -> Principal {
+        let from = from.and_then(|from| from.parse::<std::net::IpAddr>().ok()).map(|from| from.to_string());
+        Principal { via, from, ..self.principal.clone() }
     }
 }
 
-pub(crate) fn is_over(key: &Key) -> bool {
-    key.expires_ms.is_some_and(|expires| wall_now().0 >= expires)
-}
-
-/// Reason why an API key is rejected. Nothing was done.
+/// Reason why an API key or a session token is rejected. Nothing was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyError {
     #[error("the API key is malformed: a key consists of acpk. and 64 hexadecimal digits")]
     Malformed,
-    #[error("the key has expired")]
-    Expired,
     #[error("the key does not belong to this cluster or was revoked")]
     Unknown,
+    #[error("the session does not belong to this cluster; sign in again")]
+    Forged,
+    #[error(transparent)]
+    Denied(#[from] Denial),
 }
 
 impl KeyError {
@@ -62,8 +84,10 @@ impl KeyError {
     pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::Malformed => "key_malformed",
-            Self::Expired => "key_expired",
+            Self::Denied(Denial::KeyExpired) => "key_expired",
             Self::Unknown => "key_unknown",
+            Self::Forged => "session_unknown",
+            Self::Denied(_) => "user_denied",
         }
     }
 }
@@ -74,8 +98,65 @@ impl From<KeyError> for Failure {
     }
 }
 
+/// Verifies API keys and session tokens at one moment.
+#[derive(Debug)]
+pub(crate) struct Verifier<'a> {
+    keys: &'a [Key],
+    users: &'a Users,
+    authority: &'a str,
+    now: DecisionTime,
+}
+
+impl<'a> Verifier<'a> {
+    /// Creates a verifier for a member. `offline` is the time since its last contact with a quorum.
+    pub(crate) fn of(directory: &'a Directory, offline: Duration) -> Self {
+        let now = DecisionTime { wall_ms: wall_now().0, offline_ms: crate::millis(offline) };
+        Self { keys: &directory.keys, users: &directory.users, authority: &directory.authority, now }
+    }
+
+    /// Creates a verifier for a node without a cluster.
+    pub(crate) fn standalone(list: &'a AccessList) -> Self {
+        let now = DecisionTime { wall_ms: wall_now().0, offline_ms: 0 };
+        Self { keys: &list.keys, users: &list.users, authority: &list.authority, now }
+    }
+
+    /// Verifies the secret of an API key, or a session token.
+    pub(crate) fn verify(&self, secret: &str) -> Result<Credential, KeyError> {
+        if !secret.starts_with(TOKEN_PREFIX) {
+            let key = find(self.keys, secret)?;
+            return Ok(Credential { principal: self.of_key(key)?, key: Some(key.clone()) });
+        }
+        let (session, message, signature) = SessionClaims::split(secret).ok_or(KeyError::Forged)?;
+        if !Authority::has_signed(&from_hex(self.authority).unwrap_or_default(), message, &signature) {
+            return Err(KeyError::Forged);
+        }
+        Ok(Credential { principal: self.of_session(session)?, key: None })
+    }
+
+    /// Returns whether a credential still has the same scope. After a change, clients connect again.
+    pub(crate) fn holds(&self, credential: &Credential) -> bool {
+        let current = match (&credential.key, credential.principal.session) {
+            (Some(key), _) if self.keys.contains(key) => self.of_key(key),
+            (None, Some(session)) => self.of_session(session),
+            _revoked => return false,
+        };
+        current.is_ok_and(|current| current.scope == credential.principal.scope)
+    }
+
+    fn of_key(&self, key: &Key) -> Result<Principal, Denial> {
+        let (name, scope) = (Some(key.name.clone()), Some(key_scope(self.users, key, self.now)?));
+        Ok(Principal { uid: Some(key.uid), name, scope, user: key.owner, ..Principal::of_kind(PrincipalKind::Key) })
+    }
+
+    fn of_session(&self, session: SessionClaims) -> Result<Principal, Denial> {
+        let (user, scope) = session_scope(self.users, &session, self.now)?;
+        let (uid, name, scope) = (Some(user.uid), Some(user.name.to_string()), Some(scope));
+        Ok(Principal { uid, name, scope, user: uid, session: Some(session), ..Principal::of_kind(PrincipalKind::User) })
+    }
+}
+
 /// Finds the API key with this secret.
-pub(crate) fn find(known: &[Key], secret: &str) -> Result<Key, KeyError> {
+fn find<'a>(known: &'a [Key], secret: &str) -> Result<&'a Key, KeyError> {
     let is_shaped = secret
         .strip_prefix(KEY_PREFIX)
         .is_some_and(|digits| digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
@@ -85,11 +166,7 @@ pub(crate) fn find(known: &[Key], secret: &str) -> Result<Key, KeyError> {
     let hash = Fingerprint::of(secret.as_bytes()).to_string();
     // Every key is compared, so that the time does not reveal which one matches.
     let found = known.iter().fold(None, |found, key| if is_same(&key.hash, &hash) { Some(key) } else { found });
-    match found {
-        Some(key) if is_over(key) => Err(KeyError::Expired),
-        Some(key) => Ok(key.clone()),
-        None => Err(KeyError::Unknown),
-    }
+    found.ok_or(KeyError::Unknown)
 }
 
 /// Compares two texts in constant time.
@@ -99,31 +176,11 @@ fn is_same(one: &str, other: &str) -> bool {
     one.len() == other.len() && differences == 0
 }
 
-/// Returns the principal for an API key.
-pub(crate) fn of_key(key: &Key, via: Option<Uid>) -> Principal {
-    Principal {
-        kind: PrincipalKind::Key,
-        uid: Some(key.uid),
-        name: Some(key.name.clone()),
-        scope: Some(key.scope.min(Scope::Admin)),
-        via,
-        daemon: None,
-        fingerprint: None,
-    }
-}
-
 /// Returns the principal for a member, identified by its certificate.
 pub(crate) fn of_node(directory: &Directory, node: Uid) -> Principal {
     let member = directory.nodes.iter().find(|member| member.uid == node);
-    Principal {
-        kind: PrincipalKind::Node,
-        uid: Some(node),
-        name: member.map(|member| member.name.to_string()),
-        scope: None,
-        via: Some(node),
-        daemon: None,
-        fingerprint: None,
-    }
+    let name = member.map(|member| member.name.to_string());
+    Principal { uid: Some(node), name, via: Some(node), ..Principal::of_kind(PrincipalKind::Node) }
 }
 
 /// Returns the principal for a member whose certificate may have expired, with the key that it has proved to own.
@@ -132,21 +189,13 @@ pub(crate) fn of_renewal(directory: &Directory, node: Uid, key: Fingerprint) -> 
 }
 
 /// Returns the principal for a node that has only a token.
-pub(crate) const fn of_newcomer(via: Option<Uid>) -> Principal {
-    Principal {
-        kind: PrincipalKind::Newcomer,
-        uid: None,
-        name: None,
-        scope: None,
-        via,
-        daemon: None,
-        fingerprint: None,
-    }
+pub(crate) fn of_newcomer(via: Option<Uid>) -> Principal {
+    Principal { via, ..Principal::of_kind(PrincipalKind::Newcomer) }
 }
 
 #[cfg(test)]
 mod tests {
-    use acp_wire_api::hub::Cluster;
+    use acp_wire_api::{Scope, hub::Cluster};
 
     use super::*;
 
@@ -158,6 +207,7 @@ mod tests {
             scope: Scope::Operate,
             created_ms: 0,
             expires_ms,
+            owner: None,
         }
     }
 
@@ -172,6 +222,7 @@ mod tests {
             keys,
             epoch: String::new(),
             roles: vec![],
+            users: Users::default(),
         }
     }
 
@@ -180,16 +231,19 @@ mod tests {
         let secrets: Vec<String> = ["a", "b", "c"].iter().map(|digit| format!("acpk.{}", digit.repeat(64))).collect();
         let later = wall_now().0 + 60_000;
         let known = [key(1, &secrets[0], None), key(2, &secrets[1], Some(1)), key(3, &secrets[2], Some(later))];
-        assert_eq!(find(&known, &secrets[0]).expect("known").uid, Uid::from_u128(1));
-        assert_eq!(find(&known, &secrets[2]).expect("known").uid, Uid::from_u128(3));
+        let listed = directory(known.to_vec());
+        let find = |secret: &str| Verifier::of(&listed, Duration::ZERO).verify(secret).map(|found| found.principal.uid);
+        assert_eq!(find(&secrets[0]), Ok(Some(Uid::from_u128(1))));
+        assert_eq!(find(&secrets[2]), Ok(Some(Uid::from_u128(3))));
         let others = [
-            (secrets[1].clone(), KeyError::Expired),
+            (secrets[1].clone(), KeyError::Denied(Denial::KeyExpired)),
+            ("acps.00.00".to_owned(), KeyError::Forged),
             (format!("acpk.{}", "d".repeat(64)), KeyError::Unknown),
             (known[0].hash.clone(), KeyError::Malformed),
             (String::new(), KeyError::Malformed),
         ];
         for (other, why) in others {
-            assert_eq!(find(&known, &other), Err(why));
+            assert_eq!(find(&other), Err(why));
         }
     }
 
@@ -197,13 +251,16 @@ mod tests {
     fn a_connection_needs_its_peer_and_its_key() {
         let secret = format!("acpk.{}", "a".repeat(64));
         let mut known = directory(vec![key(1, &secret, None)]);
-        let ground = AccessBasis { peer: Some(Uid::from_u128(7)), key: Some(known.keys[0].clone()) };
-        assert!(ground.holds(&known));
+        let ground = AccessBasis {
+            peer: Some(Uid::from_u128(7)),
+            key: Verifier::of(&known, Duration::ZERO).verify(&secret).ok(),
+        };
+        assert!(ground.holds(&known, Duration::ZERO));
         known.removed.push(Uid::from_u128(7));
-        assert!(!ground.holds(&known), "the peer is gone");
+        assert!(!ground.holds(&known, Duration::ZERO), "the peer is gone");
         known.removed.clear();
         known.keys[0].scope = Scope::Read;
-        assert!(!ground.holds(&known), "it is another key now");
-        assert!(!ground.holds(&directory(vec![])), "the key is gone");
+        assert!(!ground.holds(&known, Duration::ZERO), "it is another key now");
+        assert!(!ground.holds(&directory(vec![]), Duration::ZERO), "the key is gone");
     }
 }

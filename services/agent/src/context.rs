@@ -12,9 +12,12 @@ pub(crate) struct Context {
     /// ID of the target node. A new node does not know it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<Uid>,
-    /// Secret of an API key.
+    /// Secret of an API key, or a session token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<String>,
+    /// Address of the caller outside the cluster, for the audit log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) from: Option<String>,
     /// Calling daemon on the source node, if there is no key. `None` stands for root or the agent itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) daemon: Option<String>,

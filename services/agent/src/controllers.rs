@@ -98,6 +98,7 @@ mod tests {
             joined_ms: 0,
         };
         Directory {
+            users: Default::default(),
             cluster: Cluster { uid: Uid::from_u128(77), name: "c".parse().expect("a name") },
             revision: 1,
             authority: String::new(),

@@ -13,7 +13,7 @@ use acp_wire_api::{
     agent::{self as api, AuthenticateReply},
 };
 
-use crate::{authority, cluster, measure, node::Node, node_assignment, open, report, standalone_keys};
+use crate::{cluster, measure, node::Node, node_assignment, open, report};
 
 /// Registers all methods of `acp.agent`.
 pub(crate) fn router(node: &Arc<Node>) -> Router {
@@ -66,9 +66,5 @@ where
 }
 
 async fn authenticate(node: Arc<Node>, secret: String) -> Result<AuthenticateReply, Failure> {
-    let key = match node.member() {
-        Some(member) => authority::find(&member.directory().keys, &secret)?,
-        None => authority::find(&standalone_keys::keys(&node).await?, &secret)?,
-    };
-    Ok(AuthenticateReply { principal: authority::of_key(&key, None) })
+    Ok(AuthenticateReply { principal: node.verify(&secret).await?.principal(None, None) })
 }

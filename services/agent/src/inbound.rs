@@ -180,8 +180,8 @@ impl Inbound {
         }
         match &context.key {
             Some(secret) => {
-                let key = authority::find(&directory.keys, secret)?;
-                Ok((authority::of_key(&key, via), AccessBasis { key: Some(key), ..ground }))
+                let key = self.member.verify(secret)?;
+                Ok((key.principal(via, context.from.as_deref()), AccessBasis { key: Some(key), ..ground }))
             }
             None if context.relayed => Err(denied("a connection that another node forwards needs an API key").into()),
             None => {

@@ -10,7 +10,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Instant,
+    time::{Duration, Instant, SystemTime},
 };
 
 use acp_base::{Mutex, Name, Uid};
@@ -23,11 +23,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     adopt::{AdoptError, AdoptOutcome, compare},
+    authority::{Credential, KeyError, Verifier},
     controllers::Controllers,
     peers::Peers,
     persist::{Record, Store},
     pool::Pool,
 };
+
+/// Interval at which the time of the last contact with a quorum is stored.
+const CONTACT_PERIOD: Duration = Duration::from_secs(600);
 
 /// This node as a member.
 #[derive(Debug)]
@@ -51,6 +55,8 @@ pub(crate) struct Member {
     authority: CertificateDer<'static>,
     directory: watch::Sender<Arc<Directory>>,
     heard: Mutex<Option<Instant>>,
+    /// Time of the last contact with a quorum that is on disk. A restart must not extend the access of users.
+    stored_contact: Mutex<SystemTime>,
     /// Whether a member has rejected this node as removed since the last contact with a controller.
     turned_away: AtomicBool,
     store: Store,
@@ -98,6 +104,7 @@ impl Member {
             authority,
             directory: watch::Sender::new(Arc::new(record.directory.clone())),
             heard: Mutex::new(None),
+            stored_contact: Mutex::new(store.contact()),
             turned_away: AtomicBool::new(false),
             store,
             record: tokio::sync::Mutex::new(Some(record)),
@@ -159,6 +166,20 @@ impl Member {
     pub(crate) fn note_contact(&self) {
         self.turned_away.store(false, Ordering::Relaxed);
         *self.heard.lock() = Some(Instant::now());
+        let is_fresh = self.stored_contact.lock().elapsed().is_ok_and(|age| age < CONTACT_PERIOD);
+        if !is_fresh {
+            *self.stored_contact.lock() = self.store.note_contact();
+        }
+    }
+
+    /// Returns the time since the last contact with a quorum, also before a restart.
+    pub(crate) fn offline(&self) -> Duration {
+        self.heard().map_or_else(|| self.stored_contact.lock().elapsed().unwrap_or_default(), |heard| heard.elapsed())
+    }
+
+    /// Verifies the secret of an API key, or a session token.
+    pub(crate) fn verify(&self, secret: &str) -> Result<Credential, KeyError> {
+        Verifier::of(&self.directory(), self.offline()).verify(secret)
     }
 
     /// Returns the time of the last contact with the control plane.

@@ -11,6 +11,7 @@ use acp_io_daemon::{Context, Health};
 use tokio::{net::TcpListener, sync::watch};
 
 use crate::{
+    authority::Credential,
     config::Config,
     database, housekeeping, hub_session,
     identity::Identity,
@@ -73,6 +74,14 @@ impl Node {
     /// Returns the current membership, or `None` if the node is not in a cluster.
     pub(crate) fn member(&self) -> Option<Arc<Member>> {
         self.member.borrow().clone()
+    }
+
+    /// Verifies the secret of an API key, or a session token.
+    pub(crate) async fn verify(&self, secret: &str) -> Result<Credential, Failure> {
+        match self.member() {
+            Some(member) => Ok(member.verify(secret)?),
+            None => crate::standalone_keys::verify(self, secret).await,
+        }
     }
 
     /// Watches the membership.

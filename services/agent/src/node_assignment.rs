@@ -144,7 +144,17 @@ mod tests {
         let cluster = Cluster { uid: acp_base::Uid::from_u128(7), name: names("c").remove(0) };
         let (authority, epoch) = (String::new(), String::new());
         let (nodes, removed, keys) = (Vec::new(), Vec::new(), Vec::new());
-        let directory = Directory { cluster, revision: 1, authority, nodes, removed, keys, epoch, roles };
+        let directory = Directory {
+            cluster,
+            revision: 1,
+            authority,
+            nodes,
+            removed,
+            keys,
+            epoch,
+            roles,
+            users: Default::default(),
+        };
         awaited(&directory, &names("n1")[0]).into_keys().map(|unit| unit.to_string()).collect()
     }
 

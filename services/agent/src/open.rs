@@ -20,7 +20,7 @@ use tokio::{net::TcpStream, sync::oneshot};
 use tokio_rustls::client::TlsStream;
 
 use crate::{
-    authority::{self, AccessBasis},
+    authority::AccessBasis,
     context::{Context, hop},
     dial::{self, DialError},
     hub_session,
@@ -68,6 +68,10 @@ pub(crate) async fn open(
     };
     admit(&call.caller, &asked.request)?;
     socket::check(&asked.request.service, asked.request.instance.as_deref())?;
+    if let (Some(secret), Some(_from)) = (&asked.request.key, &asked.request.from) {
+        // A stranger must not learn the names of nodes, nor cause traffic between them.
+        node.verify(secret).await?;
+    }
     let member = node.member();
     let way = match &member {
         Some(member) => find(&node, member, &asked).await?,
@@ -103,7 +107,15 @@ impl OpenAttempt {
 
     fn context(&self, to: &hub::Member, relayed: bool) -> Context {
         let (key, daemon) = (self.request.key.clone(), self.daemon.clone());
-        Context { node: Some(to.uid), key, daemon, id: self.id.clone(), relayed, newcomer: false }
+        Context {
+            node: Some(to.uid),
+            key,
+            from: self.request.from.clone(),
+            daemon,
+            id: self.id.clone(),
+            relayed,
+            newcomer: false,
+        }
     }
 }
 
@@ -114,6 +126,8 @@ fn admit(caller: &Caller, request: &OpenRequest) -> Result<(), Failure> {
         "only callers on this node can open connections, not callers from another node"
     } else if request.key.is_none() && caller.uid != 0 && caller.daemon().is_none() {
         "only root and this node's daemons can reach services through the agent without a key: use --key-file"
+    } else if request.from.is_some() && caller.uid != 0 && !matches!(caller.daemon(), Some("api" | "webapi")) {
+        "only the daemons api and webapi can name the address of a caller"
     } else {
         return Ok(());
     };
@@ -129,8 +143,7 @@ async fn open_standalone(node: &Node, asked: &OpenAttempt) -> Result<OpenConnect
         let text = format!("there is no node {name}: this node, {here}, is not in a cluster");
         return Err(Failure::not_found(text));
     }
-    let keys = if asked.request.key.is_some() { standalone_keys::keys(node).await? } else { Vec::new() };
-    locally(node, &keys, asked).await
+    locally(node, asked).await
 }
 
 fn here(node: &Node, service: &str) -> OpenConnection {
@@ -144,9 +157,9 @@ async fn find(node: &Node, member: &Arc<Member>, asked: &OpenAttempt) -> Result<
     let is_single = request.controller || routing::placement(&request.service) == Some(Placement::Single);
     match &request.node {
         None if is_single => wait_for_single(node, member, asked).await,
-        None => locally(node, &member.directory().keys, asked).await,
+        None => locally(node, asked).await,
         Some(name) => match member.named(name) {
-            Some(to) if to.uid == member.me => locally(node, &member.directory().keys, asked).await,
+            Some(to) if to.uid == member.me => locally(node, asked).await,
             Some(to) => {
                 let reaching = reach(node, member, &to, asked, asked.left());
                 // Daemons that call with their own rights can wait, and handle offline nodes themselves.
@@ -154,9 +167,7 @@ async fn find(node: &Node, member: &Arc<Member>, asked: &OpenAttempt) -> Result<
                 if is_for_people { unless_offline(node, member, &to, reaching).await } else { reaching.await }
             }
             // A node that was removed can still be called on itself.
-            None if *name == node.context.node() && member.of(member.me).is_none() => {
-                locally(node, &member.directory().keys, asked).await
-            }
+            None if *name == node.context.node() && member.of(member.me).is_none() => locally(node, asked).await,
             None => Err(Failure::not_found(format!("there is no node {name} in cluster {}", member.cluster.name))),
         },
     }
@@ -175,7 +186,7 @@ async fn wait_for_single(node: &Node, member: &Arc<Member>, asked: &OpenAttempt)
         let is_own = !own.is_empty() && !is_off;
         let is_well = member.controllers.is_heard(member.me) && !member.controllers.is_shunned(member.me);
         if is_own && (others.is_empty() || is_well) {
-            return locally(node, &member.directory().keys, asked).await;
+            return locally(node, asked).await;
         }
         for to in others {
             let limit = asked.left().min(hub_session::limit(member));
@@ -192,7 +203,7 @@ async fn wait_for_single(node: &Node, member: &Arc<Member>, asked: &OpenAttempt)
             member.controllers.failed(to.uid);
         }
         if is_own {
-            return locally(node, &member.directory().keys, asked).await;
+            return locally(node, asked).await;
         }
         if asked.left() <= LOOK_PAUSE {
             return Err(
@@ -219,12 +230,13 @@ async fn reach_within(
 }
 
 /// Connects on this node. The caller uses the socket itself, unless it has an API key.
-async fn locally(node: &Node, keys: &[hub::Key], asked: &OpenAttempt) -> Result<OpenConnection, Failure> {
+async fn locally(node: &Node, asked: &OpenAttempt) -> Result<OpenConnection, Failure> {
     let Some(secret) = &asked.request.key else { return Ok(here(node, &asked.request.service)) };
-    let key = authority::find(keys, secret)?;
+    let key = node.verify(secret).await?;
     let opening = Context::default().opening(&asked.request.service, asked.request.instance.as_deref());
     let started = Instant::now();
-    let local_call = socket::connect_for(node, &opening, authority::of_key(&key, None), &asked.id).await?;
+    let local_call =
+        socket::connect_for(node, &opening, key.principal(None, asked.request.from.as_deref()), &asked.id).await?;
     let name = node.name().to_string();
     let hops = vec![hop(&name, &asked.request.service, "socket", started)];
     Ok(OpenConnection {

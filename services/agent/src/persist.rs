@@ -4,6 +4,7 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use acp_io_failpoint::point;
@@ -56,6 +57,20 @@ impl Store {
         point("agent.member.before-write")?;
         acp_io_record::write(&self.path, VERSION, record)?;
         Ok(point("agent.member.written")?)
+    }
+
+    /// Returns the stored time of the last contact with a quorum: the modification time of the record.
+    pub(crate) fn contact(&self) -> SystemTime {
+        fs::metadata(&self.path).and_then(|file| file.modified()).unwrap_or_else(|_new_member| SystemTime::now())
+    }
+
+    /// Stores and returns the current time as that of the last contact. If this is lost, users lose access earlier.
+    pub(crate) fn note_contact(&self) -> SystemTime {
+        let now = SystemTime::now();
+        if let Err(error) = File::open(&self.path).and_then(|file| file.set_modified(now)) {
+            tracing::debug!(%error, "cannot store the time of the last contact");
+        }
+        now
     }
 
     /// Ends the membership. The remaining file only shows that the cluster service still has to leave the log. Durable

@@ -57,7 +57,7 @@ pub(crate) async fn forward_until<C, S>(
         }
         () = lapsed => {
             metrics::counter!("acp_agent_conversations_cut_total").increment(1);
-            tracing::info!("closed a connection because its API key or node is no longer valid");
+            tracing::info!("closed a connection because its API key, session or node is no longer valid");
         }
         () = drained(&pace, drain) => {}
     }
@@ -67,14 +67,14 @@ pub(crate) async fn forward_until<C, S>(
 async fn lapsed(member: &Member, ground: &AccessBasis) {
     let mut directories = member.watch();
     loop {
-        if !ground.holds(&directories.borrow_and_update()) {
+        if !ground.holds(&directories.borrow_and_update(), member.offline()) {
             return;
         }
-        let can_expire = ground.key.as_ref().is_some_and(|key| key.expires_ms.is_some());
+        let left = ground.left();
         tokio::select! {
             changed = directories.changed() => if changed.is_err() { return },
             () = member.left.cancelled() => return,
-            () = tokio::time::sleep(ground.left().min(CLOCK_LOOK)), if can_expire => {}
+            () = tokio::time::sleep(left.unwrap_or_default().min(CLOCK_LOOK)), if left.is_some() => {}
         }
     }
 }

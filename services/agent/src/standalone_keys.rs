@@ -1,4 +1,4 @@
-//! API keys on a node without a cluster. They are in the log of the node's own hub.
+//! API keys and users on a node without a cluster. They are in the log of the node's own hub.
 //!
 //! **Invariant**: connections with a key are closed within [`LOOK`] after the key was revoked. They are also closed
 //! when the node becomes a member, because then the directory contains the valid keys.
@@ -9,24 +9,34 @@ use acp_base::Failure;
 use acp_io_client::UpgradedStream;
 use acp_wire_api::{
     Empty,
-    hub::{Key, ListKeys},
+    hub::{AccessList, GetAccessList},
 };
 use tokio::sync::oneshot;
 
-use crate::{authority::is_over, limits::SOCKET_LIMIT, node::Node, proxy::forward_until, socket};
+use crate::{
+    authority::{Credential, Verifier},
+    limits::SOCKET_LIMIT,
+    node::Node,
+    proxy::forward_until,
+    socket,
+};
 
 /// Interval at which the hub is asked whether a key in use is still valid.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Returns the API keys of this node.
-pub(crate) async fn keys(node: &Node) -> Result<Vec<Key>, Failure> {
+/// Verifies the secret of an API key, or a session token.
+pub(crate) async fn verify(node: &Node, secret: &str) -> Result<Credential, Failure> {
+    Ok(Verifier::standalone(&access_list(node).await?).verify(secret)?)
+}
+
+async fn access_list(node: &Node) -> Result<AccessList, Failure> {
     let mut hub = socket::connect(node, "hub", None).await?;
-    Ok(hub.call::<ListKeys>(&Empty {}, "keys", SOCKET_LIMIT).await?.keys)
+    hub.call::<GetAccessList>(&Empty {}, "keys", SOCKET_LIMIT).await
 }
 
 /// Forwards a connection that was opened with a key, in a separate task. When the agent is drained, it continues as
 /// long as the caller waits for an answer.
-pub(crate) async fn forward(node: Arc<Node>, caller: UpgradedStream, service: UpgradedStream, key: Key) {
+pub(crate) async fn forward(node: Arc<Node>, caller: UpgradedStream, service: UpgradedStream, key: Credential) {
     let (over, is_over) = oneshot::channel::<()>();
     let tasks = node.context.tasks.clone();
     tasks.spawn("conversation", async move {
@@ -37,11 +47,11 @@ pub(crate) async fn forward(node: Arc<Node>, caller: UpgradedStream, service: Up
     drop(is_over.await);
 }
 
-async fn lapsed(node: &Node, key: &Key) {
+async fn lapsed(node: &Node, key: &Credential) {
     let mut memberships = node.watch();
     while tokio::time::timeout(LOOK, memberships.wait_for(Option::is_some)).await.is_err() {
-        // If the hub does not answer, the key is still valid.
-        if is_over(key) || keys(node).await.is_ok_and(|keys| !keys.contains(key)) {
+        // If the hub does not answer, the key is valid until it expires.
+        if key.has_expired() || access_list(node).await.is_ok_and(|list| !Verifier::standalone(&list).holds(key)) {
             return;
         }
     }

@@ -6,7 +6,7 @@ use acp_base::{Code, Failure, Mutex, Uid};
 use acp_io_client::Client;
 use acp_wire_api::{
     agent::{Authenticate, AuthenticateRequest},
-    principal::Principal,
+    principal::{Principal, TOKEN_PREFIX},
 };
 use axum::http::{HeaderMap, header};
 use sha2::{Digest as _, Sha256};
@@ -98,7 +98,10 @@ impl Authenticator {
                 self.remember(digest, &identity);
                 Ok(identity)
             }
-            Err(failure) if failure.code == Code::PermissionDenied => Err(self.refuse(Reason::UNKNOWN).await),
+            Err(failure) if failure.code == Code::PermissionDenied => {
+                let reason = if secret.starts_with(TOKEN_PREFIX) { Reason::ENDED } else { Reason::UNKNOWN };
+                Err(self.refuse(reason).await)
+            }
             Err(failure) => Err(Failure { changed: acp_base::Change::None, ..failure }.into()),
         }
     }
@@ -167,8 +170,10 @@ impl Reason {
     };
     const UNKNOWN: Self = Self {
         name: "unknown",
-        detail: "the API key is unknown, revoked or expired; to list the valid ones: acpctl key list",
+        detail: "the API key is unknown, revoked or expired, or its owner has no access; to see why: acpctl access list",
     };
+    const ENDED: Self =
+        Self { name: "session", detail: "the session has ended, or its user has no access; sign in again" };
 }
 
 fn secret(headers: &HeaderMap) -> Result<&str, Reason> {
@@ -176,10 +181,10 @@ fn secret(headers: &HeaderMap) -> Result<&str, Reason> {
     let value = values.next().ok_or(Reason::MISSING)?;
     let text = value.to_str().map_err(|_not_ascii| Reason::MALFORMED)?;
     let (scheme, secret) = text.split_once(' ').ok_or(Reason::MALFORMED)?;
-    let digits = secret.strip_prefix(SECRET_PREFIX).ok_or(Reason::MALFORMED)?;
-    let is_hex = digits.len() == SECRET_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_key = |digits: &str| digits.len() == SECRET_DIGITS && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_shaped = secret.strip_prefix(SECRET_PREFIX).is_some_and(is_key) || secret.starts_with(TOKEN_PREFIX);
     let is_alone = values.next().is_none() && scheme.eq_ignore_ascii_case("Bearer");
-    if is_hex && is_alone { Ok(secret) } else { Err(Reason::MALFORMED) }
+    if is_shaped && is_alone { Ok(secret) } else { Err(Reason::MALFORMED) }
 }
 
 #[cfg(test)]

@@ -112,7 +112,9 @@ fn prepare(
         named.map(|text| text.parse()).transpose().map_err(|error| Failure::invalid(format!("node: {error}")))?;
     let mut client = app.client.with_request_id(id.as_str()).on(node.as_ref());
     if let Some(identity) = &identity {
-        client = client.with_key(&identity.secret);
+        let is_local = parts.extensions.get::<Arc<Connection>>().is_some_and(|connection| connection.is_local);
+        let from = parts.headers.get("x-forwarded-for").filter(|_from| is_local);
+        client = client.with_key_from(&identity.secret, from.and_then(|from| from.to_str().ok()?.parse().ok()));
     }
     let last_event_id = if operation.is_watch { visible(&parts.headers, "last-event-id", EVENT_ID_MAX)? } else { None };
     let if_version = if_match(operation, &parts.headers)?;

@@ -34,6 +34,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Connection {
     work: Arc<()>,
+    /// Whether it is to the Unix socket, where the web interface's server names the address of its client.
+    pub(crate) is_local: bool,
 }
 
 /// Marks a connection as busy with an authenticated request while this value exists.
@@ -152,15 +154,16 @@ fn http() -> http1::Builder {
 
 impl Server {
     async fn accept(self, listener: TcpListener) {
-        accept(&self.drain, || listener.accept(), |(stream, _peer)| self.spawn_connection(prepared(stream))).await;
+        accept(&self.drain, || listener.accept(), |(stream, _peer)| self.spawn_connection(prepared(stream), false))
+            .await;
     }
 
     async fn accept_local(self, listener: UnixListener) {
-        accept(&self.drain, || listener.accept(), |(stream, _peer)| self.spawn_connection(stream)).await;
+        accept(&self.drain, || listener.accept(), |(stream, _peer)| self.spawn_connection(stream, true)).await;
     }
 
-    fn spawn_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&self, stream: S) {
-        let connection = Arc::<Connection>::default();
+    fn spawn_connection<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(&self, stream: S, is_local: bool) {
+        let connection = Arc::new(Connection { is_local, ..Connection::default() });
         let Some(number) = self.open.lock().admit(&connection) else { return };
         let place = ConnectionSlot { open: Arc::clone(&self.open), number };
         let server = self.clone();

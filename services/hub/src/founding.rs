@@ -239,6 +239,11 @@ impl LogLifecycle {
     /// Starts a new epoch with the state of a backup.
     pub(crate) async fn restore(&self, backup: &BackupReply, state: State) -> Result<(), Failure> {
         let mut record = self.local_voter.take().await;
+        if self.replica.snapshot().state.founded().is_none() {
+            // A node without a cluster can have an authority for its users, whom the backup replaces.
+            let directory = self.local_voter.directory();
+            blocking(move || Authority::remove(&directory)).await?.map_err(|error| pki_failure(&error))?;
+        }
         if !backup.authority.is_empty() {
             let (directory, cluster, text) = (self.local_voter.directory(), backup.cluster, backup.authority.clone());
             let installed = blocking(move || Authority::install(&directory, cluster, &text)).await?;

@@ -1,5 +1,6 @@
 //! Handlers of the interface `acp.hub`. They convert requests and replies, and make no decisions.
 
+mod accounts;
 mod admission;
 mod announce;
 mod detect;
@@ -256,4 +257,9 @@ fn secret_methods(router: &mut Router, app: &Arc<App>) {
     routes.once::<api::CreateKey, _>(secrets::create_key);
     routes.once::<api::ListKeys, _>(secrets::list_keys);
     routes.once::<api::RevokeKey, _>(secrets::revoke_key);
+    routes.once::<api::GetAccessList, _>(accounts::access_list);
+    routes.once::<api::ListAccounts, _>(accounts::list);
+    routes.once::<api::ChangeAccount, _>(accounts::change);
+    routes.once::<api::SignSession, _>(accounts::sign);
+    routes.once::<api::GetCredentialKey, _>(accounts::credential_key);
 }

@@ -151,6 +151,7 @@ mod tests {
 
     fn directory() -> Directory {
         Directory {
+            users: Default::default(),
             cluster: Cluster { uid: Uid::from_u128(9), name: "lab".parse().expect("a name") },
             revision: 7,
             authority: String::new(),

@@ -1,16 +1,24 @@
 //! Shared state of the request handlers.
 
-use acp_io_client::Client;
-use acp_io_daemon::{Context, Tasks};
+use std::net::IpAddr;
+
+use acp_io_client::{Client, ServiceClient};
+use acp_io_daemon::{Context, NodeFile, Quota, Tasks};
+use acp_wire_model::user::AUTH;
 use tokio_util::sync::CancellationToken;
 
-use crate::{assets::Assets, session::Sessions, upstream::Upstream};
+use crate::{assets::Assets, devices::Devices, session::Sessions, upstream::Upstream};
 
 /// Shared state of the request handlers.
 #[derive(Debug)]
 pub(crate) struct App {
     pub(crate) assets: Assets,
     pub(crate) sessions: Sessions,
+    pub(crate) devices: Devices,
+    /// Connections of `acpctl` by their addresses.
+    pub(crate) remotes: Quota<IpAddr>,
+    pub(crate) trusted_proxies: Vec<IpAddr>,
+    pub(crate) node_file: NodeFile,
     pub(crate) upstream: Upstream,
     /// Client for consoles. Each call uses the API key of its session.
     pub(crate) client: Client,
@@ -19,14 +27,24 @@ pub(crate) struct App {
 }
 
 impl App {
-    pub(crate) fn new(context: &Context, assets: Assets) -> Self {
+    pub(crate) fn new(context: &Context, assets: Assets, trusted_proxies: Vec<IpAddr>) -> Self {
         Self {
             assets,
             sessions: Sessions::default(),
+            devices: Devices::default(),
+            remotes: Quota::default(),
+            trusted_proxies,
+            node_file: context.node_file.clone(),
             upstream: Upstream::new(&context.paths.run, context.tasks.clone()),
             client: context.client.clone(),
             tasks: context.tasks.clone(),
             drain: context.drain.clone(),
         }
+    }
+
+    /// Returns a client for `auth` on any controller, for users who are not signed in yet. It reuses no connection: a
+    /// refusal on a reused one is repeated, which would count a wrong password twice, or redeem a code twice.
+    pub(crate) fn auth(&self) -> ServiceClient {
+        Client::new(self.client.run_dir()).service(AUTH)
     }
 }

@@ -1,7 +1,7 @@
 //! Configuration file `webapi.toml`.
 
 use std::{
-    net::{Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv6Addr, SocketAddr},
     path::PathBuf,
 };
 
@@ -18,11 +18,19 @@ pub struct Config {
     pub certificate: Option<PathBuf>,
     /// PEM file with the private key of the certificate.
     pub key: Option<PathBuf>,
+    /// Addresses of reverse proxies whose header `X-Forwarded-For` names the client. The address of the client is in the
+    /// audit log, and limits its attempts to sign in. Default: none.
+    pub trusted_proxies: Vec<IpAddr>,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { listen: SocketAddr::from((Ipv6Addr::UNSPECIFIED, 9943)), certificate: None, key: None }
+        Self {
+            listen: SocketAddr::from((Ipv6Addr::UNSPECIFIED, 9943)),
+            certificate: None,
+            key: None,
+            trusted_proxies: Vec::new(),
+        }
     }
 }
 

@@ -46,7 +46,7 @@ const PROTOCOL: &str = "binary";
 
 /// Returns a client for the monitor of a running system, on the node where it runs.
 pub(crate) async fn monitor(app: &App, key: &Key, system: &Name) -> Result<ServiceClient, Failure> {
-    let client = app.client.with_key(key.secret());
+    let client = key.client(&app.client);
     let home = home::of_system(&client.service(home::CLUSTER), system).await?;
     Connection::over(client.on(Some(&home)), home, DEADLINE_DEFAULT).systems().monitor(system).await
 }
@@ -156,7 +156,7 @@ pub(crate) fn of(uri: &Uri) -> Option<(Name, bool)> {
 
 /// Opens a console for a program with an API key. Errors are returned before the upgrade to a WebSocket.
 pub(crate) async fn open(app: &Arc<App>, parts: &mut Parts, system: &Name, is_screen: bool) -> Response<Body> {
-    let Some(key) = key(&parts.headers) else { return unauthenticated("operate") };
+    let Some(key) = key(parts) else { return unauthenticated("operate") };
     let upgrade = match WebSocketUpgrade::from_request_parts(parts, &()).await {
         Ok(upgrade) => upgrade.max_message_size(FRAME_BYTES_MAX).max_frame_size(FRAME_BYTES_MAX),
         Err(rejection) => return rejection.into_response(),

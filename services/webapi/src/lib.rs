@@ -5,14 +5,18 @@ mod assets;
 mod certificate;
 mod config;
 mod console;
+mod devices;
 mod draining_body;
 mod events;
 mod limits;
 mod messages;
+mod remote;
+mod rest;
 mod routes;
 mod serve;
 mod session;
 mod shell;
+mod sign_in;
 mod socket;
 mod upstream;
 mod volumes;
@@ -22,7 +26,7 @@ use std::{net::SocketAddr, sync::Arc};
 use acp_io_daemon::{Call, Context, Daemon, Fatal, Router};
 use acp_wire_api::{
     Interface,
-    webapi::{self, CreateLink, CreateLinkReply},
+    webapi::{self, CreateLink, CreateLinkReply, Endpoint, GetEndpoint},
 };
 
 pub use config::Config;
@@ -57,10 +61,12 @@ impl Daemon for Webapi {
 pub async fn start(config: &Config, context: &Context) -> Result<SocketAddr, Fatal> {
     let assets = Assets::embedded().map_err(Fatal::internal)?;
     let certificate = certificate::open(config, &context.paths.state, context.node().as_str())?;
-    let app = Arc::new(App::new(context, assets));
+    let app = Arc::new(App::new(context, assets, config.trusted_proxies.clone()));
     let bound = serve::start(config.listen, certificate.server, &app).await?;
     let (links, port, fingerprint) = (Arc::clone(&app), bound.port(), certificate.fingerprint);
     let mut router = Router::new();
+    let endpoint = Endpoint { port, fingerprint: fingerprint.clone() };
+    router.once::<GetEndpoint, _, _>(move |_call| std::future::ready(Ok(endpoint.clone())));
     router.once::<CreateLink, _, _>(move |call: Call<CreateLink>| {
         let link = links.sessions.link(call.request.key);
         let reply =

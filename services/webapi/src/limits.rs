@@ -57,3 +57,14 @@ pub(crate) const LINK_LIFETIME: Duration = Duration::from_secs(60);
 pub(crate) const LINKS_MAX: usize = 64;
 /// Time limit for the API to identify the owner of a key.
 pub(crate) const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for the agent to connect a remote program to a service. It is below the program's own limit, so that the
+/// reason for a failure reaches it.
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time limit for ending the session of a user in the cluster.
+pub(crate) const SIGN_OUT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Lifetime of the code of a program that waits for approval.
+pub(crate) const CODE_LIFETIME: Duration = Duration::from_secs(600);
+/// Maximum number of such codes.
+pub(crate) const CODES_MAX: usize = 64;
+/// Maximum number of such codes for one address.
+pub(crate) const CODES_PER_ADDRESS_MAX: usize = 4;

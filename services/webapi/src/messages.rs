@@ -18,18 +18,13 @@ use tokio::time::timeout;
 use crate::{
     app::App,
     limits::{BODY_TIMEOUT, MESSAGES_BYTES_MAX, SEND_TIMEOUT, WRITE_TIMEOUT},
+    routes::client_address,
     session::Key,
-    upstream::{described, problem, whole},
+    upstream::{described, problem, problem_with, whole},
 };
 
 /// Path for messages, here and in the API.
 pub(crate) const PATH: &str = "/v1/messages";
-
-/// Accepts messages in a request.
-pub(crate) async fn take(app: &App, headers: &HeaderMap, body: Body) -> Response<Body> {
-    let Some(key) = key(headers) else { return unauthenticated("send") };
-    pass_on(app, &key, PATH, body, MESSAGES_BYTES_MAX).await
-}
 
 /// Forwards a body of at most `bytes_max` bytes to the API without changes.
 pub(crate) async fn pass_on(app: &App, key: &Key, path: &str, body: Body, bytes_max: usize) -> Response<Body> {
@@ -51,7 +46,7 @@ pub(crate) async fn read(body: Body, bytes_max: usize) -> Option<Bytes> {
 /// Accepts messages over a WebSocket. Each text or binary frame contains one message or a list. It is answered with a
 /// text frame when the messages are on disk.
 pub(crate) async fn open(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
-    let Some(key) = key(&parts.headers) else { return unauthenticated("send") };
+    let Some(key) = key(parts) else { return unauthenticated("send") };
     let known = app.upstream.identify(&key).await;
     // A key with the scope `send` may not read its own identity, but this answer shows that the key is valid.
     if !matches!(known.status(), StatusCode::OK | StatusCode::FORBIDDEN) {
@@ -106,16 +101,15 @@ async fn send(app: &App, key: &Key, path: &str, body: Bytes) -> Result<Response<
     timeout(SEND_TIMEOUT, asking).await.unwrap_or_else(late)
 }
 
-pub(crate) fn key(headers: &HeaderMap) -> Option<Key> {
-    let (scheme, secret) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("Bearer").then(|| Key::new(secret.trim()))
+/// Returns the API key in the header of a request.
+pub(crate) fn key(parts: &Parts) -> Option<Key> {
+    let (scheme, secret) = parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("Bearer").then(|| Key::new(secret.trim()).presented_by(client_address(parts)))
 }
 
 /// Returns the answer for a request without an API key. The key needs this scope.
 pub(crate) fn unauthenticated(scope: &str) -> Response<Body> {
     let make = format!("to create a key: acpctl key create NAME --scope {scope}");
     let text = format!("send the header Authorization: Bearer acpk....; {make}");
-    let mut response = problem(&Failure::new(Code::PermissionDenied, text));
-    *response.status_mut() = StatusCode::UNAUTHORIZED;
-    response
+    problem_with(StatusCode::UNAUTHORIZED, &Failure::new(Code::PermissionDenied, text))
 }

@@ -1,6 +1,11 @@
-//! Routes of the server: files of the web interface, sessions, and the WebSocket.
+//! Routes of the server: files of the web interface, sessions, WebSockets, and the REST API.
 
-use std::{convert::Infallible, sync::Arc, time::Instant};
+use std::{
+    convert::Infallible,
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+    time::Instant,
+};
 
 use acp_base::{Code, Failure};
 use axum::{
@@ -10,21 +15,20 @@ use axum::{
     response::IntoResponse as _,
 };
 use hyper::body::Incoming;
-use serde::Deserialize;
 
 use crate::{
     app::App,
     console, draining_body,
-    limits::{FRAME_BYTES_MAX, PART_BYTES_MAX, SESSION_LIFETIME},
-    messages,
+    limits::{FRAME_BYTES_MAX, PART_BYTES_MAX},
+    messages, remote, rest,
     session::Key,
-    socket,
-    upstream::problem,
+    sign_in, socket,
+    upstream::{FORWARDED_FOR, problem, problem_with},
     volumes::VolumeAddress,
 };
 
 /// Name of the cookie. Because of the prefix, browsers accept it only from this server and over TLS.
-const COOKIE: &str = "__Host-acp";
+pub(crate) const COOKIE: &str = "__Host-acp";
 /// Header with a second secret of the page. Browsers send cookies to all ports of a host, and guests may answer on
 /// other ports.
 const PAGE: &str = "x-page";
@@ -32,7 +36,13 @@ const PAGE: &str = "x-page";
 const PAGE_IN_QUERY: &str = "page=";
 
 /// Answers one request.
-pub(crate) async fn serve(app: Arc<App>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+pub(crate) async fn serve(
+    app: Arc<App>,
+    peer: IpAddr,
+    mut request: Request<Incoming>,
+) -> Result<Response<Body>, Infallible> {
+    let client = behind_proxies(&app.trusted_proxies, peer, request.headers());
+    request.extensions_mut().insert(client);
     let begun = Instant::now();
     let (method, path) = (request.method().clone(), request.uri().path().chars().take(256).collect::<String>());
     let mut response = answer(&app, request).await;
@@ -55,7 +65,8 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
     let body = draining_body::body(app, &parts.headers, body);
     let is_own = is_own_page(&parts.headers);
-    let is_harmless = parts.method == Method::GET && parts.uri.path() == "/session";
+    let is_session = parts.uri.path() == "/session" || parts.uri.path().starts_with("/session/");
+    let is_harmless = parts.method == Method::GET && is_session;
     if let Some(volume) = VolumeAddress::of(parts.uri.path()) {
         let volume = match volume {
             Ok(volume) => volume,
@@ -63,7 +74,7 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
         };
         // A page of another site can make the browser download a file, but cannot read it.
         let session = signed_in(app, &parts).filter(|_session| is_own || parts.method == Method::GET);
-        return match messages::key(&parts.headers).or_else(|| session.map(|(_secret, key)| key)) {
+        return match messages::key(&parts).or_else(|| session.map(|(_secret, key)| key)) {
             Some(key) if parts.method == Method::GET => volume.download(app, &key).await,
             Some(key) if parts.method == Method::POST => volume.upload(app, &key, &parts.headers, body).await,
             Some(_key) => refuse(StatusCode::METHOD_NOT_ALLOWED, "a volume's file is had with GET, and sent with POST"),
@@ -71,40 +82,50 @@ async fn answer(app: &Arc<App>, request: Request<Incoming>) -> Response<Body> {
         };
     }
     match (&parts.method, parts.uri.path()) {
-        (_, "/session" | "/ws") if !is_own && !is_harmless => {
+        (_, path) if (is_session || path == "/ws") && !is_own && !is_harmless => {
             refuse(StatusCode::FORBIDDEN, "this is for pages of this server alone")
         }
         (&Method::GET, "/ws") => open_socket(app, &mut parts).await,
-        (&Method::GET, "/session") => match signed_in(app, &parts) {
-            Some((_secret, key)) => app.upstream.identify(&key).await,
-            None => refuse(StatusCode::UNAUTHORIZED, "you are not signed in"),
-        },
-        (&Method::POST, "/session") => match messages::read(body, FRAME_BYTES_MAX).await {
-            Some(body) => sign_in(app, &body).await,
-            None => refuse(StatusCode::PAYLOAD_TOO_LARGE, "a key has 69 characters"),
-        },
-        (&Method::DELETE, "/session") => {
-            if let Some((secret, _key)) = signed_in(app, &parts) {
-                app.sessions.end(&secret);
-            }
-            with_cookie(StatusCode::NO_CONTENT, "", 0)
-        }
+        _ if is_session => sign_in::answer(app, &parts, body).await,
+        (&Method::GET, remote::OPEN | remote::LOGIN) => remote::accept(app, &mut parts).await,
         // A WebSocket would transfer the file as text.
-        (&Method::POST, path) if is_part_of_file(path) => match signed_in(app, &parts) {
-            Some((_secret, key)) if is_own => {
-                let path = parts.uri.path_and_query().map_or(path, |path| path.as_str());
-                messages::pass_on(app, &key, path, body, PART_BYTES_MAX).await
+        (&Method::POST, path) if is_part_of_file(path) && messages::key(&parts).is_none() => {
+            match signed_in(app, &parts) {
+                Some((_secret, key)) if is_own => {
+                    let path = parts.uri.path_and_query().map_or(path, |path| path.as_str());
+                    messages::pass_on(app, &key, path, body, PART_BYTES_MAX).await
+                }
+                _nobody => refuse(StatusCode::UNAUTHORIZED, "you are not signed in"),
             }
-            _nobody => refuse(StatusCode::UNAUTHORIZED, "you are not signed in"),
-        },
-        (&Method::POST, messages::PATH) => messages::take(app, &parts.headers, body).await,
+        }
         (&Method::GET, messages::PATH) => messages::open(app, &mut parts).await,
-        (&Method::GET | &Method::HEAD, path) => match console::of(&parts.uri) {
-            Some((system, is_screen)) => console::open(app, &mut parts, &system, is_screen).await,
-            None => app.assets.answer(path),
-        },
+        (method, path) if rest::is_api(path) => {
+            match console::of(&parts.uri).filter(|_console| method == Method::GET) {
+                Some((system, is_screen)) => console::open(app, &mut parts, &system, is_screen).await,
+                None => rest::forward(app, &parts, body).await,
+            }
+        }
+        (&Method::GET | &Method::HEAD, path) => app.assets.answer(path),
         _other => refuse(StatusCode::METHOD_NOT_ALLOWED, "there is nothing to do this with"),
     }
+}
+
+/// Returns the address of the client: the last one in `X-Forwarded-For` that a trusted proxy has added.
+fn behind_proxies(trusted: &[IpAddr], peer: IpAddr, headers: &HeaderMap) -> IpAddr {
+    let lines = headers.get_all(FORWARDED_FOR).iter().map(|line| line.to_str().unwrap_or_default());
+    let mut earlier = lines.flat_map(|line| line.split(',')).rev().map_while(|hop| hop.trim().parse::<IpAddr>().ok());
+    let mut client = peer.to_canonical();
+    while trusted.contains(&client)
+        && let Some(hop) = earlier.next()
+    {
+        client = hop.to_canonical();
+    }
+    client
+}
+
+/// Returns the address of the client, which [`serve`] has determined.
+pub(crate) fn client_address(parts: &Parts) -> IpAddr {
+    parts.extensions.get().copied().unwrap_or(Ipv4Addr::UNSPECIFIED.into())
 }
 
 /// Returns whether the path is a part of an uploaded file, for example `/v1/nodes/n1/images/disc/parts`.
@@ -123,62 +144,14 @@ fn is_own_page(headers: &HeaderMap) -> bool {
 }
 
 /// Returns the secret and the API key of the session, if its own page has sent the request.
-fn signed_in(app: &App, parts: &Parts) -> Option<(String, Key)> {
+pub(crate) fn signed_in(app: &App, parts: &Parts) -> Option<(String, Key)> {
     let page = parts.headers.get(PAGE).and_then(|page| page.to_str().ok());
     let page = page.or_else(|| parts.uri.query()?.split('&').find_map(|pair| pair.strip_prefix(PAGE_IN_QUERY)));
     let cookies = parts.headers.get_all(header::COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
     let mut cookies = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
     let secret = cookies.find_map(|(name, secret)| (name == COOKIE).then(|| secret.to_owned()))?;
     let key = app.sessions.key(&secret, page)?;
-    Some((secret, key))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Credentials {
-    #[serde(default)]
-    key: Option<String>,
-    #[serde(default)]
-    link: Option<String>,
-    /// Second secret that the page will send in addition to the cookie.
-    #[serde(default)]
-    page: Option<String>,
-}
-
-async fn sign_in(app: &App, body: &[u8]) -> Response<Body> {
-    let Ok(Credentials { key, link, page }) = serde_json::from_slice(body) else {
-        return refuse(StatusCode::BAD_REQUEST, "a key or a link signs in");
-    };
-    let key = match (key, link) {
-        (Some(key), None) => Key::new(key.trim()),
-        (None, Some(link)) => match app.sessions.follow(&link) {
-            Some(key) => key,
-            None => {
-                return refuse(
-                    StatusCode::UNAUTHORIZED,
-                    "the link was used, or is older than a minute: `acpctl web` prints another",
-                );
-            }
-        },
-        _other => return refuse(StatusCode::BAD_REQUEST, "either a key or a link signs in"),
-    };
-    let known = app.upstream.identify(&key).await;
-    if known.status() != StatusCode::OK {
-        return known;
-    }
-    match app.sessions.begin(key, page.as_deref()) {
-        Ok(secret) => with_cookie(StatusCode::NO_CONTENT, &secret, SESSION_LIFETIME.as_secs()),
-        Err(failure) => problem(&failure),
-    }
-}
-
-fn with_cookie(status: StatusCode, secret: &str, age_s: u64) -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = status;
-    let cookie = format!("{COOKIE}={secret}; Path=/; Max-Age={age_s}; HttpOnly; Secure; SameSite=Strict");
-    let cookie = HeaderValue::try_from(cookie).expect("hexadecimal digits");
-    response.headers_mut().insert(header::SET_COOKIE, cookie);
-    response
+    Some((secret, key.presented_by(client_address(parts))))
 }
 
 async fn open_socket(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
@@ -201,16 +174,26 @@ async fn open_socket(app: &Arc<App>, parts: &mut Parts) -> Response<Body> {
     }
 }
 
-fn refuse(status: StatusCode, text: &str) -> Response<Body> {
+pub(crate) fn refuse(status: StatusCode, text: &str) -> Response<Body> {
     let code = if status == StatusCode::UNAUTHORIZED { Code::PermissionDenied } else { Code::InvalidArgument };
-    let mut response = problem(&Failure::new(code, text));
-    *response.status_mut() = status;
-    response
+    problem_with(status, &Failure::new(code, text))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_trusted_proxies_name_the_client() {
+        let address = |text: &str| text.parse::<IpAddr>().expect("an address");
+        let headers = HeaderMap::from_iter([(
+            HeaderName::from_static(FORWARDED_FOR),
+            HeaderValue::from_static("10.6.6.6, 10.0.0.7"),
+        )]);
+        let client = |peer| behind_proxies(&[address("10.0.0.1")], address(peer), &headers);
+        assert_eq!(client("::ffff:10.0.0.1"), address("10.0.0.7"), "the first address comes from the client itself");
+        assert_eq!(client("10.0.0.2"), address("10.0.0.2"));
+    }
 
     #[test]
     fn pages_of_other_sites_are_told_apart() {

@@ -9,7 +9,6 @@ use std::{
 use acp_io_daemon::{Fatal, Permit, Quota, accept};
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustix::net::sockopt::set_tcp_user_timeout;
 use rustls::ServerConfig;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -50,7 +49,8 @@ async fn accept_all(listener: TcpListener, acceptor: TlsAcceptor, app: Arc<App>)
     let places = Quota::default();
     let welcome = |(stream, peer): (TcpStream, SocketAddr)| {
         if let Ok(place) = places.take(peer.ip(), CONNECTIONS_PER_ADDRESS_MAX, CONNECTIONS_MAX) {
-            let talk = serve_connection(with_send_timeout(stream), acceptor.clone(), Arc::clone(&app), place);
+            let talk =
+                serve_connection(with_send_timeout(stream), peer.ip(), acceptor.clone(), Arc::clone(&app), place);
             app.tasks.spawn("HTTPS connection", talk);
         }
     };
@@ -60,13 +60,19 @@ async fn accept_all(listener: TcpListener, acceptor: TlsAcceptor, app: Arc<App>)
 /// Lets the kernel close a connection if the other side acknowledges no data. Otherwise clients could block connections
 /// by requesting pages without reading them.
 fn with_send_timeout(stream: TcpStream) -> TcpStream {
-    if let Err(error) = set_tcp_user_timeout(&stream, UNREAD_MS_MAX) {
+    if let Err(error) = acp_io_client::remote::tune(&stream, UNREAD_MS_MAX) {
         tracing::debug!(%error, "cannot set the timeout of a connection");
     }
     stream
 }
 
-async fn serve_connection(stream: TcpStream, acceptor: TlsAcceptor, app: Arc<App>, _place: Permit<IpAddr>) {
+async fn serve_connection(
+    stream: TcpStream,
+    peer: IpAddr,
+    acceptor: TlsAcceptor,
+    app: Arc<App>,
+    _place: Permit<IpAddr>,
+) {
     let drain = app.drain.clone();
     let stream = match timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
@@ -74,7 +80,7 @@ async fn serve_connection(stream: TcpStream, acceptor: TlsAcceptor, app: Arc<App
         Ok(Err(error)) => return tracing::debug!(%error, "TLS handshake failed"),
         Err(_late) => return,
     };
-    let service = service_fn(move |request| routes::serve(Arc::clone(&app), request));
+    let service = service_fn(move |request| routes::serve(Arc::clone(&app), peer, request));
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     let mut serving = std::pin::pin!(http.serve_connection(TokioIo::new(stream), service).with_upgrades());

@@ -8,28 +8,44 @@ use std::{
     collections::BTreeMap,
     fmt,
     future::Future,
+    net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use acp_base::{Failure, Mutex};
+use acp_io_client::Client;
 use acp_io_pki::{Fingerprint, random};
 use tokio::time::timeout_at;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::limits::{LINK_LIFETIME, LINKS_MAX, SESSION_LIFETIME, SESSIONS_MAX};
 
-/// Secret of an API key. It is only sent to the API and the agent.
+/// Secret of an API key, or the token of a user. It is only sent to the API and the agent.
 #[derive(Clone)]
-pub(crate) struct Key(Arc<str>);
+pub(crate) struct Key {
+    secret: Arc<str>,
+    /// Address of the client, for the audit log.
+    pub(crate) from: Option<IpAddr>,
+}
 
 impl Key {
     pub(crate) fn new(secret: &str) -> Self {
-        Self(secret.into())
+        Self { secret: secret.into(), from: None }
+    }
+
+    /// Returns the key as this client has presented it.
+    pub(crate) fn presented_by(self, from: IpAddr) -> Self {
+        Self { from: Some(from), ..self }
+    }
+
+    /// Returns a client with the permissions of the key.
+    pub(crate) fn client(&self, client: &Client) -> Client {
+        client.with_key_from(&self.secret, self.from)
     }
 
     pub(crate) fn secret(&self) -> &str {
-        &self.0
+        &self.secret
     }
 }
 
@@ -92,7 +108,7 @@ pub(crate) struct Sessions {
 impl Sessions {
     /// Creates a link that can be used once to sign in with this API key.
     pub(crate) fn link(&self, key: String) -> Result<String, Failure> {
-        self.links.lock().keep(Key(key.into()), None, LINK_LIFETIME, LINKS_MAX)
+        self.links.lock().keep(Key::new(&key), None, LINK_LIFETIME, LINKS_MAX)
     }
 
     /// Uses up a link and returns its API key.

@@ -21,6 +21,9 @@ use crate::{
 /// Socket of the API in the run directory.
 const SOCKET: &str = "http.sock";
 
+/// Header with the address of the client.
+pub(crate) const FORWARDED_FOR: &str = "x-forwarded-for";
+
 /// The node's API.
 #[derive(Debug)]
 pub(crate) struct Upstream {
@@ -64,7 +67,10 @@ impl Upstream {
         authorization.set_sensitive(true);
         request.headers_mut().insert(header::AUTHORIZATION, authorization);
         request.headers_mut().insert(header::HOST, HeaderValue::from_static("localhost"));
-        request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        request.headers_mut().entry(header::CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+        if let Some(from) = key.from.and_then(|from| HeaderValue::try_from(from.to_string()).ok()) {
+            request.headers_mut().insert(FORWARDED_FOR, from);
+        }
         sender.send_request(request).await.map_err(|error| away(&error))
     }
 
@@ -116,8 +122,15 @@ pub(crate) fn status_of(failure: &Failure) -> StatusCode {
 
 /// Returns the same document as an answer.
 pub(crate) fn problem(failure: &Failure) -> Response<Body> {
-    let mut response = Response::new(Body::from(described(failure).to_string()));
-    *response.status_mut() = status_of(failure);
+    problem_with(status_of(failure), failure)
+}
+
+/// Does the same with another status.
+pub(crate) fn problem_with(status: StatusCode, failure: &Failure) -> Response<Body> {
+    let mut document = described(failure);
+    document["status"] = status.as_u16().into();
+    let mut response = Response::new(Body::from(document.to_string()));
+    *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
     response
 }

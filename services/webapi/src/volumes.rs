@@ -47,7 +47,7 @@ impl VolumeAddress {
     }
 
     fn storage(&self, app: &App, key: &Key) -> ServiceClient {
-        app.client.with_key(key.secret()).on(Some(&self.node)).service("storage").bulk()
+        key.client(&app.client).on(Some(&self.node)).service("storage").bulk()
     }
 
     /// Returns the content of the volume.

@@ -6,7 +6,7 @@ import os
 import pathlib
 import subprocess
 
-from tab import Tab, acpctl, browsers, expect, new_key, sign_in
+from tab import Tab, acpctl, browsers, expect, key_field, new_key, sign_in
 
 # The status of a call that the page itself does not offer.
 CALL = """([method, path, body]) => new Promise((done) => {
@@ -44,7 +44,7 @@ def interrupted(page, name):
     """After whatever came between."""
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
     for key, fault in [("secret", "This is not an API key"), ("acpk." + "0" * 64, "This API key is unknown")]:
-        page.get_by_label("API key").fill(key)
+        key_field(page).fill(key)
         page.get_by_role("button", name="Sign in", exact=True).click()
         expect(page.get_by_text(fault)).to_be_visible()
     typed(page)

@@ -10,7 +10,7 @@ import time
 
 from line import Line
 from ova import choose, ova
-from tab import Tab, acpctl, browsers, expect, new_key, sign_in
+from tab import Tab, acpctl, browsers, expect, key_field, new_key, sign_in
 
 KEY = new_key("slow", "admin")
 SOON_MS = 20_000
@@ -29,7 +29,7 @@ class Far(Tab):
     def __enter__(self):
         """Signs in, however long that takes."""
         self.page.goto(self.line.origin + self.path, timeout=LOADED_MS, wait_until="commit")
-        expect(self.page.get_by_label("API key")).to_be_visible(timeout=LOADED_MS)
+        key_field(self.page, LOADED_MS)
         sign_in(self.page, self.key)
         expect(self.page.get_by_text("Live", exact=True).first).to_be_attached(timeout=LOADED_MS)
         self.page.evaluate("window.isSame = true")

@@ -93,9 +93,18 @@ def clicks(page, most, task):
     assert count <= most, f"{task} takes {count} clicks and may take {most}"
 
 
+def key_field(page, timeout=None):
+    """Returns the field for an API key. If there are users, the form asks for a password first."""
+    field = page.get_by_label("API key")
+    expect(field.or_(page.get_by_label("Password", exact=True))).to_be_visible(timeout=timeout)
+    if not field.count():
+        page.get_by_role("button", name="Use an API key").click()
+    return field
+
+
 def sign_in(page, key):
     """Answers the question that is over the page."""
-    page.get_by_label("API key").fill(key)
+    key_field(page).fill(key)
     page.get_by_role("button", name="Sign in", exact=True).click()
     expect(page.get_by_label("API key")).to_have_count(0)
 

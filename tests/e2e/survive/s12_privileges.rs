@@ -33,5 +33,6 @@ const WEBAPI: u32 = BASE + 11;
 const TELEMETRY: u32 = BASE + 13;
 const BACKUP: u32 = BASE + 17;
 const MONITOR: u32 = BASE + 12;
+const AUTH: u32 = BASE + 18;
 /// First user ID of systems.
 const SYSTEMS: u32 = BASE + 1_000;

@@ -22,6 +22,8 @@ SPECS = {
     "pipeline": {"takes": ["order"], "to": "https://example.org/a", "environment": {"TOKEN": "a"}},
     "zone": {"domain": "example.org", "records": {"www": {"to": "10.0.0.9"}}},
     "ingress": {"host": "example.org", "systems": ["behind"]},
+    "provider": {"issuer": "https://127.0.0.1:1", "client_id": "acp", "client_secret": "a"},
+    "grant": {"groups": ["none"], "may": "read"},
     "primary": {"node": "n1"},
     "rule": {"of": "system", "when": "state=paused"},
     "repository": {"location": "/srv/generated"},

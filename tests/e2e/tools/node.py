@@ -35,7 +35,7 @@ def run(*command, status=0, says=(), env=None):
 
 
 def acpctl(line, **expected):
-    return run(BIN / "acpctl", "--yes", *line.split(), **expected)
+    return run(BIN / "acpctl", "--context", "local", "--yes", *line.split(), **expected)
 
 
 def show(kind, name):

@@ -2,6 +2,15 @@
 
 use acp_base::ByteSize;
 
+/// Maximum number of users, of grants, and of providers. Each node has a copy of their permissions.
+pub const USERS_MAX: usize = 1_000;
+
+/// Maximum number of users and groups in a grant, and of local groups of a user.
+pub const GRANTEES_MAX: usize = 100;
+
+/// Maximum number of sessions of a user, and of those that were ended early.
+pub const SESSIONS_MAX: usize = 32;
+
 /// Declared objects. Five times the size that one cluster is designed for; 100,000 specs use about 100 MB.
 pub const OBJECTS_MAX: usize = 100_000;
 

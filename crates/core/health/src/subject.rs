@@ -83,10 +83,13 @@ pub(crate) enum RemedyKind {
 }
 
 impl Subject {
-    /// Extracts the relevant part of an object. Returns `None` for jobs, which end by themselves, for manifests,
-    /// and for objects that monitors write.
+    /// Extracts the relevant part of an object. Returns `None` for jobs, which end by themselves, for objects that
+    /// monitors write, and for manifests, users and grants, which cannot fail.
     pub fn of(object: &Object) -> Option<Self> {
-        if matches!(object.kind, Kind::Alarm | Kind::Job | Kind::Manifest | Kind::Mute | Kind::Primary) {
+        if matches!(
+            object.kind,
+            Kind::Alarm | Kind::Job | Kind::Manifest | Kind::Mute | Kind::Primary | Kind::User | Kind::Grant
+        ) {
             return None;
         }
         // Unit that belongs to an object. The object reports its own status, but not always its restarts.

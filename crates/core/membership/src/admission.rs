@@ -173,6 +173,7 @@ impl State {
             let key = Key {
                 uid: root_key.uid,
                 digest: root_key.digest,
+                owner: None,
                 scope: Scope::Admin,
                 created_ms: now_ms,
                 expires_ms: None,

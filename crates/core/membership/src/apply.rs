@@ -133,6 +133,7 @@ impl State {
             scope: new.scope,
             created_ms: now_ms,
             expires_ms: new.lifetime_ms.map(|lifetime_ms| now_ms.saturating_add(lifetime_ms)),
+            owner: new.owner,
         };
         self.keys.insert(new.name.to_string(), key);
         self.directory_changed();

@@ -225,6 +225,9 @@ pub struct NewKey {
     /// Lifetime in milliseconds; `None` if it is valid until revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime_ms: Option<u64>,
+    /// The user on whom it depends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Uid>,
 }
 
 /// Result of a successful command.

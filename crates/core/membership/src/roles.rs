@@ -26,7 +26,7 @@ pub const CONTROLLER: &str = "controller";
 const COMPUTE_UNITS: [&str; 3] = ["hypervisor", "network", "storage"];
 
 /// Units of [`CONTROLLER`]. The hub is not among them: it runs on all nodes, because any node may become a controller.
-const CONTROLLER_UNITS: [&str; 1] = ["monitor"];
+const CONTROLLER_UNITS: [&str; 2] = ["auth", "monitor"];
 
 /// Definition of a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

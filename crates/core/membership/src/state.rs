@@ -170,6 +170,9 @@ pub struct Key {
     pub created_ms: u64,
     /// Time when it expires, in milliseconds since the Unix epoch; `None` if it is valid until revoked.
     pub expires_ms: Option<u64>,
+    /// The user on whom it depends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<Uid>,
 }
 
 /// Returns the name of the API key for a node's root user. No other key has an `@` in its name.
@@ -236,6 +239,17 @@ impl State {
         self.changes += u64::from(self.founded.is_some());
     }
 
+    /// Records that the permissions of users have changed, which are part of the directory.
+    pub fn users_changed(&mut self) {
+        self.changes += 1;
+        self.directory_changed();
+    }
+
+    /// Revokes the API keys of a deleted user.
+    pub fn revoke_keys_of(&mut self, user: Uid) {
+        self.keys.retain(|_name, key| key.owner != Some(user));
+    }
+
     /// Increases the revision of the directory, if there is a cluster.
     pub(crate) fn directory_changed(&mut self) {
         self.revision += u64::from(self.founded.is_some());
@@ -254,7 +268,7 @@ impl State {
         self.keys.values().any(|key| key.digest == *digest) || self.tokens.values().any(|token| token.digest == *digest)
     }
 
-    /// Returns the directory, which every member has a copy of. The caller fills in the epoch. `None` if there is no
+    /// Returns the directory, which every member has a copy of. The caller fills in the epoch and the users. `None` if there is no
     /// cluster.
     pub fn directory(&self) -> Option<api::Directory> {
         let founded = self.founded.as_ref()?;
@@ -269,6 +283,7 @@ impl State {
             keys: self.keys(),
             epoch: String::new(),
             roles: self.described_roles(),
+            users: api::Users::default(),
         })
     }
 
@@ -341,6 +356,7 @@ fn describe_key(name: &str, key: &Key) -> api::Key {
         scope: key.scope,
         created_ms: key.created_ms,
         expires_ms: key.expires_ms,
+        owner: key.owner,
     }
 }
 

@@ -51,6 +51,7 @@ const SOCKETS: &[&str] = &[
     "backup",
     "webapi",
     "monitor",
+    "auth",
     "telemetry",
 ];
 

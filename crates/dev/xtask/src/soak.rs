@@ -69,7 +69,7 @@ enum SoakKind {
     Files,
     /// Imports a Debian server from an OVA and from a backup of Proxmox VE, once.
     Import,
-    /// Manages objects with Terraform, OpenTofu, Ansible and a generated Python client, once.
+    /// Manages objects with Terraform, OpenTofu, Ansible and a generated Python client, and signs in at an identity provider.
     Tools,
 }
 
@@ -182,7 +182,10 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             let disk = out::step("disk of a Debian server", |note| systems::disk(&systems::FOREIGN, note))?;
             command.env("ACP_FOREIGN", disk).args(["--", "import::"]);
         }
-        SoakKind::Tools => drop(command.env("ACP_TOOLS_PYTHON", tools::prepare()?).args(["--", "tools::"])),
+        SoakKind::Tools => {
+            command.env("ACP_TOOLS_PYTHON", tools::prepare()?).env("ACP_OIDC_MODULES", tools::identity_provider()?);
+            command.args(["--", "tools::"]);
+        }
         SoakKind::Machines => drop(command.env("ACP_MACHINES", "1").args(["--", "quick_start::a_lab_of_machines"])),
         SoakKind::Nets => {
             packages::install(packages::DISKS)?;

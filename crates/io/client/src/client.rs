@@ -16,6 +16,7 @@ use tokio::sync::OnceCell;
 use crate::{
     CallTrace, ServiceClient,
     idle::IdlePool,
+    remote::Remote,
     route::{Key, Route, Secret},
     trace::Sink,
 };
@@ -33,6 +34,8 @@ pub struct Client {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) run_dir: PathBuf,
+    /// Transport that replaces all sockets, for a caller outside the cluster.
+    pub(crate) remote: Option<Arc<dyn Remote>>,
     pub(crate) idle: IdlePool,
     /// Name of this node, once it is known.
     here: OnceLock<Name>,
@@ -55,8 +58,24 @@ impl Client {
     /// Creates a client for the sockets in `run_dir`, with the caller's own rights. It does not connect before the
     /// first call.
     pub fn new(run_dir: impl Into<PathBuf>) -> Self {
+        Self::build(run_dir.into(), None)
+    }
+
+    /// Creates a client for a caller outside the cluster, with an API key or a session token. "This node" is then the
+    /// node that the transport connects to.
+    pub fn remote(remote: Arc<dyn Remote>, secret: &str) -> Self {
+        Self::build(PathBuf::new(), Some(remote)).with_key(secret)
+    }
+
+    /// Returns whether the caller is outside the cluster.
+    pub fn is_remote(&self) -> bool {
+        self.shared.remote.is_some()
+    }
+
+    fn build(run_dir: PathBuf, remote: Option<Arc<dyn Remote>>) -> Self {
         let shared = Shared {
-            run_dir: run_dir.into(),
+            run_dir,
+            remote,
             idle: IdlePool::default(),
             here: OnceLock::new(),
             root_key_path: OnceCell::new(),
@@ -82,7 +101,13 @@ impl Client {
     /// Returns a client whose calls have the rights of the API key with this secret, also on this node.
     #[must_use]
     pub fn with_key(&self, secret: &str) -> Self {
-        Self { key: Some(Key::Always(Secret::new(secret))), ..self.clone() }
+        self.with_key_from(secret, None)
+    }
+
+    /// Does the same for a caller at this address, which the audit log shows. Only `api` and `webapi` may name one.
+    #[must_use]
+    pub fn with_key_from(&self, secret: &str, from: Option<std::net::IpAddr>) -> Self {
+        Self { key: Some(Key::Always(Secret::presented(secret, from))), ..self.clone() }
     }
 
     /// Returns a client whose calls to other nodes have the rights of root's API key. Calls on this node have the
@@ -127,7 +152,7 @@ impl Client {
     /// rights.
     pub fn own(&self, noun: &str) -> ServiceClient {
         let service = noun.to_owned();
-        let (instance, node, key) = (None, None, None);
+        let (instance, node, key) = (None, None, self.key.clone().filter(|_key| self.is_remote()));
         let route = Route { service, instance, node, key, bulk: false, controller: false, own: true };
         ServiceClient::new(self.clone(), route)
     }

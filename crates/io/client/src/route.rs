@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -9,13 +10,21 @@ use std::{
 use acp_base::Name;
 use acp_wire_api::routing::{Placement, placement};
 
-/// Secret of an API key. It is never printed.
+/// Secret of an API key or a session, with the address of the caller who has presented it. It is never printed.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Secret(Arc<str>);
+pub(crate) struct Secret(Arc<str>, Option<IpAddr>);
 
 impl Secret {
     pub(crate) fn new(text: &str) -> Self {
-        Self(text.into())
+        Self(text.into(), None)
+    }
+
+    pub(crate) fn presented(text: &str, from: Option<IpAddr>) -> Self {
+        Self(text.into(), from)
+    }
+
+    pub(crate) fn address(&self) -> Option<String> {
+        self.1.map(|from| from.to_string())
     }
 
     pub(crate) fn expose(&self) -> &str {

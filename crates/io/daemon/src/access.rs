@@ -83,15 +83,15 @@ impl Caller {
         if self.principal.is_some() {
             return Err(Failure::precondition("this connection already acts for another caller"));
         }
-        if principal.kind == PrincipalKind::Key && principal.scope.is_none() {
-            return Err(Failure::invalid("principal.scope: a key needs a scope"));
+        if has_scope(&principal) && principal.scope.is_none() {
+            return Err(Failure::invalid("principal.scope: a key or a user needs a scope"));
         }
         self.principal = Some(principal);
         Ok(())
     }
 
     /// Returns the name of the caller for the cluster log and for messages: `root`, the noun of a daemon, `key NAME`,
-    /// `node NAME`, or `uid N`.
+    /// `user NAME`, `node NAME`, or `uid N`. For a caller outside the cluster, `from ADDRESS` follows.
     pub fn actor(&self) -> String {
         if let Some(principal) = &self.principal {
             return actor_of(principal);
@@ -106,8 +106,21 @@ impl Caller {
     /// Returns the person who calls: root of this or another node, or the owner of an API key. Returns `None` for
     /// daemons and other programs.
     pub(crate) fn person(&self) -> Option<String> {
-        let is_key = self.principal.as_ref().is_some_and(|principal| principal.kind == PrincipalKind::Key);
+        let is_key = self.principal.as_ref().is_some_and(has_scope);
         (is_key || self.principal.is_none() && self.uid == 0).then(|| self.actor())
+    }
+
+    /// Returns the user to whose own data a call is limited, or `None` for an admin. Methods for one's own account call
+    /// this. They need a session, so that a stolen key cannot create other keys or sessions.
+    ///
+    /// # Errors
+    /// `PermissionDenied` for callers who are neither admins nor users with a session.
+    pub fn limited_to(&self, method: &str) -> Result<Option<Uid>, Failure> {
+        let session = self.principal.as_ref().and_then(|principal| principal.session);
+        match self.check(method, Access { scope: Scope::Admin, callers: &[] }) {
+            Ok(()) => Ok(None),
+            Err(failure) => session.map(|session| Some(session.user)).ok_or(failure),
+        }
     }
 
     /// Checks whether the caller may call a method. Root may call everything (`local-root-is-admin`). Every local user
@@ -127,11 +140,20 @@ impl Caller {
         if is_allowed {
             return Ok(());
         }
-        let remedy = if self.principal.is_some() { "use a key with this scope" } else { "call it as root" };
-        let scope = format!("{:?}", access.scope).to_lowercase();
+        let remedy = match &self.principal {
+            Some(Principal { kind: PrincipalKind::User, .. }) => "ask an admin for this scope",
+            Some(_) => "use a key with this scope",
+            None => "call it as root",
+        };
+        let scope = access.scope;
         let text = format!("{} may not call {method}, which needs the scope {scope}: {remedy}", self.actor());
         Err(Failure::new(Code::PermissionDenied, text))
     }
+}
+
+/// Whether the permissions of a principal are a scope.
+const fn has_scope(principal: &Principal) -> bool {
+    matches!(principal.kind, PrincipalKind::Key | PrincipalKind::User)
 }
 
 fn actor_of(principal: &Principal) -> String {
@@ -139,8 +161,10 @@ fn actor_of(principal: &Principal) -> String {
         .name
         .as_ref()
         .map_or_else(|| principal.uid.as_ref().map(ToString::to_string).unwrap_or_default(), |name| name.to_string());
+    let from = principal.from.as_ref().map(|from| format!(" from {from}")).unwrap_or_default();
     match principal.kind {
-        PrincipalKind::Key => format!("key {name}"),
+        PrincipalKind::Key => format!("key {name}{from}"),
+        PrincipalKind::User => format!("user {name}{from}"),
         PrincipalKind::Node | PrincipalKind::Renewal => format!("node {name}"),
         PrincipalKind::Newcomer => "newcomer".to_owned(),
     }
@@ -152,7 +176,7 @@ fn actor_of(principal: &Principal) -> String {
 fn allows(principal: &Principal, access: Access) -> bool {
     let is_named = principal.daemon.as_deref().is_none_or(|noun| access.callers.contains(&noun));
     let word = match principal.kind {
-        PrincipalKind::Key => {
+        PrincipalKind::Key | PrincipalKind::User => {
             let scope = principal.scope.unwrap_or(Scope::Read);
             return access.scope != Scope::Internal && access.scope <= scope;
         }
@@ -191,8 +215,18 @@ mod tests {
     fn principal(kind: PrincipalKind, scope: Option<Scope>) -> Caller {
         let mut caller = caller(0);
         let uid = Some(Uid::from_u128(7));
-        let principal =
-            Principal { kind, uid, name: "n3".parse().ok(), scope, via: uid, daemon: None, fingerprint: None };
+        let principal = Principal {
+            kind,
+            uid,
+            name: "n3".parse().ok(),
+            scope,
+            via: uid,
+            daemon: None,
+            fingerprint: None,
+            user: None,
+            session: None,
+            from: None,
+        };
         caller.act_for(principal).expect("nobody before");
         caller
     }
@@ -228,7 +262,10 @@ mod tests {
                     scope: Some(Scope::Admin),
                     via: None,
                     daemon: None,
-                    fingerprint: None
+                    fingerprint: None,
+                    user: None,
+                    session: None,
+                    from: None
                 })
                 .is_err(),
             "nobody changes sides"

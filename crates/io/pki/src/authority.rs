@@ -3,9 +3,13 @@
 use std::{fmt, path::Path, time::Duration};
 
 use acp_base::Uid;
+use aws_lc_rs::{
+    hmac,
+    signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey},
+};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType, SerialNumber, date_time_ymd,
+    KeyUsagePurpose, SanType, SerialNumber, SigningKey as _, date_time_ymd,
 };
 use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject as _};
 
@@ -97,6 +101,24 @@ impl Authority {
     /// Returns the fingerprint of the certificate. Join tokens contain it, so that a new node can verify the cluster.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of(&self.der)
+    }
+
+    /// Signs a session token. Its text cannot be taken for a certificate, which is DER.
+    pub fn sign_token(&self, text: &str) -> Result<Vec<u8>, PkiError> {
+        self.issuer.key().sign(text.as_bytes()).map_err(PkiError::crypto)
+    }
+
+    /// Derives a secret for this purpose from the private key. So it is on every controller and in every backup.
+    pub fn derive_key(&self, purpose: &str) -> Vec<u8> {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, self.issuer.key().serialized_der());
+        hmac::sign(&key, purpose.as_bytes()).as_ref().to_vec()
+    }
+
+    /// Whether the authority with this certificate has signed the token.
+    pub fn has_signed(certificate: &[u8], text: &str, signature: &[u8]) -> bool {
+        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else { return false };
+        let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &parsed.public_key().subject_public_key.data);
+        key.verify(text.as_bytes(), signature).is_ok()
     }
 
     /// Creates a certificate for the node with the key in the request. Nothing else in the request is used.

@@ -38,7 +38,7 @@ interface! {
     /// Connects the caller to a service on this or another node. After the reply, the connection is the socket of that
     /// service. Without an API key, it has only the few permissions of this node.
     Upgrade Open(OpenRequest) -> OpenReply, Read, [], node;
-    /// Returns the owner of an API key. Fails if the key is not valid.
+    /// Returns the owner of an API key or a session token. Fails if it is not valid.
     Once Authenticate(AuthenticateRequest) -> AuthenticateReply, Internal, ["api"];
     /// Lists the members that this node knows, also without the control plane.
     Once ListMembers(Empty) -> ListMembersReply, Read, [], cluster;
@@ -223,7 +223,10 @@ pub struct OpenRequest {
     /// Whether any controller may answer if no node is given.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub controller: bool,
-    /// Secret of an API key. The connection gets its permissions.
+    /// Address of the caller for the audit log. Only `api` and `webapi` can set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// Secret of an API key, or the token of a session. The connection gets its permissions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// Whether much data will be transferred. The call then uses its own connection.

@@ -37,7 +37,7 @@ interface! {
     /// Cluster database: declared objects from the cluster log, and slots with the status that services report.
     "acp.cluster";
     /// Creates an object. The reply contains generated values such as MAC and IP addresses.
-    Once Create(CreateRequest) -> WriteReply, Write, ["backup", "monitor", "storage"], object name;
+    Once Create(CreateRequest) -> WriteReply, Write, ["auth", "backup", "monitor", "storage"], object name;
     /// Changes fields of an object's spec with a JSON merge patch.
     Once Update(UpdateRequest) -> WriteReply, Write, ["backup", "hypervisor", "monitor", "storage"], object uid;
     /// Replaces an object's spec. Omitted fields return to their defaults, except for those that the cluster has set.

@@ -168,7 +168,7 @@ pub const DAEMONS: &[Daemon] = &[
     },
     Daemon {
         noun: "webapi",
-        purpose: "HTTPS server of the web interface: sessions, WebSockets; forwards calls to `api`",
+        purpose: "HTTPS server for browsers, REST clients and remote `acpctl`: sessions, WebSockets; forwards calls",
         user: 11,
         requires: &[],
         after: &["api"],
@@ -178,6 +178,14 @@ pub const DAEMONS: &[Daemon] = &[
         noun: "monitor",
         purpose: "on controllers: health score, alarms, and measurements over time",
         user: 12,
+        placement: Placement::Single,
+        has_objects: true,
+        ..PLAIN
+    },
+    Daemon {
+        noun: "auth",
+        purpose: "on controllers: signs users in with passwords, second factors and identity providers",
+        user: 18,
         placement: Placement::Single,
         has_objects: true,
         ..PLAIN

@@ -1,6 +1,8 @@
 //! `acp.hub`: control plane: the cluster log, members and permissions.
 
+mod accounts;
 mod datagrams;
+mod keys;
 mod node_watch;
 mod nodes;
 mod quorum;
@@ -11,9 +13,14 @@ use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::{Empty, Scope};
+use crate::{Empty, principal::SessionClaims};
 
+pub use accounts::{
+    AccessList, ChangeAccountRequest, ListAccountsReply, ListAccountsRequest, Permission, SecretReply, UserAccess,
+    UserAccount, Users,
+};
 pub use datagrams::{SyncKey, SyncKeysReply, SyncKeysRequest};
+pub use keys::{CreateKeyReply, CreateKeyRequest, Key, KeyRequest, ListKeysReply};
 pub use node_watch::{NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodesReply};
 pub use nodes::{
     DEFAULT_DOMAIN, DomainRequest, JoinAnswer, JoinOutcome, ListRequestsReply, ListRolesReply, NodePlan, NodeRequest,
@@ -133,12 +140,24 @@ interface! {
     Once ListTokens(Empty) -> ListTokensReply, Admin, [], cluster => GET listTokens "/tokens" "node token list";
     /// Revokes a join token.
     Once RevokeToken(TokenRequest) -> Empty, Admin, [], token uid => DELETE revokeToken "/tokens/{uid}" "node token revoke";
-    /// Creates an API key. Only this reply contains its secret.
-    Once CreateKey(CreateKeyRequest) -> CreateKeyReply, Admin, [], key name => POST createKey "/keys" "key create";
-    /// Lists the API keys, without their secrets.
-    Once ListKeys(Empty) -> ListKeysReply, Admin, ["agent"], cluster => GET listKeys "/keys" "key list";
-    /// Revokes an API key. Each node rejects it as soon as it learns about this.
-    Once RevokeKey(KeyRequest) -> Empty, Admin, [], key name => DELETE revokeKey "/keys/{key}" "key revoke";
+    /// Creates an API key. Only this reply contains its secret. Needs the scope admin, or the session of a user who has
+    /// the scope of the key.
+    Once CreateKey(CreateKeyRequest) -> CreateKeyReply, Send, [], key name => POST createKey "/keys" "key create";
+    /// Lists the API keys, without their secrets. Admins see all keys, other users their own.
+    Once ListKeys(Empty) -> ListKeysReply, Send, [], cluster => GET listKeys "/keys" "key list";
+    /// Revokes an API key. Each node rejects it as soon as it learns about this. Admins can revoke all keys, other users
+    /// their own.
+    Once RevokeKey(KeyRequest) -> Empty, Send, [], key name => DELETE revokeKey "/keys/{key}" "key revoke";
+    /// Returns the API keys and the permissions of users, also on a node without a cluster.
+    Once GetAccessList(Empty) -> AccessList, Internal, ["agent", "auth"];
+    /// Lists users with their accounts, from this hub's copy of the log. Needs no quorum.
+    Once ListAccounts(ListAccountsRequest) -> ListAccountsReply, Internal, ["auth"];
+    /// Changes the account of a user.
+    Once ChangeAccount(ChangeAccountRequest) -> Empty, Internal, ["auth"];
+    /// Signs the token of a session with the authority's key. Needs no quorum.
+    Once SignSession(SessionClaims) -> SecretReply, Internal, ["auth"];
+    /// Returns the key that encrypts credentials. It is derived from the authority's key.
+    Once GetCredentialKey(Empty) -> SecretReply, Internal, ["auth"];
 }
 
 /// See [`GetStatus`].
@@ -196,6 +215,9 @@ pub struct Directory {
     /// The roles in the order of their names.
     #[serde(default)]
     pub roles: Vec<Role>,
+    /// Permissions of the users.
+    #[serde(default)]
+    pub users: Users,
 }
 
 /// A member.
@@ -226,25 +248,6 @@ pub struct Member {
     pub roles: Vec<Name>,
     /// When it joined, in milliseconds since the Unix epoch.
     pub joined_ms: u64,
-}
-
-/// An API key without its secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Key {
-    /// Its id.
-    pub uid: Uid,
-    /// Its unique name; `root@<node>` for the key of a node's root.
-    pub name: String,
-    /// The SHA-256 of its secret in hexadecimal digits.
-    pub hash: String,
-    /// Its scope. Each scope includes those before it (read, operate, write, admin).
-    pub scope: Scope,
-    /// When it was created, in milliseconds since the Unix epoch.
-    pub created_ms: u64,
-    /// When it expires, in milliseconds since the Unix epoch; absent: never.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expires_ms: Option<u64>,
 }
 
 /// See [`InitCluster`].
@@ -431,51 +434,4 @@ pub struct ListTokensReply {
 pub struct TokenRequest {
     /// The token's id.
     pub uid: Uid,
-}
-
-/// See [`CreateKey`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(deny_unknown_fields)]
-pub struct CreateKeyRequest {
-    /// Its name.
-    pub name: Name,
-    /// Its scope. Each scope includes those before it (read, operate, write, admin).
-    pub scope: Scope,
-    /// Lifetime in milliseconds; absent: until it is revoked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lifetime_ms: Option<u64>,
-}
-
-/// See [`CreateKey`].
-#[derive(Clone, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct CreateKeyReply {
-    /// The key without its secret.
-    pub key: Key,
-    /// The secret: `acpk.<hexadecimal digits>`.
-    pub secret: String,
-}
-
-impl std::fmt::Debug for CreateKeyReply {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CreateKeyReply").field("key", &self.key).finish_non_exhaustive()
-    }
-}
-
-/// See [`ListKeys`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct ListKeysReply {
-    /// The keys in the order of their names.
-    pub keys: Vec<Key>,
-}
-
-/// See [`RevokeKey`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(deny_unknown_fields)]
-pub struct KeyRequest {
-    /// The key's name.
-    pub name: String,
 }

@@ -1,5 +1,6 @@
 //! Interfaces and methods, and the macro that declares them.
 
+use acp_wire_model::user::UserScope;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use zlink::{idl, introspect::Type};
 
@@ -35,6 +36,23 @@ pub enum Scope {
     Admin,
     /// Only for callers that a method lists. No key has it.
     Internal,
+}
+
+impl From<UserScope> for Scope {
+    fn from(scope: UserScope) -> Self {
+        match scope {
+            UserScope::Read => Self::Read,
+            UserScope::Operate => Self::Operate,
+            UserScope::Write => Self::Write,
+            UserScope::Admin => Self::Admin,
+        }
+    }
+}
+
+impl std::fmt::Display for Scope {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
 }
 
 /// Callers of a method: everybody with the scope, and the listed ones.

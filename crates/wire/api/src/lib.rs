@@ -10,6 +10,7 @@ mod interface;
 mod layout;
 
 pub mod agent;
+pub mod auth;
 pub mod backup;
 pub mod cluster;
 pub mod daemon;
@@ -38,6 +39,7 @@ pub use interface::{Access, Empty, Flavor, Interface, Method, MethodDescription,
 pub fn all() -> Vec<Interface> {
     vec![
         agent::interface(),
+        auth::interface(),
         backup::interface(),
         backup::worker::interface(),
         cluster::interface(),
@@ -62,6 +64,7 @@ pub fn all() -> Vec<Interface> {
 #[cfg(feature = "openapi")]
 pub fn visit(visitor: &mut impl Visitor) {
     agent::visit(visitor);
+    auth::visit(visitor);
     backup::visit(visitor);
     backup::worker::visit(visitor);
     cluster::visit(visitor);

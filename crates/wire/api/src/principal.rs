@@ -1,6 +1,6 @@
 //! Caller of a method from another node, or through the API.
 
-use acp_base::Uid;
+use acp_base::{Uid, from_hex, to_hex};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -14,6 +14,8 @@ use crate::Scope;
 pub enum PrincipalKind {
     /// Owner of an API key that is in this node's directory.
     Key,
+    /// A user with the token of a session.
+    User,
     /// A member with its certificate.
     Node,
     /// A member that renews its certificate, which may have expired.
@@ -30,13 +32,13 @@ pub enum PrincipalKind {
 pub struct Principal {
     /// Its type.
     pub kind: PrincipalKind,
-    /// Id of the key or the node; absent for a node that joins.
+    /// Id of the key, the user or the node; absent for a node that joins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uid: Option<Uid>,
-    /// Name of the key or the node, for logs and the event log.
+    /// Name of the key, the user or the node, for logs and the event log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Scope of a key; absent for others, whose permissions depend on the listed callers of a method.
+    /// Scope of a key or a user; absent for others, whose permissions depend on the listed callers of a method.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Scope>,
     /// The node whose certificate was used for the connection; absent if the call came from this node's own API.
@@ -48,4 +50,66 @@ pub struct Principal {
     /// Fingerprint of the public key of a node that joins or renews its certificate, in hexadecimal digits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fingerprint: Option<String>,
+    /// The user, or the user who created the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Uid>,
+    /// The session of a user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<SessionClaims>,
+    /// Address of a caller outside the cluster, as the node that accepted the connection reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+}
+
+impl Principal {
+    /// Creates a principal of this type without further data.
+    pub const fn of_kind(kind: PrincipalKind) -> Self {
+        Self {
+            kind,
+            uid: None,
+            name: None,
+            scope: None,
+            via: None,
+            daemon: None,
+            fingerprint: None,
+            user: None,
+            session: None,
+            from: None,
+        }
+    }
+}
+
+/// Content of a session token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SessionClaims {
+    /// ID of the session.
+    pub id: Uid,
+    /// ID of the user.
+    pub user: Uid,
+    /// Generation of the user's account at the sign-in.
+    pub generation: u64,
+    /// Time of the sign-in in milliseconds since 1970.
+    pub started_ms: u64,
+    /// End in milliseconds since 1970.
+    pub ends_ms: u64,
+}
+
+/// Prefix of session tokens. A token is `acps.CLAIMS.SIGNATURE`, both in hexadecimal digits. The claims are JSON. The
+/// authority signs everything before the last dot.
+pub const TOKEN_PREFIX: &str = "acps.";
+
+impl SessionClaims {
+    /// Returns the part of the token that is signed.
+    pub fn message(&self) -> String {
+        format!("{TOKEN_PREFIX}{}", to_hex(&serde_json::to_vec(self).expect("IDs and numbers can be written")))
+    }
+
+    /// Splits a token into claims, signed part and signature. Does not verify the signature.
+    pub fn split(token: &str) -> Option<(Self, &str, Vec<u8>)> {
+        let (message, signature) = token.rsplit_once('.')?;
+        let claims = serde_json::from_slice(&from_hex(message.strip_prefix(TOKEN_PREFIX)?)?).ok()?;
+        Some((claims, message, from_hex(signature)?))
+    }
 }

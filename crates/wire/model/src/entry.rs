@@ -3,7 +3,7 @@
 use acp_base::{EpochId, Name, Uid, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::object::Kind;
+use crate::{account::AccountChange, object::Kind};
 
 /// An entry of the cluster log. Its hash is SHA-256 of the previous entry's hash and this entry's canonical bytes
 /// (MessagePack with field names, in this order).
@@ -143,6 +143,13 @@ pub enum Action {
         #[serde(default, skip_serializing_if = "is_zero")]
         unsaid: u32,
     },
+    /// Changes the account of a user.
+    Account {
+        /// The user.
+        user: Uid,
+        /// The change.
+        change: AccountChange,
+    },
     /// Records something that happened to an object, for people. Changes nothing.
     Note {
         /// The kind.
@@ -159,7 +166,11 @@ impl Action {
     /// level 0, and its second entry sets the level.
     pub const fn level(&self) -> u32 {
         match self {
-            Self::Verdict { .. } | Self::Note { .. } | Self::Move { .. } | Self::Arming { .. } => 1,
+            Self::Verdict { .. }
+            | Self::Note { .. }
+            | Self::Move { .. }
+            | Self::Arming { .. }
+            | Self::Account { .. } => 1,
             Self::Genesis { .. }
             | Self::Create { .. }
             | Self::Update { .. }

@@ -16,6 +16,9 @@ pub enum EventVerb {
         /// Maximum number of entries
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
         limit: u32,
+        /// Show only the entries of this user, key or service, among the last 100,000
+        #[arg(long, value_name = "NAME")]
+        by: Option<String>,
     },
     /// Print changes as they happen, until interrupted
     Follow {

@@ -20,10 +20,11 @@ const METHOD: &str = "called-method";
 const WHERE: &str = "conditions";
 
 /// Groups that only have declared commands, with their help texts.
-const GROUPS: [(&str, &str); 4] = [
+const GROUPS: [(&str, &str); 5] = [
     ("key", "Manage API keys, which are valid on every node"),
     ("lease", "Show which node may run each floating system"),
     ("role", "Manage roles: sets of services, and the nodes that run them"),
+    ("session", "List and end the sessions of users"),
     ("token", "Manage tokens for joining nodes"),
 ];
 
@@ -64,7 +65,7 @@ fn methods() -> impl Iterator<Item = (MethodDescription, Vec<&'static str>)> {
 
 /// Whether the objects of a method have IDs instead of names. The beginning or end of an ID is sufficient.
 pub(crate) fn has_ids(method: &MethodDescription) -> bool {
-    matches!(method.target, Target::Object { kind: "request" | "token", .. })
+    matches!(method.target, Target::Object { kind: "request" | "session" | "token", .. })
 }
 
 /// Adds the declared commands.

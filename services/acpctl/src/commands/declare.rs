@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use acp_base::{Failure, Name, Uid};
+use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{AppliedObject, JOB_LIMIT, in_words};
 use acp_wire_api::cluster::WriteReply;
-use acp_wire_model::{Kind, resource::KindInfo};
+use acp_wire_model::{Kind, provider::LOCAL, resource::KindInfo};
 use serde_json::{Value, json};
 
-use super::{in_turn, list, show, snapshot, system};
+use super::{in_turn, list, show, snapshot, system, user};
 use crate::{
     args::{KindCommand, Verb},
     session::Session,
@@ -23,6 +23,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub(super) async fn run(session: &mut Session, KindCommand { kind, verb }: KindCommand) -> Result<u8, Failure> {
     match verb {
         Verb::Create { .. } | Verb::Set { .. } if kind == Kind::System => system::object(session, verb).await,
+        Verb::Create { name, spec, is_waiting, .. } if kind == Kind::User => {
+            user::create(session, name, spec, is_waiting).await
+        }
         Verb::Create { name, spec, is_waiting, .. } => create(session, kind, name, spec, is_waiting).await,
         Verb::Set { names, patch, is_waiting } => {
             let set = async |session: &mut Session, name: &Name| {
@@ -89,7 +92,13 @@ pub(super) async fn change(
     is_waiting: bool,
 ) -> Result<(WriteReply, &'static str), Failure> {
     let patch = with_secrets(kind, patch.clone())?;
-    let object = session.get(kind, name.as_str()).await?;
+    let object = match session.get(kind, name.as_str()).await {
+        // This provider exists only as defaults until its first change.
+        Err(failure) if failure.code == Code::NotFound && (kind, name.as_str()) == (Kind::Provider, LOCAL) => {
+            return Ok((declare(session, kind, name, patch, is_waiting).await?, "is changed"));
+        }
+        found => found?,
+    };
     let written = session.acp().objects().change(kind, object.uid, patch, None).await?;
     // An unchanged spec creates no new version to wait for.
     let (version, done) = match written.spec == object.spec {
@@ -120,7 +129,8 @@ async fn delete(session: &mut Session, kind: Kind, names: Vec<Name>) -> Result<u
     let leaves = if leaves.is_empty() { String::new() } else { format!("; {leaves}") };
     let all = names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
     session.check_known(kind, &names).await?;
-    session.confirm(&format!("delete {kind} {all}{leaves}"))?;
+    let keys = if kind == Kind::User { user::lost_keys(session, &names).await? } else { String::new() };
+    session.confirm(&format!("delete {kind} {all}{leaves}{keys}"))?;
     let delete = async |session: &mut Session, name: &Name| {
         let uid = session.get(kind, name.as_str()).await?.uid;
         session.acp().objects().delete(kind, uid).await?;

@@ -22,24 +22,32 @@ const COLUMNS: &[Column] = &[
     Column("REFUSED", "/refused", Style::Plain),
 ];
 
+/// Number of entries that `--by` searches.
+const SEARCHED_MAX: usize = 100_000;
+
 /// Exit status if the verification of the log fails.
 const BROKEN: u8 = Code::DataLoss.exit_status();
 
 pub(super) async fn run(session: &mut Session, verb: EventVerb) -> Result<u8, Failure> {
     match verb {
-        EventVerb::List { from, limit } => list(session, from, limit).await,
+        EventVerb::List { from, limit, by } => list(session, from, limit, by).await,
         EventVerb::Follow { from } => follow(session, from).await,
         EventVerb::Undo { index } => undo(session, index).await,
         EventVerb::Verify => verify(session).await,
     }
 }
 
-async fn list(session: &mut Session, from: Option<StartArg>, limit: u32) -> Result<u8, Failure> {
+async fn list(session: &mut Session, from: Option<StartArg>, limit: u32, by: Option<String>) -> Result<u8, Failure> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let events = match from {
-        Some(StartArg(start)) => session.acp().events().list(start, limit).await?,
-        None => session.acp().events().newest(limit).await?,
+    let (searched, is_newest) = (if by.is_some() { SEARCHED_MAX } else { limit }, from.is_none());
+    let mut events = match from {
+        Some(StartArg(start)) => session.acp().events().list(start, searched).await?,
+        None => session.acp().events().newest(searched).await?,
     };
+    events
+        .retain(|event| by.as_ref().is_none_or(|by| event.entry.as_ref().is_some_and(|entry| is_by(&entry.actor, by))));
+    events.drain(..if is_newest { events.len().saturating_sub(limit) } else { 0 });
+    events.truncate(limit);
     let mut formatter = EventFormatter::new(session.acp());
     let mut rows = Vec::with_capacity(events.len());
     for event in &events {
@@ -50,6 +58,12 @@ async fn list(session: &mut Session, from: Option<StartArg>, limit: u32) -> Resu
         say_cursor(session, events.last().map(|event| event.cursor.as_str()));
     }
     Ok(crate::DONE)
+}
+
+/// Whether an actor such as `user tom from 10.0.0.7` or `monitor@n1` has this name.
+fn is_by(actor: &str, name: &str) -> bool {
+    let own = actor.split(' ').nth(1).unwrap_or(actor);
+    own == name || own.split_once('@').is_some_and(|(service, _node)| service == name)
 }
 
 /// Prints events until the program is stopped, and then the cursor from which to continue.

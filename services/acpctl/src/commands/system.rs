@@ -12,7 +12,7 @@ use acp_wire_model::{Kind, Object, system::SystemStatus};
 use anstream::adapter::StripStr;
 use serde_json::{Map, json};
 
-use super::{declare, import, in_turn, login, method, replica, service, snapshot, why};
+use super::{declare, guest_login, import, in_turn, method, replica, service, snapshot, why};
 use crate::{
     args::{MethodCalls, ServiceVerb, SystemVerb, UnitArg, Verb, Wait},
     console, error,
@@ -114,7 +114,7 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
 pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Failure> {
     match verb {
         Verb::Create { name, mut spec, is_waiting, is_started } => {
-            login::prepare(session, &name, &mut spec).await?;
+            guest_login::prepare(session, &name, &mut spec).await?;
             let is_placed = spec["node"].is_null();
             let written = declare::declare(session, Kind::System, &name, spec, is_waiting).await?;
             // Name the node if the cluster has chosen it.

@@ -230,16 +230,23 @@ impl Hub {
     pub(crate) fn key(&self, name: &str, scope: Scope, expires_ms: Option<u64>) -> String {
         let text = format!("acpk.{}", secret());
         let hash = Fingerprint::of(text.as_bytes()).to_string();
-        let key = Key { uid: new_uid(), name: name.to_owned(), hash, scope, created_ms: wall_now().0, expires_ms };
+        let key = Key {
+            uid: new_uid(),
+            name: name.to_owned(),
+            hash,
+            scope,
+            created_ms: wall_now().0,
+            expires_ms,
+            owner: None,
+        };
         self.change(|directory| directory.keys.push(key));
         text
     }
 
     /// Returns the API keys. Without a cluster, there are none.
-    fn keys(&self) -> api::ListKeysReply {
-        api::ListKeysReply {
-            keys: self.0.state.lock().directory.iter().flat_map(|directory| directory.keys.clone()).collect(),
-        }
+    fn keys(&self) -> api::AccessList {
+        let keys = self.0.state.lock().directory.iter().flat_map(|directory| directory.keys.clone()).collect();
+        api::AccessList { keys, users: api::Users::default(), authority: String::new() }
     }
 
     pub(crate) fn revoke_key(&self, name: &str) {
@@ -288,7 +295,7 @@ impl Hub {
         routes.once::<api::Join, _>(|hub, call| std::future::ready(hub.join(&call)));
         routes.once::<api::PlanJoin, _>(|hub, call| std::future::ready(hub.plan(&call.request)));
         routes.once::<api::RenewCertificate, _>(|hub, call| std::future::ready(hub.renew(&call)));
-        routes.once::<api::ListKeys, _>(|hub, _call| std::future::ready(Ok(hub.keys())));
+        routes.once::<api::GetAccessList, _>(|hub, _call| std::future::ready(Ok(hub.keys())));
         routes.once::<api::ListNodes, _>(|hub, _call| std::future::ready(Ok(hub.offline())));
         routes.once::<api::Leave, _>(|hub, call| std::future::ready(hub.leave(&call.caller)));
         routes.once::<api::Readdress, _>(|hub, call| std::future::ready(hub.readdress(&call)));
@@ -305,8 +312,9 @@ impl Hub {
         let cluster = Cluster { uid: new_uid(), name: request.cluster };
         let authority = hexadecimal(self.authority_of(cluster.uid).certificate());
         let (nodes, removed, keys) = (vec![], vec![], vec![]);
-        let (epoch, roles) = ("1-aaaa".to_owned(), vec![]);
-        state.directory = Some(Directory { cluster, revision: 0, authority, nodes, removed, keys, epoch, roles });
+        let (epoch, roles, users) = ("1-aaaa".to_owned(), vec![], api::Users::default());
+        let directory = Directory { cluster, revision: 0, authority, nodes, removed, keys, epoch, roles, users };
+        state.directory = Some(directory);
         drop(state);
         self.admit(&request.node, true)
     }
@@ -345,6 +353,7 @@ impl Hub {
         self.0.state.lock().brought.push(node.systems.clone());
         let name = format!("root@{}", node.name);
         let key = node.root_key_hash.clone().map(|hash| Key {
+            owner: None,
             uid: new_uid(),
             name: name.clone(),
             hash,

@@ -229,6 +229,7 @@ pub(crate) async fn delete(service: &ServiceClient, network: &str) -> Result<(),
 
 pub(crate) fn wanted(service: &str, node: Option<&Host>, key: Option<&str>) -> OpenRequest {
     OpenRequest {
+        from: None,
         controller: false,
         service: service.to_owned(),
         instance: (service == "vmm").then(|| "m1".to_owned()),

@@ -46,7 +46,18 @@ pub(crate) fn reader() -> String {
 
 fn principal(number: u128, name: &str, scope: Scope) -> Principal {
     let (uid, name) = (Some(Uid::from_u128(number)), Some(name.parse().expect("a name")));
-    Principal { kind: PrincipalKind::Key, uid, name, scope: Some(scope), via: None, daemon: None, fingerprint: None }
+    Principal {
+        kind: PrincipalKind::Key,
+        uid,
+        name,
+        scope: Some(scope),
+        via: None,
+        daemon: None,
+        fingerprint: None,
+        user: None,
+        session: None,
+        from: None,
+    }
 }
 
 impl World {

@@ -24,6 +24,9 @@ async fn acting(node: &Node, scope: Scope) -> Conversation {
         via: None,
         daemon: None,
         fingerprint: None,
+        user: None,
+        session: None,
+        from: None,
     };
     conversation.call::<ActFor>(&ActForRequest { principal }, CallContext::default()).await.expect("root may");
     conversation

@@ -128,12 +128,17 @@ impl App {
             let founded = founded.name.clone();
             return Err(Failure::precondition(format!("this node is in cluster {founded}, but is not a controller")));
         }
-        let directory = self.local_voter.directory();
-        let made = blocking(move || Authority::ensure(&directory, cluster, UnixTime::now())).await?;
-        let authority = Arc::new(made.map_err(|error| unusable(&error))?);
+        let authority = self.ensure_authority(cluster).await?;
         point("hub.init.authority-made")?;
         self.replica.set_authority(Some(Arc::clone(&authority)));
         Ok((cluster, authority))
+    }
+
+    /// Opens or creates the authority of a log without members. The caller holds the lock of the voter.
+    pub(super) async fn ensure_authority(&self, cluster: Uid) -> Result<Arc<Authority>, Failure> {
+        let directory = self.local_voter.directory();
+        let made = blocking(move || Authority::ensure(&directory, cluster, UnixTime::now())).await?;
+        made.map(Arc::new).map_err(|error| unusable(&error))
     }
 
     async fn try_join(

@@ -6,7 +6,7 @@ use acp_base::{Failure, to_hex};
 use acp_core_membership::{Command, Digest, NewKey, NewToken};
 use acp_io_daemon::{Call, new_uid, wall_now};
 use acp_io_pki::random;
-use acp_wire_api::{Empty, hub as api};
+use acp_wire_api::{Access, Empty, Method as _, hub as api};
 
 use super::App;
 use crate::{error::pki_failure, local_voter::no_log};
@@ -54,19 +54,32 @@ pub(super) async fn revoke_token(app: Arc<App>, call: Call<api::RevokeToken>) ->
 pub(super) async fn create_key(app: Arc<App>, call: Call<api::CreateKey>) -> Result<api::CreateKeyReply, Failure> {
     let secret = format!("acpk.{}", secret()?);
     let api::CreateKeyRequest { name, scope, lifetime_ms } = call.request;
-    let uid = new_uid();
-    let command = Command::CreateKey(NewKey { uid, name, digest: Digest::of(secret.as_bytes()), scope, lifetime_ms });
+    if call.caller.limited_to(api::CreateKey::NAME)?.is_some() {
+        call.caller.check("CreateKey for such a key", Access { scope, callers: &[] })?;
+    }
+    let (uid, owner) = (new_uid(), call.caller.principal().and_then(|principal| principal.user));
+    let digest = Digest::of(secret.as_bytes());
+    let command = Command::CreateKey(NewKey { uid, name, digest, scope, lifetime_ms, owner });
     let snapshot = app.command(command, &call.caller, &call.context).await?;
     let key = snapshot.state.keys().into_iter().find(|key| key.uid == uid);
     Ok(api::CreateKeyReply { key: key.ok_or_else(|| Failure::internal("the new key is missing"))?, secret })
 }
 
-pub(super) async fn list_keys(app: Arc<App>, _call: Call<api::ListKeys>) -> Result<api::ListKeysReply, Failure> {
+pub(super) async fn list_keys(app: Arc<App>, call: Call<api::ListKeys>) -> Result<api::ListKeysReply, Failure> {
+    let user = call.caller.limited_to(api::ListKeys::NAME)?;
     app.replica.position().borrow().cluster.ok_or_else(no_log)?;
-    Ok(api::ListKeysReply { keys: app.snapshot().state.keys() })
+    let mut keys = app.snapshot().state.keys();
+    keys.retain(|key| user.is_none() || key.owner == user);
+    Ok(api::ListKeysReply { keys })
 }
 
 pub(super) async fn revoke_key(app: Arc<App>, call: Call<api::RevokeKey>) -> Result<Empty, Failure> {
+    if let Some(user) = call.caller.limited_to(api::RevokeKey::NAME)? {
+        let (name, keys) = (&call.request.name, app.newest(&call.context).await?.state.keys());
+        if !keys.iter().any(|key| key.name == *name && key.owner == Some(user)) {
+            return Err(Failure::not_found(format!("you have no API key {name:?}")));
+        }
+    }
     app.command(Command::RevokeKey { name: call.request.name }, &call.caller, &call.context)
         .await
         .map(|_snapshot| Empty {})

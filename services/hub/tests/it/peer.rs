@@ -50,6 +50,9 @@ impl Peer {
             via: Some(self.uid),
             daemon: None,
             fingerprint: (kind == PrincipalKind::Renewal).then(|| self.key.fingerprint().to_string()),
+            user: None,
+            session: None,
+            from: None,
         }
     }
 }
@@ -67,12 +70,34 @@ pub(crate) fn certificate(hex: &str) -> Certificate {
 /// Returns the principal of a connection without a certificate.
 pub(crate) fn newcomer() -> Principal {
     let kind = PrincipalKind::Newcomer;
-    Principal { kind, uid: None, name: None, scope: None, via: None, daemon: None, fingerprint: None }
+    Principal {
+        kind,
+        uid: None,
+        name: None,
+        scope: None,
+        via: None,
+        daemon: None,
+        fingerprint: None,
+        user: None,
+        session: None,
+        from: None,
+    }
 }
 
 /// Returns the principal of an API key with this scope.
 pub(crate) fn key(name: &str, scope: Scope) -> Principal {
     let uid = Some(Uid::from_u128(0xffff));
     let kind = PrincipalKind::Key;
-    Principal { kind, uid, name: Some(name.to_owned()), scope: Some(scope), via: None, daemon: None, fingerprint: None }
+    Principal {
+        kind,
+        uid,
+        name: Some(name.to_owned()),
+        scope: Some(scope),
+        via: None,
+        daemon: None,
+        fingerprint: None,
+        user: None,
+        session: None,
+        from: None,
+    }
 }

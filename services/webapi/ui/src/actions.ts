@@ -29,7 +29,7 @@ export interface Consequence {
   about: string;
 }
 export type Scope = "read" | "operate" | "write" | "admin";
-const SCOPES: Scope[] = ["read", "operate", "write", "admin"];
+export const SCOPES: Scope[] = ["read", "operate", "write", "admin"];
 export const may = (scope: string | undefined, needed: Scope): boolean => SCOPES.indexOf(scope as Scope) >= SCOPES.indexOf(needed);
 
 const at = encodeURIComponent;
@@ -59,10 +59,10 @@ export const restart = (name: string): Action => interrupting(act("restartSystem
 /** Takes a system to another node; a running guest is migrated live. */
 export const moveTo = (name: string, to: string): Action => act("moveSystem", "Move", { name, to });
 
-type Declared = "system" | "network" | "pool" | "firewall" | "pipeline" | "zone" | "ingress" | "mute" | "rule" | "schedule" | "share" | "repository";
+type Declared = "system" | "network" | "pool" | "firewall" | "pipeline" | "zone" | "ingress" | "mute" | "rule" | "schedule" | "share" | "repository" | "user" | "grant" | "provider";
 const PLURALS: Partial<Record<Declared, string>> = { ingress: "ingresses", repository: "repositories" };
 const plural = (kind: Declared): string => PLURALS[kind] ?? `${kind}s`;
-const scopeOf = (kind: string) => (kind === "pipeline" || kind === "repository" ? "admin" : "write");
+const scopeOf = (kind: string) => (["pipeline", "repository", "user", "grant", "provider"].includes(kind) ? "admin" : "write");
 /** Declares an object. */
 export const create = (kind: Declared, name: string, spec: Json): Action => ({
   label: "Create", command: ["acpctl", kind, "create", word(name || "NAME"), ...flagsOf(spec)].join(" "), method: "POST", path: `/v1/${plural(kind)}`, body: { name, spec }, scope: scopeOf(kind),
@@ -182,6 +182,11 @@ export const reject = (uid: string): Action => act("rejectRequest", "Reject", { 
 export const revokeKey = (name: string): Action => ({
   ...act("revokeKey", "Revoke", { name }), ask: { title: `Revoke key ${name}?`, about: "Programs that use this key are refused at once. A revoked key cannot be restored." },
 });
+/** Returns the secret of a new setup link. `isSecondFactor`: only removes the second factor instead. */
+export const resetUser = (name: string, isSecondFactor = false): Action => ({
+  label: "Reset", command: `acpctl user reset ${word(name)}${isSecondFactor ? " --second-factor" : ""}`, method: "POST", path: `/v1/users/${at(name)}/reset`, body: isSecondFactor ? { second_factor: true } : {}, scope: "admin",
+});
+export const endSession = (uid: string): Action => ({ label: "End session", command: `acpctl session end ${uid}`, method: "DELETE", path: `/v1/sessions/${at(uid)}`, scope: "read" });
 export const revokeToken = (uid: string): Action => act("revokeToken", "Revoke", { uid });
 export const createKey = (name: string, scope: string, lifetimeDays?: number): Action =>
   act("createKey", "Create key", { name, scope, lifetime_ms: lifetimeDays ? lifetimeDays * 86_400_000 : undefined });

@@ -12,7 +12,6 @@ import "@mantine/core/styles/Modal.css";
 import "@mantine/core/styles/Popover.css";
 import "@mantine/core/styles/Menu.css";
 import "@mantine/core/styles/Input.css";
-import "@mantine/core/styles/PasswordInput.css";
 import "@mantine/core/styles/SegmentedControl.css";
 import "./css/tokens.css";
 import "./css/frame.css";
@@ -27,9 +26,9 @@ import { QueryClient, QueryClientProvider } from "@tanstack/react-query";
 import { RouterProvider } from "@tanstack/react-router";
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
-import { link } from "./api/link";
 import { follow } from "./api/live";
-import { inWords, statusOf } from "./api/problem";
+import { statusOf } from "./api/problem";
+import { enter } from "./api/session";
 import { Guard } from "./parts/guard";
 import { router } from "./router";
 import { theme, variables } from "./theme";
@@ -45,17 +44,6 @@ const client = new QueryClient({
     },
   },
 });
-
-/** A link that `acpctl web` printed has its token behind the `#`, which no server and no log sees. */
-async function enter(): Promise<void> {
-  const token = new URLSearchParams(location.hash.slice(1)).get("link");
-  if (!token) return link.connect();
-  history.replaceState(null, "", location.pathname + location.search);
-  await link.signIn({ link: token }).catch((error) => {
-    link.refused = inWords(error);
-    return link.connect();
-  });
-}
 
 void enter();
 follow();

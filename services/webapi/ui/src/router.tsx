@@ -94,6 +94,8 @@ function later(title: string, load: () => Promise<() => React.ReactNode>) {
   return () => <Content fallback={fallback} />;
 }
 const AccessPage = later("Access", () => import("./pages/access").then((pages) => pages.AccessPage));
+const AccountPage = later("Your account", () => import("./pages/account").then((pages) => pages.AccountPage));
+const DevicePage = later("Device sign-in", () => import("./pages/device").then((pages) => pages.DevicePage));
 const NetworkPage = later("Network", () => import("./pages/network").then((pages) => pages.NetworkPage));
 const StoragePage = later("Storage", () => import("./pages/storage").then((pages) => pages.StoragePage));
 const PipelinesPage = later("Pipelines", () => import("./pages/pipelines").then((pages) => pages.PipelinesPage));
@@ -124,6 +126,8 @@ const routes = root.addChildren([
   page("/changes", ChangesPage),
   page("/alarms", AlarmsPage),
   page("/access", AccessPage),
+  page("/account", AccountPage),
+  page("/device", DevicePage),
 ]);
 
 export const router = createRouter({

@@ -65,7 +65,7 @@ const subjectOf = (command: string, verb: string): string | undefined => new Reg
 
 /** What was created and deleted again is left out, and so is what only makes sense in this cluster. */
 export function withStep(before: Step[], step: Step): Step[] {
-  if (/ event undo | job cancel /.test(step.command)) return [...before, { ...step, omitted: "only for this cluster" }];
+  if (/ event undo | job cancel | session end /.test(step.command)) return [...before, { ...step, omitted: "only for this cluster" }];
   const deleted = subjectOf(step.command, "delete");
   const begin = deleted ? before.findLastIndex((one) => subjectOf(one.command, "create") === deleted) : -1;
   if (begin < 0) return [...before, step];

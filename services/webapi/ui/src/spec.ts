@@ -16,12 +16,13 @@ export function patchBack(was: Json, is: Json): Json {
 /** A word of a command line, in quotes where a shell needs them. */
 export const word = (text: string): string => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`);
 
-/** Without its unit, and a system's `node` is `on`. */
-const flagOf = (field: string): string => (field === "node" ? "on" : field.replace(/_(bytes|s)$/, "").replaceAll("_", "-"));
+/** Without its unit, a system's `node` is `on`, and an end time is `for`. */
+const flagOf = (field: string): string => (field === "node" ? "on" : field === "until_ms" ? "for" : field.replace(/_(bytes|s)$/, "").replaceAll("_", "-"));
 
 function written(field: string, value: Json): string {
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (Array.isArray(value)) return value.join(",");
+  if (field === "until_ms") return flagTime(Math.round((value - Date.now()) / 60_000) * 60);
   if (field.endsWith("_bytes")) return flagSize(value);
   return field.endsWith("_s") ? flagTime(value) : String(value);
 }

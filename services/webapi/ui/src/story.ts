@@ -31,6 +31,8 @@ export function differences(was: Json, is: Json): Change[] {
   return [...fields].sort().flatMap((field) => {
     const [before, after] = [was?.[field], is?.[field]];
     if (JSON.stringify(before) === JSON.stringify(after)) return [];
+    // Admins are sent secrets, but a list of events must not put them on the screen.
+    if (field === "client_secret") return [{ field: label(field), was: "none", is: after ? "changed" : "removed" }];
     if (field === "notes") return differences(before, after);
     if (field === "tags") return tagChanges(before ?? {}, after ?? {});
     if (field === "made") return [{ field: CREATED, was: volumeNames(before), is: volumeNames(after) }];
@@ -99,6 +101,11 @@ function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Json): strin
   return seen ? `alarm acknowledged: ${seen}` : told ? `alarm sent to ${told.join(", ")}` : "alarm changed";
 }
 
+const ACCOUNT_CHANGES: Record<string, string> = {
+  signed_in: "signed in", refused: "failed to sign in", session_ended: "session ended", confirmed: "confirmed by the provider", closed: "account closed at the provider",
+};
+const accountChange = ({ change, what, session }: Json): string => `${what ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
+
 type Names = (uid: string) => string | undefined;
 const id = (uid: string | undefined): string => (uid ? `…${uid.slice(-8)}` : "something");
 
@@ -151,6 +158,8 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
       return told("The cluster", `restored from a backup, epoch ${action.epoch}`);
     case "feature_level":
       return told("The cluster", `has feature level ${action.level}`, { internal: true });
+    case "account":
+      return told(called(action.user), accountChange(action.change ?? {}), { kind: "user", uid: action.user, internal: action.change?.change === "confirmed" });
     case "membership":
       return membership(action.command ?? {}, called, told);
     default:

@@ -9,8 +9,8 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
-    AGENT, API, BACKUP, BASE, CLUSTER, DNS, HUB, HYPERVISOR, INGRESS, MONITOR, NETWORK, NGINX, SHIM, STORAGE, SYSTEMS,
-    TELEMETRY, WEBAPI,
+    AGENT, API, AUTH, BACKUP, BASE, CLUSTER, DNS, HUB, HYPERVISOR, INGRESS, MONITOR, NETWORK, NGINX, SHIM, STORAGE,
+    SYSTEMS, TELEMETRY, WEBAPI,
 };
 use crate::world::World;
 
@@ -111,6 +111,8 @@ const RULES: &[Rule] = &[
     Rule("state/import", 'd', ROOT, ROOT, &[0o711]),
     Rule("state/import/*", 'd', System, System, &[0o700]),
     Rule("state/import/*/**", '*', System, System, &[]),
+    Rule("state/auth", 'd', Is(AUTH), Is(AUTH), &[0o700]),
+    Rule("state/auth/**", '*', Is(AUTH), Is(AUTH), &[]),
     Rule("state/monitor", 'd', Is(MONITOR), Is(MONITOR), &[0o700]),
     Rule("state/monitor/**", '*', Is(MONITOR), Is(MONITOR), &[]),
     Rule("state/root.key", 'f', ROOT, ROOT, &[0o600]),

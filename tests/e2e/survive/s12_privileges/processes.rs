@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use super::{
-    AGENT, API, BACKUP, BASE, CLUSTER, DNS, DNSMASQ, HUB, HYPERVISOR, INGRESS, MONITOR, NETWORK, SHIM, STORAGE,
+    AGENT, API, AUTH, BACKUP, BASE, CLUSTER, DNS, DNSMASQ, HUB, HYPERVISOR, INGRESS, MONITOR, NETWORK, SHIM, STORAGE,
     SYSTEMS, TELEMETRY, WEBAPI,
 };
 use crate::world::World;
@@ -63,7 +63,7 @@ const fn daemon(template: &'static str, user: u32) -> ExpectedPrivileges {
     }
 }
 
-const EXPECTED: [ExpectedPrivileges; 20] = [
+const EXPECTED: [ExpectedPrivileges; 21] = [
     daemon("cluster", CLUSTER),
     daemon("storage", STORAGE),
     daemon("storage-worker", STORAGE),
@@ -82,6 +82,7 @@ const EXPECTED: [ExpectedPrivileges; 20] = [
     daemon("backup", BACKUP),
     ExpectedPrivileges { who: UnitUser::System, ..daemon("pipeline", 0) },
     daemon("monitor", MONITOR),
+    daemon("auth", AUTH),
     daemon("dns", DNS),
     ExpectedPrivileges { in_group: false, capabilities: NET_BIND_SERVICE, ..daemon("resolver", DNSMASQ) },
     daemon("ingress", INGRESS),

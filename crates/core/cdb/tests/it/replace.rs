@@ -81,6 +81,13 @@ fn examples(kind: Kind) -> Vec<Value> {
             "records": {"www": {"to": "db"}, "six": {"to": "FD00:0::9"}}}]),
         Kind::Ingress => json!([{"host": "example.org", "systems": ["db"]},
             {"nodes": ["n1"], "host": "example.org", "path": "/shop", "systems": ["db"], "port": 81}]),
+        Kind::Provider => json!([{"issuer": "https://id.example.org", "client_id": "acp"},
+            {"issuer": "https://id.example.org/", "client_id": "acp", "client_secret": "secret", "groups_claim": "roles",
+             "scopes": ["email"], "recheck_s": 60, "grace_s": 600}]),
+        Kind::User => json!([{}, {"display": "Tom", "may": "read", "groups": ["b", "a"], "disabled": false}]),
+        Kind::Grant => {
+            json!([{"groups": ["a"], "may": "read"}, {"users": [], "groups": ["a"], "may": "admin", "until_ms": 5}])
+        }
         Kind::Primary => json!([{"node": "n1"}]),
         Kind::Mute => json!([{}, {"only": "severity=warning", "until_ms": 5, "note": "disks"}]),
         Kind::Rule => json!([{"of": "system", "when": "cpu>=90"},

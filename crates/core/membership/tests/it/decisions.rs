@@ -193,7 +193,7 @@ fn keys_have_names_of_their_own_and_end() {
     assert_eq!(refused(&mut state, key("other", "t")), Rejection::SecretTaken);
     let new = |scope, lifetime_ms| {
         let (name, digest) = (name("short"), digest("short"));
-        Command::CreateKey(NewKey { uid: uid(0x55), name, digest, scope, lifetime_ms })
+        Command::CreateKey(NewKey { uid: uid(0x55), name, digest, scope, lifetime_ms, owner: None })
     };
     assert_eq!(refused(&mut state, new(Scope::Internal, None)), Rejection::ScopeInternal);
     assert!(matches!(refused(&mut state, new(Scope::Read, Some(0))), Rejection::Range { what: "lifetime_ms", .. }));

@@ -34,3 +34,13 @@ pub(super) fn prepare() -> Result<PathBuf> {
     })?;
     Ok(python)
 }
+
+/// Installs npm's `oidc-provider`. Returns the directory of the modules.
+pub(super) fn identity_provider() -> Result<PathBuf> {
+    let directory = workspace().join("target/oidc");
+    out::step("oidc-provider", |_note| {
+        let mut npm = command("npm", &["install", "--no-audit", "--no-fund", "oidc-provider@9.16.1", "--prefix"]);
+        output(npm.arg(&directory)).context("cannot install it with npm")
+    })?;
+    Ok(directory.join("node_modules"))
+}

@@ -14,6 +14,11 @@ export interface Answer<T = unknown> {
   body: T;
 }
 export interface Identity {
+  /** `user` for the session of a user. */
+  kind?: string;
+  /** The uid of the user. */
+  user?: string;
+  session?: { id: string };
   name: string;
   scope: string;
   until_ms?: number;
@@ -72,7 +77,7 @@ export class Link {
   /** When the state became what it is. */
   since = Date.now();
   identity: Identity | undefined;
-  /** Why the sign-in link with which the page was opened was refused. */
+  /** Why the sign-in link or the provider with which the page was opened was refused. */
   refused = "";
   /** Why there is no connection, if that is known. */
   obstacle = "";
@@ -114,11 +119,15 @@ export class Link {
       const answer = await fetch("/session", { headers: { [PAGE]: pageSecret() }, signal: AbortSignal.timeout(10_000) });
       if (answer.status === 401) return this.#become("signed-out");
       if (!answer.ok) throw new Error(`session: ${answer.status}`);
-      this.identity = (await answer.json()) as Identity;
+      const identity = (await answer.json()) as Identity;
+      if (this.identity && this.identity.user !== identity.user) return startOver();
+      this.identity = identity;
       this.refused = "";
     } catch {
       return this.#retry();
     }
+    // Another attempt has connected in the meantime.
+    if (this.#socket) return;
     const socket = new WebSocket(`${location.protocol === "https:" ? "wss" : "ws"}://${location.host}${withPage("/ws")}`);
     socket.binaryType = "arraybuffer";
     this.#socket = socket;
@@ -177,24 +186,17 @@ export class Link {
     this.#terminals.clear();
   }
 
-  /** Signs in with a key, or with the token of a link that `acpctl web` printed. */
-  async signIn(credential: { key: string } | { link: string }): Promise<void> {
-    const answer = await fetch("/session", {
-      method: "POST",
-      headers: { "Content-Type": "application/json" },
-      body: JSON.stringify({ ...credential, page: pageSecret() }),
-    });
-    if (!answer.ok) throw new Refusal(await problemOf(answer));
+  /** Connects with the session of a new sign-in. */
+  async reconnect(): Promise<void> {
+    this.#close();
     this.#failures = 0;
     this.#become("connecting");
     await this.connect();
   }
 
-  /** Whoever signs in next sees nothing of what was shown before, like the secret of a new key. */
   async signOut(): Promise<void> {
     await fetch("/session", { method: "DELETE", headers: { [PAGE]: pageSecret() } });
-    forgetSteps();
-    location.reload();
+    startOver();
   }
 
   #send(message: object): void {
@@ -301,7 +303,7 @@ export class Link {
       if (message.media_type) message.body = new Blob(call.pieces, { type: message.media_type });
       else if (message.in_pieces) message.body = JSON.parse(joined(call.pieces));
       if (message.status < 400) return call.done({ status: message.status, headers: message.headers ?? {}, body: message.body });
-      if (message.status === 401) this.#expired();
+      if (message.status === 401) this.askToSignIn();
       return call.failed(new Refusal({ title: "The request was refused", ...(message.body ?? message.end), status: message.status ?? message.end?.status ?? 500 }));
     }
     const watch = this.#watches.get(id);
@@ -321,20 +323,27 @@ export class Link {
   }
 
   #ended(id: number, watch: Watch, problem: Problem | null): void {
-    if (problem?.status === 401) return this.#expired();
+    if (problem?.status === 401) return this.askToSignIn();
     if (problem) watch.take("problem", problem);
     setTimeout(() => {
       if (this.#watches.get(id) === watch && this.state === "open") this.#begin(id, watch);
     }, watch.course.ended(problem ?? undefined));
   }
 
-  /** The key or the session has ended: the page stays as it is, and the sign-in comes over it. */
-  #expired(): void {
+  /** Shows the sign-in over the page, which stays as it is: the key or the session has ended, or is too old for an action. */
+  askToSignIn(reason = ""): void {
+    this.refused = reason;
+    this.#close();
+    this.#become("signed-out");
+  }
+
+  #close(): void {
+    clearTimeout(this.#retryTimer);
+    this.#retryTimer = undefined;
     const socket = this.#socket;
     this.#socket = undefined;
     socket?.close();
     this.#interrupted();
-    this.#become("signed-out");
   }
 
   #binary(data: ArrayBuffer): void {
@@ -345,12 +354,18 @@ export class Link {
   }
 }
 
+/** The next user sees nothing of what was shown before, like the secret of a new key. */
+function startOver(): void {
+  forgetSteps();
+  location.reload();
+}
+
 function joined(pieces: Uint8Array<ArrayBuffer>[]): string {
   const decoder = new TextDecoder();
   return pieces.map((piece) => decoder.decode(piece, { stream: true })).join("") + decoder.decode();
 }
 
-async function problemOf(answer: Response): Promise<Problem> {
+export async function problemOf(answer: Response): Promise<Problem> {
   const body = await answer.json().catch(() => ({}));
   return { title: `The server answered ${answer.status}.`, ...body, status: answer.status };
 }

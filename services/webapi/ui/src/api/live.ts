@@ -8,7 +8,7 @@ import { heardVoters } from "../states";
 import { Replica } from "./course";
 import { link } from "./link";
 import { inWords, statusOf, type Problem } from "./problem";
-import { paths, toThing, type Cluster, type Entry, type Json, type Kind, type List, type Member, type Quorum, type Thing, type Volume } from "./shapes";
+import { paths, toThing, type Cluster, type Declared, type Entry, type Json, type Kind, type List, type Member, type Quorum, type Thing, type Volume } from "./shapes";
 
 /** Changes are drawn at most four times a second. */
 const DRAW_MS = 250;
@@ -211,6 +211,17 @@ export function useAsked<T>(path: string, every = 5_000, enabled = true) {
 export function useOthers(kind: Kind): Thing[] | undefined {
   const { data } = useAsked<List<Json>>(paths.all(kind), 5_000);
   return useMemo(() => data && sorted(data.items.map((raw) => toThing(raw))), [data]);
+}
+/** All users, grants or providers, by name. */
+export function useDeclared(plural: "users" | "grants" | "providers", every = 5_000, enabled = true) {
+  const { data, error, refetch } = useAsked<List<Declared>>(`/v1/${plural}?limit=1000`, every, enabled);
+  return { items: useMemo(() => data && sorted(data.items), [data]), error, retry: () => void refetch() };
+}
+/** Whether an admin has signed in with a key or a link, and there are no users yet. */
+export function useLacksAccount(): boolean {
+  const { identity } = useLink();
+  const mayLack = identity?.scope === "admin" && identity.kind !== "user";
+  return useDeclared("users", 30_000, mayLack).items?.length === 0 && mayLack;
 }
 /** The volumes of a node, which only that node knows. */
 export const useVolumes = (node: string): Volume[] => useAsked<List<Volume>>(`/v1/nodes/${encodeURIComponent(node)}/volumes?limit=1000`, 10_000).data?.items ?? [];

@@ -2,7 +2,7 @@
 
 /* eslint-disable @typescript-eslint/no-explicit-any */
 export type Json = any;
-export type Kind = "node" | "firewall" | "network" | "pool" | "image" | "system" | "volume" | "service" | "job" | "pipeline" | "source" | "device" | "zone" | "ingress" | "snapshot" | "alarm" | "mute" | "rule" | "schedule" | "share" | "repository" | "backup" | "replica";
+export type Kind = "node" | "firewall" | "network" | "pool" | "image" | "system" | "volume" | "service" | "job" | "pipeline" | "source" | "device" | "zone" | "ingress" | "snapshot" | "alarm" | "mute" | "rule" | "schedule" | "share" | "repository" | "backup" | "replica" | "user" | "grant" | "provider";
 
 /** An object on one of its nodes. */
 export interface Place {
@@ -75,6 +75,7 @@ export const paths = {
   watch: (stats: boolean) => `/v1/watch?kind=node,firewall,system,network,pool,image,job&here=false${stats ? "&stats=true" : ""}`,
   /** By the word of all nodes. */
   all: (kind: Kind) => `/v1/objects/${kind}?limit=1000&here=false`,
+  keys: "/v1/keys?limit=1000",
   past: (kind: Kind, index: number) => `/v1/objects/${kind}/at/${index}?limit=1000`,
 };
 
@@ -136,6 +137,24 @@ export interface Key {
   scope: string;
   created_ms: number;
   expires_ms?: number | null;
+  /** The uid of the user to whom it belongs. */
+  owner?: string | null;
+}
+/** A user, grant or provider, as the path of its kind returns it. */
+export interface Declared {
+  uid: string;
+  name: string;
+  version: number;
+  spec: Json;
+  status?: Json;
+}
+export interface Session {
+  uid: string;
+  user: string;
+  method: string;
+  from: string;
+  started_ms: number;
+  ends_ms: number;
 }
 export interface Asked {
   request: string;

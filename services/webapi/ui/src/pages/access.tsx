@@ -1,66 +1,59 @@
-//! Access: API keys, join requests, join tokens, browser sessions, and roles of nodes.
+//! Access: users, sessions, grants, sign-in methods, API keys, join requests, join tokens, and roles of nodes.
 
-import { Modal, NativeSelect, TextInput } from "@mantine/core";
-import { IconKey } from "@tabler/icons-react";
 import { useQueryClient } from "@tanstack/react-query";
+import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useState } from "react";
-import { createKey, createToken, may, revokeKey, revokeToken, setRole, setVoters } from "../actions";
+import { createToken, may, revokeKey, revokeToken, setRole, setVoters } from "../actions";
 import { useAsked, useLink, useMembers, useQuorum } from "../api/live";
-import type { Asked, Key, List, Role, Token } from "../api/shapes";
+import { paths, type Asked, type Key, type List, type Role, type Token } from "../api/shapes";
 import { ask, AskButton, listOf, type Field, type Question } from "../parts/ask";
-import { Failed, Head, Time, Waiting } from "../parts/bits";
-import { Cmd } from "../parts/cmd";
+import { Head, Time } from "../parts/bits";
 import { Command, Do } from "../parts/do";
+import { Grants, Providers } from "../parts/grants";
+import { Guard } from "../parts/guard";
 import { Joining } from "../parts/joining";
+import { Keys } from "../parts/keys";
 import { Page } from "../parts/page";
-import { useStory, type Line } from "../parts/story";
+import { Sessions, UserPanel, Users } from "../parts/users";
+import type { Search } from "../router";
 import { browserSince, some, span } from "../words";
 
 /** Browsers that are listed, the newest. */
 const BROWSERS_MAX = 6;
-const SCOPES = ["read", "operate", "write", "admin"];
 
 export function AccessPage() {
-  const keys = useAsked<List<Key>>("/v1/keys?limit=1000");
+  const keys = useAsked<List<Key>>(paths.keys);
   const { data: requests } = useAsked<List<Asked>>("/v1/requests");
   const { data: tokens } = useAsked<List<Token>>("/v1/tokens");
   const { data: roles } = useAsked<List<Role>>("/v1/roles");
   const { identity } = useLink();
   const client = useQueryClient();
   const again = () => void client.invalidateQueries();
-  const [isNew, setNew] = useState(false);
-  const [made, setMade] = useState<{ name: string; scope: string; secret: string }>();
+  const { show } = useSearch({ strict: false }) as Search;
+  const navigate = useNavigate();
   const [token, setToken] = useState("");
   const asked = requests?.items ?? [];
   const browsers = (keys.data?.items ?? []).filter((key) => browserSince(key.name));
-  const list = (keys.data?.items ?? []).filter((key) => !browserSince(key.name));
-  const ending = list.filter((key) => key.expires_ms && key.expires_ms < Date.now() + 7 * 86_400_000).length;
   const isAdmin = may(identity?.scope, "admin");
   return (
-    <Page title="Access" isNow>
+    <Page title="Access" isNow panel={show && <UserPanel name={show} close={() => void navigate({ to: "/access" })} />}>
       <div className="columns access">
         <div>
-          <div className="row">
-            <h1 className="say grow">{keys.data ? some(list.length, "API key") : "API keys"}</h1>
-            {isAdmin && (
-              <button type="button" className="btn" aria-haspopup="dialog" onClick={() => setNew(true)}>
-                Create key
-              </button>
-            )}
-          </div>
-          <p className="s2 small" style={{ marginBottom: 8 }}>
-            {ending > 0 && <span className="warn">{some(ending, "key expires", "keys expire")} within a week.</span>} Keys are valid on every node. Each scope includes those to its left.
-          </p>
-          {keys.error && !keys.data ? <Failed error={keys.error} retry={() => void keys.refetch()} /> : !keys.data ? <Waiting rows={6} /> : <Keys keys={list} made={made?.name} again={again} />}
+          <Guard part="The list of users">
+            <Users shown={show} again={again} />
+            <Sessions again={again} />
+            <Grants again={again} />
+            <Providers again={again} />
+          </Guard>
+          <Keys again={again} />
           <Roles roles={roles?.items ?? []} again={again} />
         </div>
         <div className="stack">
-          {made && <Secret {...made} close={() => setMade(undefined)} />}
           {asked.length > 0 && <Head title={some(asked.length, "pending join request")} />}
           {asked.map((one) => (
             <Joining key={one.request} asked={one} again={again} />
           ))}
-          <section className={made || asked.length ? "sec" : ""}>
+          <section className={asked.length ? "sec" : ""}>
             <Head title="Join tokens" beside="anyone with a token can join a node" />
             {token && <Command text={`acpctl node join ADDRESS --token ${token}`} />}
             <ul className="lines">
@@ -78,7 +71,7 @@ export function AccessPage() {
           </section>
           {browsers.length > 0 && (
             <section className="sec">
-              <Head title="Sessions" beside="browsers that signed in with a link" />
+              <Head title="Sign-in links" beside="browsers that signed in with one" />
               <ul className="lines">
                 {browsers.slice(-BROWSERS_MAX).reverse().map((key) => (
                   <li key={key.uid} className="row" style={{ minHeight: 36 }}>
@@ -93,64 +86,7 @@ export function AccessPage() {
           )}
         </div>
       </div>
-      {isNew && <NewKey close={() => setNew(false)} made={(key) => (setMade(key), setNew(false), again())} />}
     </Page>
-  );
-}
-
-function Did({ line, made }: { line: Line | undefined; made: number }) {
-  if (!line) return <span className="s3">no changes since <Time ms={made} /></span>;
-  return (
-    <>
-      <span className="s3">{line.entry.time_ms && <Time ms={line.entry.time_ms} />}</span> <b>{line.told.subject}</b> {line.told.what}
-    </>
-  );
-}
-
-function Keys({ keys, made, again }: { keys: Key[]; made: string | undefined; again: () => void }) {
-  const did = new Map<string, Line>();
-  for (const line of useStory()) {
-    const by = (line.entry.actor ?? "").replace(/^key /, "");
-    if (!did.has(by)) did.set(by, line);
-  }
-  return (
-    <div className="scroll" tabIndex={0}>
-      <table className="keys">
-        <thead>
-          <tr>
-            <th>Key</th>
-            {SCOPES.map((scope) => (
-              <th key={scope}>{scope}</th>
-            ))}
-            <th>Expires</th>
-            <th className="optional">Last change</th>
-            <td />
-          </tr>
-        </thead>
-        <tbody>
-          {keys.map((key) => {
-            const rank = SCOPES.indexOf(key.scope);
-            return (
-              <tr key={key.uid} data-shown={key.name === made || undefined}>
-                <td>
-                  <b>{key.name}</b>
-                </td>
-                {SCOPES.map((scope, at) => (
-                  <td key={scope} className="right">
-                    <i data-has={at <= rank || undefined} aria-label={at <= rank ? "yes" : "no"} role="img" />
-                  </td>
-                ))}
-                <td className={key.expires_ms ? "" : "s3"}>{key.expires_ms ? <Time ms={key.expires_ms} /> : "never"}</td>
-                <td className="optional ell did">
-                  <Did line={did.get(key.name)} made={key.created_ms} />
-                </td>
-                <td className="r">{!key.name.startsWith("root@") && <Do action={revokeKey(key.name)} look="s" done={again} />}</td>
-              </tr>
-            );
-          })}
-        </tbody>
-      </table>
-    </div>
   );
 }
 
@@ -213,48 +149,5 @@ function Roles({ roles, again }: { roles: Role[]; again: () => void }) {
         </table>
       </div>
     </section>
-  );
-}
-
-function Secret({ name, scope, secret, close }: { name: string; scope: string; secret: string; close: () => void }) {
-  const can = ["Read everything", "Start and stop systems, use consoles", "Create, change and delete objects", "Manage nodes and keys"];
-  const rank = SCOPES.indexOf(scope);
-  return (
-    <section className="card stack" role="status">
-      <div className="row">
-        <IconKey size={20} stroke={1.75} />
-        <h2 className="box-title">Key {name} created</h2>
-      </div>
-      <p className="s2">Copy the key now. It is shown only once.</p>
-      <Command text={secret} />
-      <ul>
-        {can.map((line, at) => (
-          <li key={line} className={at <= rank ? "" : "s3"}>
-            {at <= rank ? "✓" : "×"} {line}
-          </li>
-        ))}
-      </ul>
-      <button type="button" className="btn s" onClick={close}>
-        Done
-      </button>
-    </section>
-  );
-}
-
-function NewKey({ close, made }: { close: () => void; made: (key: { name: string; scope: string; secret: string }) => void }) {
-  const [name, setName] = useState("");
-  const [scope, setScope] = useState("read");
-  const [days, setDays] = useState("");
-  const action = createKey(name, scope, Number(days) || undefined);
-  return (
-    <Modal opened onClose={close} title={<b>Create key</b>} size={460}>
-      <div className="stack">
-        <TextInput data-autofocus label="Name" value={name} onChange={(event) => setName(event.target.value)} autoComplete="off" />
-        <NativeSelect label="Scope" value={scope} onChange={(event) => setScope(event.target.value)} data={SCOPES} />
-        <NativeSelect label="Expires" value={days} onChange={(event) => setDays(event.target.value)} data={[{ value: "", label: "never" }, { value: "1", label: "in a day" }, { value: "30", label: "in 30 days" }, { value: "365", label: "in a year" }]} />
-        <Cmd text={action.command} />
-        <Do action={action} look="pri" not={name ? undefined : "Enter a name."} done={({ body }) => made({ name, scope, secret: body.secret })} />
-      </div>
-    </Modal>
   );
 }

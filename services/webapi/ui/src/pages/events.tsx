@@ -26,7 +26,8 @@ const LATER = 3;
 const DECLARED: Kind[] = ["node", "firewall", "network", "pool", "image", "system"];
 
 function chosen({ of, by }: Search, { entry, told }: Line): boolean {
-  if (by && !who(entry).includes(by)) return false;
+  const isOwnAccount = entry.action?.type === "account" && told.subject === by;
+  if (by && !who(entry).includes(by) && !isOwnAccount) return false;
   if (!of) return true;
   const [kind, name] = of.includes("/") ? of.split("/") : [undefined, of];
   return told.subject === name && (!kind || told.kind === kind);

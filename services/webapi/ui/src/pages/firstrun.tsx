@@ -3,7 +3,7 @@
 import { Link } from "@tanstack/react-router";
 import { IconDatabase, IconDisc, IconServer2, IconWorld } from "@tabler/icons-react";
 import { createToken } from "../actions";
-import { useCluster, useMembers, useNow } from "../api/live";
+import { useCluster, useLacksAccount, useMembers, useNow } from "../api/live";
 import { statusOf } from "../api/shapes";
 import { Do } from "../parts/do";
 import { Ring } from "../parts/glyph";
@@ -16,6 +16,7 @@ export function FirstRun() {
   const members = useMembers();
   const cluster = useCluster();
   const [token, setToken] = useState("");
+  const lacksAccount = useLacksAccount();
   const me = members[0]!;
   const [node, pool, network, image] = [of.node?.[0], of.pool?.[0], of.network?.[0], of.image?.[0]];
   const host = node && statusOf(node);
@@ -77,6 +78,15 @@ export function FirstRun() {
             </>
           )}
         </div>
+        {lacksAccount && (
+          <div className="card stack">
+            <h2 className="box-title">Create your user account</h2>
+            <p className="s2">Then you sign in with a password, and need no link from root.</p>
+            <Link to="/access" className="btn">
+              Go to users
+            </Link>
+          </div>
+        )}
         <p className="s2 row">
           <kbd>Ctrl K</kbd> searches for objects and actions on every page
         </p>

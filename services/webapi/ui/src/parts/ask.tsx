@@ -24,6 +24,8 @@ export interface Field {
   many?: boolean;
   /** It may have several lines. */
   lines?: boolean;
+  /** Its text is hidden. */
+  isSecret?: boolean;
   /** Whether it is asked for at all, by what the others say. */
   only?: (values: Record<string, string>) => boolean;
 }
@@ -93,7 +95,7 @@ export function Form({ question, close, done, isInline }: Props) {
     </button>
   );
   const onKey = (event: React.KeyboardEvent<HTMLElement>) => {
-    if (event.key !== "Enter" || !(event.target instanceof HTMLInputElement) || event.target.type !== "text") return;
+    if (event.key !== "Enter" || !(event.target instanceof HTMLInputElement) || !["text", "password"].includes(event.target.type)) return;
     event.currentTarget.querySelector<HTMLElement>(".btn.pri")?.click();
   };
   return (
@@ -146,7 +148,7 @@ export function Lines({ label, hint, value, set }: { label: string; hint?: strin
   );
 }
 
-function Input({ field: { label, hint, choices, many, lines }, value, set, isFirst }: { field: Field; value: string; set: (value: string) => void; isFirst: boolean }) {
+function Input({ field: { label, hint, choices, many, lines, isSecret }, value, set, isFirst }: { field: Field; value: string; set: (value: string) => void; isFirst: boolean }) {
   if (choices === YES_NO)
     return (
       <label className="row">
@@ -170,7 +172,7 @@ function Input({ field: { label, hint, choices, many, lines }, value, set, isFir
   }
   if (lines) return <Lines label={label} hint={hint} value={value} set={set} />;
   if (choices) return <NativeSelect label={label} value={value} onChange={(event) => set(event.target.value)} data={[...choices]} />;
-  return <TextInput data-autofocus={isFirst || undefined} label={label} placeholder={hint} value={value} onChange={(event) => set(event.target.value)} autoComplete="off" spellCheck={false} />;
+  return <TextInput type={isSecret ? "password" : "text"} data-autofocus={isFirst || undefined} label={label} placeholder={hint} value={value} onChange={(event) => set(event.target.value)} autoComplete={isSecret ? "new-password" : "off"} spellCheck={false} />;
 }
 
 export function Ask({ question, close, done }: Props) {

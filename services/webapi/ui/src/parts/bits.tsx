@@ -104,7 +104,7 @@ export function Waiting({ rows = 4 }: { rows?: number }) {
 const FORBIDDEN = 403;
 
 export function Failed({ error, retry }: { error: unknown; retry?: () => void }) {
-  if (statusOf(error) === FORBIDDEN) return <p className="nothing">Your key is not allowed to see this.</p>;
+  if (statusOf(error) === FORBIDDEN) return <p className="nothing">You are not allowed to see this.</p>;
   return (
     <div className="nothing" role="alert">
       <p>Loading failed: {inWords(error)}</p>

@@ -137,7 +137,7 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
           </span>
         ) : (
           <>
-            {!allowed.length && <span>Your key can only read.</span>}
+            {!allowed.length && <span>You can only read.</span>}
             {allowed.map((task) => {
               const on = systems.filter(task.fits);
               const why = on[0] && obstacle(task.make(on[0], ""));

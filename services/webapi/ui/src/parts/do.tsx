@@ -139,7 +139,7 @@ export function useRun(done?: (answer: Answer<Json>) => void): Run {
   return { busy, step, refused, run };
 }
 
-export const lacking = (scope: Scope): string => `Your key lacks the scope ${scope}.`;
+export const lacking = (scope: Scope): string => `This needs the scope ${scope}.`;
 /** Why the user cannot run an action now: a missing permission, or a lost quorum. */
 export function useObstacle(): (action: Action) => string | undefined {
   const { identity } = useLink();

@@ -43,7 +43,7 @@ const ROWS_MAX = 12;
 const Script = onDemand(() => import("./script"));
 
 export function Frame() {
-  const { state, identity } = useLink();
+  const { identity } = useLink();
   const at = useAt();
   const { wall } = useSearch({ strict: false }) as Search;
   const [keys, setKeys] = useState(false);
@@ -94,7 +94,7 @@ export function Frame() {
           </Modal>
         </Guard>
       )}
-      {state === "signed-out" && <SignIn />}
+      <SignIn />
       <ScriptErrors />
     </>
   );

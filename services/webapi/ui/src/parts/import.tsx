@@ -63,7 +63,7 @@ export function Upload({ file, fault, send, done }: Uploaded) {
     setUpload(undefined);
     setStep("");
   };
-  const why = isAllowed ? fault : "Your key lacks the scope write.";
+  const why = isAllowed ? fault : "This needs the scope write.";
   return (
     <span>
       <button type="button" className="btn pri" disabled={!!step || !!why} title={why} onClick={() => void run()}>

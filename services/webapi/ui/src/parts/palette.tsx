@@ -43,6 +43,7 @@ const PAGES: [string, string, string][] = [
   ["Jobs", "/jobs", "g j"],
   ["Alarms", "/alarms", "g a"],
   ["Access", "/access", "g k"],
+  ["Your account", "/account", ""],
   ["New system", "/systems/new", "n"],
 ];
 const IMPORT: (typeof PAGES)[number] = ["Import a virtual machine", "/systems?import=yes", ""];

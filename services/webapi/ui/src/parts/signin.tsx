@@ -1,47 +1,114 @@
-//! The sign-in form. It lies over the page, which keeps everything that was typed.
+//! The sign-in form, and the form of a setup link. They lie over the page, which keeps everything that was typed.
 
-import { Modal, PasswordInput } from "@mantine/core";
+import { Modal, TextInput } from "@mantine/core";
+import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
 import { link } from "../api/link";
-import { inWords, statusOf } from "../api/problem";
+import { useLink } from "../api/live";
+import { statusOf } from "../api/problem";
+import { goToProvider, readProviders, setupLink, signIn } from "../api/session";
+import { Waiting } from "./bits";
 import { Ring } from "./glyph";
+import { PasswordForm, useAttempt } from "./password";
 
 const KEY = /^acpk\.[0-9a-f]{64}$/i;
+const PROVIDERS_AGAIN_MS = 10_000;
 
-/** Why signing in has failed, in the words of this form: the server speaks of headers. */
-function reason(error: unknown): string {
-  const status = statusOf(error);
-  return status === 401 || status === 403 ? "This API key is unknown, revoked or expired." : inWords(error);
-}
-
+/** Shows nothing while the user is signed in and has not opened a setup link. */
 export function SignIn() {
-  const [key, setKey] = useState("");
-  const [refused, setRefused] = useState(link.refused);
-  const [busy, setBusy] = useState(false);
-  const submit = async (event: React.FormEvent) => {
-    event.preventDefault();
-    // A key that was copied from a terminal may have a line break in it.
-    const secret = key.replace(/\s/g, "");
-    if (!KEY.test(secret)) return setRefused("This is not an API key: a key is acpk. and 64 digits or letters from a to f.");
-    setBusy(true);
-    setRefused("");
-    await link.signIn({ key: secret }).catch((error) => setRefused(reason(error)));
-    setBusy(false);
-  };
+  const { state } = useLink();
+  const [setup, setSetup] = useState(setupLink);
+  if (!setup && state !== "signed-out") return null;
+  const title = setup ? "Set your password" : "Sign in";
   return (
-    <Modal opened onClose={() => {}} withCloseButton={false} centered size={440} padding={28} attributes={{ content: { "aria-label": "Sign in" } }} overlayProps={{ backgroundOpacity: 0.9, color: "var(--ground)" }} transitionProps={{ duration: 0 }}>
-      <form onSubmit={submit} className="stack">
+    <Modal key={title} opened onClose={() => {}} withCloseButton={false} centered size={440} padding={28} zIndex={250} attributes={{ content: { "aria-label": title } }} overlayProps={{ backgroundOpacity: 0.9, color: "var(--ground)" }} transitionProps={{ duration: 0 }}>
+      <div className="stack form">
         <div className="row" style={{ gap: 12 }}>
           <Ring heard={[true, true, true, true, true]} grey size={36} />
-          <h1 className="say">Sign in</h1>
+          <div className="grow">
+            <h1 className="say">{title}</h1>
+            <p className="s2 small ell">on {location.hostname}</p>
+          </div>
         </div>
-        <PasswordInput data-autofocus label="API key" placeholder="acpk." value={key} onChange={(event) => setKey(event.target.value)} error={refused} autoComplete="current-password" />
-        <button type="submit" className="btn pri big" disabled={busy || !key.trim()} style={{ width: "100%" }}>
-          {busy ? "Signing in" : "Sign in"}
-        </button>
-        <p className="s2 small">No key? Run this as root on a node. It prints a link that signs you in once.</p>
-        <code className="cmd">acpctl web</code>
-      </form>
+        {setup ? <Setup secret={setup} close={() => (setSetup(undefined), void link.reconnect())} /> : <Methods />}
+      </div>
     </Modal>
+  );
+}
+
+function Setup({ secret, close }: { secret: string; close: () => void }) {
+  const [isSignedIn, setSignedIn] = useState(false);
+  return (
+    <>
+      <PasswordForm label="Set password" setup={secret} signedIn={() => setSignedIn(true)} done={close} />
+      {!isSignedIn && (
+        <button type="button" className="btn quiet" onClick={close}>
+          Cancel
+        </button>
+      )}
+    </>
+  );
+}
+
+function Methods() {
+  const { data, isFetched } = useQuery({ queryKey: ["providers"], queryFn: readProviders, retry: false, gcTime: 0, refetchInterval: ({ state }) => !state.data && PROVIDERS_AGAIN_MS });
+  const { alert, attempt } = useAttempt(link.refused);
+  const [wantsKey, setWantsKey] = useState<boolean>();
+  // The session exists, and the form still shows the recovery codes.
+  const [isSignedIn, setSignedIn] = useState(false);
+  const providers = data?.providers ?? [];
+  const isKey = wantsKey ?? (data?.has_users === false && !providers.length);
+  return (
+    <>
+      {!isSignedIn && alert}
+      {isKey ? (
+        <KeyForm />
+      ) : !isFetched && wantsKey === undefined ? (
+        <Waiting rows={4} />
+      ) : (
+        <PasswordForm label="Sign in" signedIn={() => setSignedIn(true)} done={() => void link.reconnect()}>
+          {providers.map((name) => (
+            <button key={name} type="button" className="btn big" onClick={attempt(() => goToProvider(name))}>
+              Continue with {name}
+            </button>
+          ))}
+          {providers.length > 0 && <p className="or s3 small">or with a password</p>}
+        </PasswordForm>
+      )}
+      {!isSignedIn && (
+        <>
+          <button type="button" className="btn quiet" onClick={() => setWantsKey(!isKey)}>
+            {isKey ? "Use a password" : "Use an API key"}
+          </button>
+          <p className="s2 small">
+            No access? Run <code className="mono">acpctl web</code> as root on a node. It prints a link that signs you in once.
+          </p>
+        </>
+      )}
+    </>
+  );
+}
+
+function KeyForm() {
+  const [typed, setTyped] = useState("");
+  const { busy, alert, attempt } = useAttempt();
+  const submit = attempt(async () => {
+    // A key that was copied from a terminal may have a line break in it.
+    const key = typed.replace(/\s/g, "");
+    if (!KEY.test(key)) throw new Error("This is not an API key: a key is acpk. and 64 digits or letters from a to f.");
+    await signIn({ key }).catch((error) => {
+      // The server's message speaks of headers.
+      throw [401, 403].includes(statusOf(error)) ? new Error("This API key is unknown, revoked or expired.") : error;
+    });
+    await link.reconnect();
+  });
+  return (
+    <form onSubmit={submit} className="stack form">
+      <TextInput type="password" autoFocus data-autofocus label="API key" placeholder="acpk." value={typed} onChange={(event) => setTyped(event.target.value)} autoComplete="current-password" />
+      {alert}
+      <button type="submit" className="btn pri big" disabled={busy || !typed.trim()}>
+        {busy ? "Signing in" : "Sign in"}
+      </button>
+    </form>
   );
 }

@@ -4,7 +4,7 @@ import { Link } from "@tanstack/react-router";
 import { useMemo } from "react";
 import { undo } from "../actions";
 import { useAt } from "../at";
-import { nameOf, useLog, useMembers } from "../api/live";
+import { nameOf, useDeclared, useLog, useMembers } from "../api/live";
 import type { Entry } from "../api/shapes";
 import { CREATED, isGrowth, specChanges, tell, type Change, type Told } from "../story";
 import { browserSince, upper } from "../words";
@@ -15,12 +15,13 @@ import { Do } from "./do";
 export function useNames(): (uid: string) => string | undefined {
   const members = useMembers();
   const { entries } = useLog();
+  const users = useDeclared("users", 60_000, entries.some(({ action }) => action?.type === "account" || action?.kind === "user")).items;
   return useMemo(() => {
     const names = new Map<string, string>();
     for (const { action } of entries) if (action?.type === "create") names.set(action.uid, action.name);
-    for (const member of members) names.set(member.uid, member.name);
+    for (const { uid, name } of [...members, ...(users ?? [])]) names.set(uid, name);
     return (uid) => nameOf(uid) ?? names.get(uid);
-  }, [members, entries]);
+  }, [members, users, entries]);
 }
 
 export interface Line {
@@ -51,7 +52,7 @@ export function Undo({ line: { entry, changes } }: { line: Line }) {
 
 export function who({ actor }: Entry): string {
   if (!actor) return "the cluster";
-  return browserSince(actor.replace(/^key /, "")) ? "a browser (sign-in link)" : actor;
+  return browserSince(actor.replace(/^key (\S+).*/, "$1")) ? "a browser (sign-in link)" : actor;
 }
 
 /** `plain`: all lines are about one object, whose name is said elsewhere. */

@@ -1,12 +1,20 @@
-//! The user menu: theme and sign-out.
+//! The user menu: account, theme and sign-out.
 
 import { Menu, useMantineColorScheme } from "@mantine/core";
 import { IconUserShield } from "@tabler/icons-react";
 import { useNavigate } from "@tanstack/react-router";
 import { may } from "../actions";
 import { link } from "../api/link";
-import { useLink } from "../api/live";
+import { useLacksAccount, useLink } from "../api/live";
 import { browserSince } from "../words";
+
+function AccountItem() {
+  const navigate = useNavigate();
+  const isUser = useLink().identity?.kind === "user";
+  const lacksAccount = useLacksAccount();
+  if (!isUser && !lacksAccount) return null;
+  return <Menu.Item onClick={() => void navigate({ to: isUser ? "/account" : "/access" })}>{isUser ? "Your account" : "Create your user account"}</Menu.Item>;
+}
 
 /** `short`: without words, for the top of a phone. */
 export function Who({ short }: { short?: boolean }) {
@@ -15,7 +23,7 @@ export function Who({ short }: { short?: boolean }) {
   const { colorScheme, setColorScheme } = useMantineColorScheme();
   const name = browserSince(identity?.name ?? "") ? "sign-in link" : identity?.name;
   return (
-    <Menu position={short ? "bottom-end" : "top-start"} shadow="md" width={184}>
+    <Menu position={short ? "bottom-end" : "top-start"} shadow="md" width={204}>
       <Menu.Target>
         {short ? (
           <button type="button" className="btn quiet phone" aria-label="User menu">
@@ -31,6 +39,7 @@ export function Who({ short }: { short?: boolean }) {
       </Menu.Target>
       <Menu.Dropdown>
         {short && <Menu.Label>{name}, {identity?.scope}</Menu.Label>}
+        <AccountItem />
         <Menu.Label>Theme</Menu.Label>
         {(["auto", "dark", "light"] as const).map((scheme) => (
           <Menu.Item key={scheme} onClick={() => setColorScheme(scheme)} rightSection={scheme === colorScheme ? "✓" : ""}>

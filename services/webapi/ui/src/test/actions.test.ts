@@ -7,3 +7,7 @@ test("declared verbs have their request and their command", () => {
   expect(actions.deleteSnapshot("web", "a")).toMatchObject({ command: "acpctl --yes snapshot delete web/a", method: "DELETE", path: "/v1/systems/web/snapshots/a", body: undefined });
   expect(actions.setRole("edge", ["api", "dns"], ["n1"])).toMatchObject({ command: "acpctl role set edge --units api,dns --nodes n1", body: { units: ["api", "dns"], nodes: ["n1"] } });
 });
+
+test("an end time is a duration in a command", () => {
+  expect(actions.create("grant", "devs", { until_ms: Date.now() + 86_400_000 }).command).toBe("acpctl grant create devs --for 24h");
+});

@@ -45,6 +45,20 @@ afterEach(() => {
   vi.unstubAllGlobals();
 });
 
+test("a new sign-in keeps the page, unless it is that of another user", async () => {
+  const reload = vi.fn();
+  vi.stubGlobal("location", { protocol: "https:", host: "n1", reload });
+  const link = new Link();
+  const signIn = (user: string) => (vi.stubGlobal("fetch", async () => Response.json({ user })), link.reconnect());
+  await signIn("tom");
+  await signIn("tom");
+  expect(Socket.all.map((socket) => socket.readyState)).toEqual([3, 0]);
+  expect(reload).not.toHaveBeenCalled();
+  await signIn("anna");
+  expect(reload).toHaveBeenCalledOnce();
+  expect(Socket.all).toHaveLength(2);
+});
+
 test("a server that has gone without a word is given up, and looked for again", async () => {
   const link = new Link();
   await link.connect();

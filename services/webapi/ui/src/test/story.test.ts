@@ -93,3 +93,7 @@ test("an alarm whose problem is resolved does not count, although it ends minute
   expect(found(score())).toEqual([]);
   expect(found(score(line(30, "n7")))).toEqual(["n1", "n2"]);
 });
+
+test("the secret of a provider is not shown", () => {
+  expect(differences({ client_secret: "old" }, { client_secret: "new" })).toEqual([{ field: "client secret", was: "none", is: "changed" }]);
+});

@@ -1,0 +1,90 @@
+//! Validation of users, grants and providers.
+
+use acp_base::Name;
+use acp_wire_model::{
+    provider::{LOCAL, ProviderSpec, is_secure_url},
+    user::{GrantSpec, UserSpec},
+};
+
+use super::{Subject, text};
+use crate::{
+    limits::{GRANTEES_MAX, USERS_MAX},
+    refusal::Refusal,
+    spec::Spec,
+    state::State,
+};
+
+/// Validates a spec of one of the three kinds. Accepts all others.
+pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &Spec) -> Result<(), Refusal> {
+    match spec {
+        Spec::User(spec) => user(spec)?,
+        Spec::Grant(spec) => grant(spec)?,
+        Spec::Provider(spec) => provider(subject.name, spec)?,
+        _ => return Ok(()),
+    }
+    let kind = spec.kind();
+    if subject.old.is_none() && state.count(kind) >= USERS_MAX {
+        return Err(Refusal::exhausted(format!("there are already {USERS_MAX} {kind}s, the maximum")));
+    }
+    Ok(())
+}
+
+fn user(spec: &UserSpec) -> Result<(), Refusal> {
+    text("display", spec.display.as_deref().unwrap_or_default())?;
+    text("login", spec.login.as_deref().unwrap_or_default())?;
+    if spec.provider.as_ref().is_some_and(|provider| provider.as_str() == LOCAL) {
+        return Err(Refusal::invalid("provider: leave it out for a user with a password"));
+    }
+    if spec.login.is_some() && spec.provider.is_none() {
+        return Err(Refusal::invalid("login: it identifies the user at a provider; give the provider too"));
+    }
+    few("groups", spec.groups.len())
+}
+
+fn grant(spec: &GrantSpec) -> Result<(), Refusal> {
+    if spec.users.is_empty() && spec.groups.is_empty() {
+        return Err(Refusal::invalid("a grant needs users or groups"));
+    }
+    for group in &spec.groups {
+        text("groups", group)?;
+        let (name, rest) = group.split_once(':').unwrap_or((group, group));
+        if name.parse::<Name>().is_err() || rest.is_empty() {
+            let text = format!("groups: {group:?} is neither the name of a local group nor PROVIDER:GROUP");
+            return Err(Refusal::invalid(text));
+        }
+    }
+    few("users and groups", spec.users.len() + spec.groups.len())
+}
+
+fn provider(name: &Name, spec: &ProviderSpec) -> Result<(), Refusal> {
+    let local = ProviderSpec {
+        second_factor: spec.second_factor,
+        offline_grace_s: spec.offline_grace_s,
+        ..ProviderSpec::default()
+    };
+    if name.as_str() == LOCAL {
+        let text = "the provider local has only the settings second_factor and offline_grace_s";
+        return if *spec == local { Ok(()) } else { Err(Refusal::invalid(text)) };
+    }
+    if local != ProviderSpec::default() {
+        return Err(Refusal::invalid("second_factor and offline_grace_s are settings of the provider local"));
+    }
+    let (Some(issuer), Some(client_id)) = (&spec.issuer, &spec.client_id) else {
+        return Err(Refusal::invalid("a provider needs an issuer and a client_id"));
+    };
+    if !is_secure_url(issuer) || issuer.contains("/.well-known/") {
+        let text = "issuer: give a URL that begins with https://, without /.well-known/openid-configuration";
+        return Err(Refusal::invalid(text));
+    }
+    text("issuer", issuer)?;
+    text("client_id", client_id)?;
+    text("groups_claim", spec.groups_claim.as_deref().unwrap_or_default())?;
+    text("scopes", &spec.scopes.join(" "))
+}
+
+fn few(field: &str, count: usize) -> Result<(), Refusal> {
+    match count > GRANTEES_MAX {
+        true => Err(Refusal::invalid(format!("{field}: there are {count}; the maximum is {GRANTEES_MAX}"))),
+        false => Ok(()),
+    }
+}

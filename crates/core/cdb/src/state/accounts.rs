@@ -1,0 +1,198 @@
+//! Accounts of users, and the permissions that follow from users, grants and providers.
+//!
+//! **Invariant**: the revision of the directory increases whenever these permissions change.
+
+use std::sync::Arc;
+
+use acp_base::{Code, Uid};
+use acp_wire_api::hub::{UserAccess, UserAccount, Users};
+use acp_wire_model::{
+    Kind,
+    account::{Account, AccountChange, EndedSession, ProviderIdentity, Session},
+    entry::Action,
+    provider::{LOCAL, ProviderSpec},
+    user::UserSpec,
+};
+
+use super::{Effect, EntryEffects, Record, State};
+use crate::{admit, limits::SESSIONS_MAX, refusal::Refusal, spec::Spec};
+
+/// Whether an action can change the permissions of users.
+pub(super) const fn concerns_users(action: &Action) -> bool {
+    match action {
+        Action::Create { kind, .. }
+        | Action::Update { kind, .. }
+        | Action::Rename { kind, .. }
+        | Action::Delete { kind, .. } => matches!(kind, Kind::Provider | Kind::User | Kind::Grant),
+        Action::Account { change, .. } => !matches!(change, AccountChange::Refused),
+        _ => false,
+    }
+}
+
+impl State {
+    /// Returns the permissions of all users.
+    pub fn users(&self) -> Users {
+        let all = self.objects(Kind::User).filter_map(|user| self.account_of(user)).map(|user| user.access).collect();
+        Users { all, offline_grace_ms: self.provider(LOCAL).offline_grace_ms() }
+    }
+
+    /// Returns a user with account and permissions; `None` for other objects.
+    pub fn account_of(&self, record: &Record) -> Option<UserAccount> {
+        let Spec::User(spec) = &record.spec else { return None };
+        let account = self.standing.accounts.get(&record.uid).cloned().unwrap_or_default();
+        let grants = self.objects(Kind::Grant).filter_map(|grant| match &grant.spec {
+            Spec::Grant(spec) => Some((&grant.name, spec)),
+            _ => None,
+        });
+        let permissions = acp_core_access::permissions(&record.name, spec, &account, grants);
+        let confirmed_until_ms = spec.provider.as_ref().map(|provider| {
+            account.confirmed_ms.map_or(0, |at_ms| at_ms.saturating_add(self.provider(provider.as_str()).grace_ms()))
+        });
+        let access = UserAccess {
+            uid: record.uid,
+            name: record.name.clone(),
+            generation: account.generation,
+            ended: account.ended.iter().map(|ended| ended.uid).collect(),
+            is_disabled: spec.disabled,
+            confirmed_until_ms,
+            permissions: permissions.into_iter().map(|(permission, _source)| permission).collect(),
+        };
+        Some(UserAccount { version: record.version, spec: spec.clone(), account, access })
+    }
+
+    /// Returns the spec of a provider, or the defaults if it does not exist.
+    fn provider(&self, name: &str) -> ProviderSpec {
+        match self.find(Kind::Provider, name).map(|record| &record.spec) {
+            Some(Spec::Provider(spec)) => spec.clone(),
+            _ => ProviderSpec::default(),
+        }
+    }
+
+    /// Applies an action that [`concerns_users`], with its effects on accounts, keys and the directory.
+    pub(super) fn with_accounts(
+        &mut self,
+        apply: impl FnOnce(&mut Self) -> Result<EntryEffects, Refusal>,
+    ) -> Result<EntryEffects, Refusal> {
+        let (before, records): (_, Vec<Arc<Record>>) = (self.users(), self.objects(Kind::User).cloned().collect());
+        let effects = apply(self)?;
+        // Other users in the list have only changed because their provider was renamed.
+        if let Some((effect, user)) = effects.changes.first()
+            && let Some(old) = records.iter().find(|old| old.uid == user.uid)
+            && let (Spec::User(old), Spec::User(new)) = (&old.spec, &user.spec)
+        {
+            self.follow_user(user.uid, old, Some(new).filter(|_new| *effect != Effect::Delete));
+        }
+        if self.users() != before {
+            self.standing.members.users_changed();
+        }
+        Ok(effects)
+    }
+
+    fn follow_user(&mut self, user: Uid, old: &UserSpec, new: Option<&UserSpec>) {
+        let Some(new) = new else {
+            self.standing.accounts.remove(&user);
+            return self.standing.members.revoke_keys_of(user);
+        };
+        let account = self.standing.accounts.entry(user).or_default();
+        if old.provider != new.provider {
+            *account = Account { generation: account.generation, ..Account::default() };
+        }
+        // The sessions must not return when the user is enabled again.
+        if old.provider != new.provider || (new.disabled && !old.disabled) {
+            sign_out(account, self.standing.time.0);
+        }
+    }
+
+    /// Applies a change of an account.
+    pub(super) fn change_account(&mut self, user: Uid, change: AccountChange) -> Result<EntryEffects, Refusal> {
+        self.living(Kind::User, user)?;
+        let now_ms = self.standing.time.0;
+        let mut account = self.standing.accounts.get(&user).cloned().unwrap_or_default();
+        account.sessions.retain(|session| session.ends_ms > now_ms);
+        account.ended.retain(|session| session.ends_ms > now_ms);
+        let is_newest = |sign_in| account.identity.as_ref().is_some_and(|identity| identity.sign_in == sign_in);
+        let outdated = |what: &str| Err(Refusal::new(Code::Conflict, format!("{what} in the meantime: try again")));
+        match change {
+            AccountChange::Refused => return Ok(EntryEffects::none()),
+            AccountChange::SignedIn { session, code_step } => {
+                admit::text("method", &session.method)?;
+                admit::text("from", &session.from)?;
+                account.code_step = account.code_step.max(code_step);
+                add_session(&mut account, session, now_ms);
+            }
+            AccountChange::SessionEnded(ended) => end_session(&mut account, ended, now_ms),
+            AccountChange::Credentials { credentials, signs_out, what } => {
+                admit::text("what", &what)?;
+                if credentials.version != account.credentials.version + 1 {
+                    return outdated("the credentials have changed");
+                }
+                account.credentials = credentials;
+                if signs_out {
+                    sign_out(&mut account, now_ms);
+                }
+            }
+            AccountChange::Confirmed { identity, is_sign_in } if is_sign_in || is_newest(identity.sign_in) => {
+                self.may_bind(user, &account, &identity)?;
+                (account.identity, account.confirmed_ms) = (Some(identity), Some(now_ms));
+            }
+            AccountChange::Closed { sign_in } if is_newest(sign_in) => {
+                account.confirmed_ms = None;
+                sign_out(&mut account, now_ms);
+            }
+            AccountChange::Confirmed { .. } | AccountChange::Closed { .. } => {
+                return outdated("the user has signed in");
+            }
+        }
+        self.standing.accounts.insert(user, account);
+        Ok(EntryEffects::none())
+    }
+
+    /// Checks that a user and a subject of a provider belong only to each other.
+    fn may_bind(&self, user: Uid, account: &Account, identity: &ProviderIdentity) -> Result<(), Refusal> {
+        let provider = |uid| match &self.get(uid)?.spec {
+            Spec::User(spec) => spec.provider.as_ref(),
+            _ => None,
+        };
+        let is_same = |other: &ProviderIdentity| other.subject == identity.subject;
+        let is_taken = self.standing.accounts.iter().any(|(uid, other)| {
+            *uid != user && other.identity.as_ref().is_some_and(is_same) && provider(*uid) == provider(user)
+        });
+        if is_taken || provider(user).is_none() || !account.identity.as_ref().is_none_or(is_same) {
+            let text = format!("{} does not belong to this account of the provider", self.describe(user));
+            return Err(Refusal::new(Code::Conflict, text));
+        }
+        Ok(())
+    }
+}
+
+/// Ends all sessions. The generation follows the clock, so it also exceeds those that a restored backup does not know.
+fn sign_out(account: &mut Account, now_ms: u64) {
+    account.generation = now_ms.max(account.generation + 1);
+    account.sessions.clear();
+    account.ended.clear();
+}
+
+/// Records a session unless it has ended already. If there are too many, the oldest one ends.
+fn add_session(account: &mut Account, session: Session, now_ms: u64) {
+    account.signed_in_ms = account.signed_in_ms.max(Some(session.started_ms));
+    let known = account.sessions.iter().map(|known| known.uid).chain(account.ended.iter().map(|ended| ended.uid));
+    if session.generation < account.generation || { known }.any(|uid| uid == session.uid) {
+        return;
+    }
+    account.sessions.push(session);
+    if account.sessions.len() > SESSIONS_MAX {
+        let oldest = EndedSession { uid: account.sessions[0].uid, ends_ms: account.sessions[0].ends_ms };
+        end_session(account, oldest, now_ms);
+    }
+}
+
+/// Ends a session. If too many have ended early, all sessions end, which empties the list.
+fn end_session(account: &mut Account, ended: EndedSession, now_ms: u64) {
+    account.sessions.retain(|session| session.uid != ended.uid);
+    if !account.ended.contains(&ended) {
+        account.ended.push(ended);
+    }
+    if account.ended.len() > SESSIONS_MAX {
+        sign_out(account, now_ms);
+    }
+}

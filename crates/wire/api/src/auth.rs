@@ -1,0 +1,259 @@
+//! `acp.auth`: sign-in of users, and their sessions.
+
+use acp_base::{Name, Uid};
+use acp_wire_model::resource::Secret;
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
+
+use crate::{Empty, Scope};
+
+interface! {
+    /// Sign-in of users, and their sessions. This service runs on the controllers. Methods with the scope `send` are
+    /// open to admins, and to users with a session for their own account.
+    "acp.auth";
+    /// Returns what the sign-in page can offer.
+    Once GetSignInOptions(Empty) -> SignInOptions, Internal, ["webapi", "node"];
+    /// Checks a password and a second factor, and starts a session.
+    Once SignIn(SignInRequest) -> SignInReply, Internal, ["webapi", "node"];
+    /// Sets the password of a user with the link from [`ResetUser`].
+    Once SetUp(SetUpRequest) -> SetUpReply, Internal, ["webapi", "node"];
+    /// Returns the address at which a browser signs in at a provider.
+    Once BeginProviderSignIn(BeginRequest) -> BeginReply, Internal, ["webapi", "node"];
+    /// Redeems the authorization code from a provider, and starts a session.
+    Once FinishProviderSignIn(FinishRequest) -> SignInReply, Internal, ["webapi", "node"];
+    /// Starts a session of the calling user for a program. The caller's session must be at most an hour old.
+    Once ApproveProgram(Origin) -> SignInReply, Send, [], cluster;
+    /// Removes the password of a user, and returns a link that sets a new one. The link works once, within a day. All
+    /// sessions of the user end.
+    Once ResetUser(ResetUserRequest) -> ResetUserReply, Admin, [], user name => POST resetUser "/users/{name}/reset";
+    /// Returns the scope of a user, and where it comes from.
+    Once ExplainAccess(UserRequest) -> AccessExplanation, Send, [], user name => GET explainAccess "/users/{name}/access";
+    /// Lists all users and API keys, with their current scope.
+    Once ListAccess(Empty) -> ListAccessReply, Admin, [], cluster => GET listAccess "/access" "access list";
+    /// Lists the sessions of users. Admins see all sessions, other users their own.
+    Once ListSessions(Empty) -> ListSessionsReply, Send, [], cluster => GET listSessions "/sessions" "session list";
+    /// Ends a session on all nodes, with its consoles and watches.
+    Once EndSession(SessionRequest) -> Empty, Send, [], session uid => DELETE endSession "/sessions/{uid}" "session end";
+}
+
+/// See [`GetSignInOptions`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct SignInOptions {
+    /// Names of the identity providers.
+    pub providers: Vec<Name>,
+    /// Whether there is any user.
+    pub has_users: bool,
+}
+
+/// Origin of a sign-in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct Origin {
+    /// Address of the client.
+    pub from: String,
+    /// The program, for example `acpctl on tp14`; absent: a browser. Its session lasts 30 days, a browser's 12 hours.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub program: Option<String>,
+}
+
+/// See [`SignIn`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct SignInRequest {
+    /// Origin of the sign-in.
+    pub origin: Origin,
+    /// Name of the user.
+    pub user: String,
+    /// The password.
+    pub password: Secret,
+    /// A one-time code of 6 digits, or a recovery code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<Secret>,
+    /// Whether to set up a second factor.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enrol: bool,
+    /// Ticket of the [`Enrolment`] that `code` confirms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ticket: Option<Secret>,
+    /// A new password. All other sessions of the user end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_password: Option<Secret>,
+}
+
+/// Result of a sign-in. Without a token and without an enrolment, the request must be repeated with a code.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct SignInReply {
+    /// Token of the new session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<Secret>,
+    /// The second factor that the user has to confirm with a code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enrolment: Option<Enrolment>,
+    /// Recovery codes of a new second factor. Each works once in place of a code.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recovery_codes: Vec<Secret>,
+}
+
+/// A second factor that is not confirmed yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct Enrolment {
+    /// The TOTP secret in base32.
+    pub secret: Secret,
+    /// The same as an `otpauth:` URI for a QR code.
+    pub uri: Secret,
+    /// Value for [`SignInRequest::ticket`], valid for 10 minutes.
+    pub ticket: Secret,
+}
+
+/// See [`SetUp`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct SetUpRequest {
+    /// Address of the client.
+    pub from: String,
+    /// Secret of the link.
+    pub link: Secret,
+    /// The new password, at least 10 characters.
+    pub password: Secret,
+}
+
+/// See [`SetUp`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct SetUpReply {
+    /// Name of the user.
+    pub user: Name,
+}
+
+/// See [`BeginProviderSignIn`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct BeginRequest {
+    /// Name of the provider.
+    pub provider: Name,
+    /// Address to which the provider sends the browser back.
+    pub redirect_uri: String,
+}
+
+/// See [`BeginProviderSignIn`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+pub struct BeginReply {
+    /// Address of the provider's sign-in page.
+    pub url: String,
+    /// Value that the provider returns unchanged.
+    pub state: String,
+    /// Value for [`FinishRequest::ticket`], valid for 10 minutes. The browser keeps it, so any node can finish.
+    pub ticket: Secret,
+}
+
+/// See [`FinishProviderSignIn`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct FinishRequest {
+    /// Address of the client.
+    pub from: String,
+    /// Ticket from [`BeginProviderSignIn`].
+    pub ticket: Secret,
+    /// The parameter `code` from the provider.
+    pub authorization: Secret,
+    /// The parameter `state` from the provider.
+    pub state: String,
+}
+
+/// See [`ResetUser`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ResetUserRequest {
+    /// The user.
+    pub name: Name,
+    /// Remove only the second factor, and keep the password.
+    #[serde(default)]
+    pub second_factor: bool,
+}
+
+/// See [`ResetUser`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ResetUserReply {
+    /// Secret of the link `https://NODE:9943/#setup=SECRET`; empty if the password was kept.
+    pub secret: Secret,
+}
+
+/// See [`ExplainAccess`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct UserRequest {
+    /// The user.
+    pub name: Name,
+}
+
+/// See [`ExplainAccess`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AccessExplanation {
+    /// Scope on the cluster; absent: no access.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
+    /// Source of this scope, or why there is none.
+    pub reason: String,
+}
+
+/// See [`ListAccess`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ListAccessReply {
+    /// First the users, then the keys, each in the order of their names.
+    pub access: Vec<AccessRow>,
+}
+
+/// A user or an API key with its current scope.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AccessRow {
+    /// `user NAME` or `key NAME`.
+    pub name: String,
+    /// Scope on the cluster; absent: no access.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
+    /// Number of sessions of a user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions: Option<u64>,
+    /// Source of the scope, or why there is none.
+    pub reason: String,
+}
+
+/// See [`ListSessions`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ListSessionsReply {
+    /// The sessions by user, oldest first.
+    pub sessions: Vec<UserSession>,
+}
+
+/// A session of a user.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct UserSession {
+    /// ID of the session.
+    pub uid: Uid,
+    /// Name of the user.
+    pub user: Name,
+    /// Program and sign-in method.
+    pub method: String,
+    /// Address from which the user signed in.
+    pub from: String,
+    /// Start in milliseconds since 1970.
+    pub started_ms: u64,
+    /// End in milliseconds since 1970.
+    pub ends_ms: u64,
+}
+
+/// See [`EndSession`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SessionRequest {
+    /// ID of the session.
+    pub uid: Uid,
+}

@@ -1,0 +1,58 @@
+//! Commands for logins, contexts, users and their access.
+
+use acp_base::Name;
+use clap::{Args, Subcommand};
+
+/// Arguments of `login`.
+#[derive(Clone, Debug, Args)]
+pub struct LoginArgs {
+    /// A node of the cluster, like `https://n1:9943` [default: the cluster of the current context]
+    pub url: Option<String>,
+    /// SHA-256 fingerprint of the node's certificate [default: ask, unless this host trusts the certificate]
+    #[arg(long, value_name = "HEX")]
+    pub fingerprint: Option<String>,
+    /// Sign in as this user with a password, without a browser; without a terminal, it reads the password and the code as lines
+    #[arg(long, value_name = "USER")]
+    pub password: Option<String>,
+    /// Name of the new context [default: the name of the cluster]
+    #[arg(long)]
+    pub name: Option<Name>,
+}
+
+/// Commands for contexts.
+#[derive(Clone, Debug, Subcommand)]
+pub enum ContextVerb {
+    /// List the clusters that you have logged in to
+    List,
+    /// Select the cluster for further commands
+    Use {
+        /// The context, or local for the node on which acpctl runs
+        name: String,
+    },
+}
+
+/// Commands for users.
+#[derive(Clone, Debug, Subcommand)]
+pub enum UserVerb {
+    /// Remove the password of a user, end all sessions, and print a link that sets a new password
+    Reset {
+        /// The user
+        name: Name,
+        /// Remove only the second factor
+        #[arg(long)]
+        second_factor: bool,
+    },
+}
+
+/// Commands for permissions.
+#[derive(Clone, Debug, Subcommand)]
+pub enum AccessVerb {
+    /// Explain what a user may do, and why
+    Why {
+        /// The user
+        user: Name,
+        /// An object, like system/web [default: the cluster]
+        #[arg(value_name = "KIND/NAME")]
+        object: Option<String>,
+    },
+}

@@ -1,0 +1,119 @@
+//! Contexts: the clusters that this user has logged in to, in `~/.config/acp/contexts.toml`.
+
+use std::{
+    collections::BTreeMap,
+    env, fs, io,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
+    path::{Path, PathBuf},
+};
+
+use acp_base::Failure;
+use acp_client::{RUN_DIR, key_file};
+use acp_wire_model::resource::Secret;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    args::Global,
+    private_file::{self, IfExists},
+    remote::Server,
+};
+
+/// Name of the context that uses the sockets of this node.
+pub(crate) const LOCAL: &str = "local";
+
+/// All contexts of this user.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Contexts {
+    /// Name of the default context; absent: [`LOCAL`].
+    pub(crate) current: Option<String>,
+    pub(crate) contexts: BTreeMap<String, Context>,
+}
+
+/// A cluster, and the credentials for it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Context {
+    /// Its nodes, in the order in which they are tried.
+    pub(crate) servers: Vec<Server>,
+    /// Token of a session.
+    pub(crate) token: Option<Secret>,
+    /// File with an API key, if there is no session.
+    pub(crate) key_file: Option<PathBuf>,
+}
+
+impl Context {
+    /// Returns the API key or the session token.
+    pub(crate) fn secret(&self) -> Result<String, Failure> {
+        match (&self.key_file, &self.token) {
+            (Some(path), _) => key_file::read(path)?
+                .ok_or_else(|| Failure::not_found(format!("there is no key file {}", path.display()))),
+            (None, Some(token)) => Ok(token.reveal().to_owned()),
+            (None, None) => {
+                Err(Failure::invalid("ACP_URL needs an API key: set ACP_KEY_FILE, or use acpctl login URL"))
+            }
+        }
+    }
+}
+
+impl Contexts {
+    /// Reads the file. It may not exist.
+    pub(crate) fn read() -> Result<Self, Failure> {
+        let Some(path) = path() else { return Ok(Self::default()) };
+        let broken =
+            |why: &dyn std::fmt::Display| Failure::precondition(format!("cannot use {}: {why}", path.display()));
+        match fs::metadata(&path) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
+                return Ok(Self::default());
+            }
+            Ok(file) if file.mode() & 0o077 != 0 => {
+                return Err(broken(&"other users can read it; it must have the mode 0600"));
+            }
+            Ok(_) | Err(_) => {}
+        }
+        // Only the message, because the complete error quotes a line that may contain a token.
+        toml::from_str(&fs::read_to_string(&path).map_err(|error| broken(&error))?)
+            .map_err(|error| broken(&error.message()))
+    }
+
+    /// Replaces the file.
+    pub(crate) fn write(&self) -> Result<(), Failure> {
+        let path = path().ok_or_else(|| Failure::precondition("cannot store the context: HOME is not set"))?;
+        let text = toml::to_string(self).map_err(|error| Failure::internal(error.to_string()))?;
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(Path::new(".")));
+        let written = created.and_then(|()| private_file::write(&path, text.as_bytes(), IfExists::Replace));
+        written.map_err(|error| Failure::precondition(format!("cannot write {}: {error}", path.display())))
+    }
+
+    /// Returns a context.
+    pub(crate) fn get(&self, name: &str) -> Result<&Context, Failure> {
+        self.contexts
+            .get(name)
+            .ok_or_else(|| Failure::not_found(format!("there is no context {name}; see: acpctl context list")))
+    }
+}
+
+fn path() -> Option<PathBuf> {
+    let variable = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    Some(variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))?.join("acp/contexts.toml"))
+}
+
+/// Returns the cluster that the options select, or `None` for the sockets of this node. In order: `--context`,
+/// `ACP_URL`, a run directory that is not the default, the current context.
+pub(crate) fn selected(global: &Global) -> Result<Option<Context>, Failure> {
+    let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
+    let context = match (global.context.as_deref(), variable("ACP_URL")) {
+        (Some(LOCAL), _) => None,
+        (Some(name), _) => Some(Contexts::read()?.get(name)?.clone()),
+        (None, Some(url)) => {
+            let server = Server::new(&url, variable("ACP_FINGERPRINT").as_deref())?;
+            Some(Context { servers: vec![server], ..Context::default() })
+        }
+        (None, None) if global.run_dir != Path::new(RUN_DIR) => None,
+        (None, None) => {
+            let all = Contexts::read()?;
+            all.current.as_deref().map(|name| all.get(name).cloned()).transpose()?
+        }
+    };
+    Ok(context.map(|context| Context { key_file: global.key_file.clone().or(context.key_file), ..context }))
+}

@@ -1,0 +1,69 @@
+//! Explains who has access, and why.
+
+use std::sync::Arc;
+
+use acp_base::Failure;
+use acp_core_access::{DecisionTime, is_current, key_scope, permissions, user_scope};
+use acp_io_daemon::{Call, wall_now};
+use acp_wire_api::{
+    Empty, Method as _,
+    auth::{AccessExplanation, AccessRow, ExplainAccess, ListAccess, ListAccessReply},
+    hub::{GetAccessList, UserAccount},
+};
+use acp_wire_model::{object::DeclaredObject, user::GrantSpec};
+
+use crate::app::{App, denied};
+
+pub(crate) async fn explain(app: Arc<App>, call: Call<ExplainAccess>) -> Result<AccessExplanation, Failure> {
+    let only = call.caller.limited_to(ExplainAccess::NAME)?;
+    let user = app.user(&call.request.name).await?;
+    if only.is_some_and(|only| only != user.access.uid) {
+        return Err(denied("only admins can see the access of other users"));
+    }
+    Ok(explanation(&user, &app.declared().await?))
+}
+
+fn explanation(user: &UserAccount, grants: &[DeclaredObject<GrantSpec>]) -> AccessExplanation {
+    let now_ms = wall_now().0;
+    let all = permissions(
+        &user.access.name,
+        &user.spec,
+        &user.account,
+        grants.iter().map(|grant| (&grant.name, &grant.spec)),
+    );
+    let (current, ended): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|(permission, _)| is_current(permission, now_ms));
+    let scope = user_scope(&user.access, now_ms);
+    let reasons: Vec<String> = match scope {
+        Ok(scope) => current
+            .iter()
+            .filter(|(permission, _)| permission.scope == scope)
+            .map(|(_, source)| source.to_string())
+            .collect(),
+        Err(denial) => [denial.to_string()]
+            .into_iter()
+            .chain(ended.iter().map(|(_, source)| format!("{source} has ended")))
+            .collect(),
+    };
+    AccessExplanation { scope: scope.ok(), reason: reasons.join("; ") }
+}
+
+pub(crate) async fn list(app: Arc<App>, _call: Call<ListAccess>) -> Result<ListAccessReply, Failure> {
+    let (users, grants, now) =
+        (app.users().await?, app.declared().await?, DecisionTime { wall_ms: wall_now().0, offline_ms: 0 });
+    let list = app.hub().call::<GetAccessList>(Empty {}).await?;
+    let of_users = users.iter().map(|user| {
+        let AccessExplanation { scope, reason } = explanation(user, &grants);
+        let sessions = user.account.sessions.iter().filter(|session| now.wall_ms < session.ends_ms).count();
+        AccessRow { name: format!("user {}", user.access.name), scope, sessions: sessions.try_into().ok(), reason }
+    });
+    let of_keys = list.keys.iter().map(|key| {
+        let owner = users.iter().find(|user| Some(user.access.uid) == key.owner);
+        let owner =
+            owner.map_or_else(|| "depends on no user".to_owned(), |user| format!("belongs to {}", user.access.name));
+        let scope = key_scope(&list.users, key, now);
+        let reason = scope.err().map_or_else(|| owner.clone(), |denial| format!("{owner}: {denial}"));
+        AccessRow { name: format!("key {}", key.name), scope: scope.ok(), sessions: None, reason }
+    });
+    Ok(ListAccessReply { access: of_users.chain(of_keys).collect() })
+}

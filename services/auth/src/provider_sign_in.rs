@@ -1,0 +1,189 @@
+//! Sign-in at an identity provider: finds or creates the user for the provider's subject.
+
+use std::sync::Arc;
+
+use acp_base::{Code, Failure, Name, Uid, listed, to_hex};
+use acp_io_daemon::{Call, new_uid, wall_now};
+use acp_wire_api::{
+    auth::{
+        BeginProviderSignIn, BeginReply, FinishProviderSignIn, GetSignInOptions, Origin, SignInOptions, SignInReply,
+    },
+    cluster::{Create, CreateRequest},
+    hub::UserAccount,
+};
+use acp_wire_model::{
+    Kind,
+    account::{AccountChange, ProviderIdentity},
+    object::DeclaredObject,
+    provider::ProviderSpec,
+    user::{GrantSpec, UserSpec},
+};
+use serde_json::json;
+
+use crate::{
+    app::{App, actor, check_address, denied},
+    oidc::{Attempt, Claims, Provider, printable},
+    sessions::{self, NewSession},
+    vault::random,
+};
+
+/// Purpose of the tickets.
+const TICKET: &str = "sign-in at a provider";
+/// Maximum number of groups of a user, and the maximum length of each in bytes.
+const GROUPS_MAX: usize = 256;
+const GROUP_BYTES_MAX: usize = 200;
+/// Maximum number of groups in a message.
+const GROUPS_SHOWN: usize = 10;
+/// Maximum length of a name that is derived from the provider's, leaving room for a number.
+const NAME_CHARS_MAX: usize = 40;
+
+pub(crate) async fn options(app: Arc<App>, _call: Call<GetSignInOptions>) -> Result<SignInOptions, Failure> {
+    let providers = app.declared::<ProviderSpec>().await?.into_iter().filter(|provider| provider.spec.issuer.is_some());
+    let has_users = !app.declared::<UserSpec>().await?.is_empty();
+    Ok(SignInOptions { providers: providers.map(|provider| provider.name).collect(), has_users })
+}
+
+async fn find(
+    app: &App,
+    is_it: impl Fn(&DeclaredObject<ProviderSpec>) -> bool,
+) -> Result<DeclaredObject<ProviderSpec>, Failure> {
+    app.declared().await?.into_iter().find(is_it).ok_or_else(|| Failure::not_found("there is no such provider"))
+}
+
+pub(crate) async fn begin(app: Arc<App>, call: Call<BeginProviderSignIn>) -> Result<BeginReply, Failure> {
+    let provider = find(&app, |provider| provider.name == call.request.provider).await?;
+    let secret = || random::<32>().map(|bytes| to_hex(&bytes));
+    let attempt =
+        Attempt { redirect_uri: call.request.redirect_uri, state: secret()?, nonce: secret()?, verifier: secret()? };
+    let client = app.discover(&provider).await?;
+    let ticket = app.vault().await?.ticket(TICKET, &(provider.uid, &attempt))?;
+    Ok(BeginReply { url: client.authorization_url(&attempt), state: attempt.state, ticket })
+}
+
+pub(crate) async fn finish(app: Arc<App>, call: Call<FinishProviderSignIn>) -> Result<SignInReply, Failure> {
+    let (request, vault) = (call.request, app.vault().await?);
+    check_address(&request.from)?;
+    let (uid, attempt): (Uid, Attempt) = vault.redeem(TICKET, &request.ticket)?;
+    if attempt.state != request.state {
+        return Err(denied("the answer of the provider belongs to another sign-in: start again"));
+    }
+    let provider = find(&app, |provider| provider.uid == uid).await?;
+    let redeemed = app.discover(&provider).await?.redeem(&attempt, &request.authorization).await;
+    let (tokens, claims) = redeemed.map_err(|failure| failure.context(format!("provider {}", provider.name)))?;
+    let (groups, is_granted) = kept_groups(&app, &provider.name, &claims).await?;
+    let user = match known_user(&app.users().await?, &provider.name, &claims) {
+        Some(user) => user.clone(),
+        None if is_granted => create_user(&app, &provider.name, &claims).await?,
+        None => return Err(no_grant(&provider.name, &claims, &groups)),
+    };
+    let (uid, sign_in) = (user.access.uid, new_uid());
+    let identity = ProviderIdentity { subject: claims.subject, groups, sign_in };
+    app.change(uid, &actor(&user, &request.from), &AccountChange::Confirmed { identity, is_sign_in: true }).await?;
+    app.refresh_tokens.put(&vault, uid, sign_in, tokens.refresh_token)?;
+    let (origin, method) = (Origin { from: request.from, program: None }, format!("provider {}", provider.name));
+    let new = NewSession { origin: &origin, method: &method, code_step: 0, authenticated_ms: wall_now().0 };
+    sessions::start(&app, &app.user(uid).await?, new).await
+}
+
+impl App {
+    /// Fetches the configuration of a provider for a sign-in. Anybody can start one, so their number is limited.
+    async fn discover<'a>(&self, provider: &'a DeclaredObject<ProviderSpec>) -> Result<Provider<'a>, Failure> {
+        let _permit = self.discoveries.acquire().await;
+        Provider::discover(&provider.spec)
+            .await
+            .map_err(|failure| failure.context(format!("provider {}", provider.name)))
+    }
+}
+
+/// Returns the groups to store, sorted, and whether a current grant names one of them.
+pub(crate) async fn kept_groups(app: &App, provider: &Name, claims: &Claims) -> Result<(Vec<String>, bool), Failure> {
+    let mut grants = app.declared::<GrantSpec>().await?;
+    grants.retain(|grant| grant.spec.until_ms.is_none_or(|until_ms| wall_now().0 < until_ms));
+    let is_named =
+        |group: &String| grants.iter().any(|grant| grant.spec.groups.contains(&format!("{provider}:{group}")));
+    let mut groups = claims.groups.clone().unwrap_or_default();
+    groups.retain(|group| group.len() <= GROUP_BYTES_MAX && !group.contains(char::is_control));
+    groups.sort_by_cached_key(|group| (!is_named(group), group.clone()));
+    groups.dedup();
+    groups.truncate(GROUPS_MAX);
+    let is_granted = groups.first().is_some_and(is_named);
+    groups.sort();
+    Ok((groups, is_granted))
+}
+
+/// Returns the user with this subject, or else the one whose `login` waits for a first sign-in.
+fn known_user<'a>(users: &'a [UserAccount], provider: &Name, claims: &Claims) -> Option<&'a UserAccount> {
+    let its = || users.iter().filter(|user| user.spec.provider.as_ref() == Some(provider));
+    let bound = its().find(|user| user.account.identity.as_ref().is_some_and(|known| known.subject == claims.subject));
+    let is_expected = |user: &&UserAccount| user.spec.login.as_deref().is_some_and(|login| has_login(claims, login));
+    bound.or_else(|| its().filter(|user| user.account.identity.is_none()).find(is_expected))
+}
+
+/// Whether the claims prove a login. An e-mail address counts only if the provider has verified it. Entra ID verifies
+/// none, but there the user name is an address that only its admins assign.
+fn has_login(claims: &Claims, login: &str) -> bool {
+    let is = |claim: &str| claims.all[claim].as_str().is_some_and(|value| value.eq_ignore_ascii_case(login));
+    let verified = &claims.all["email_verified"];
+    let by_name = is("preferred_username") && (!login.contains('@') || verified.is_null());
+    claims.subject == login || by_name || (is("email") && (*verified == true || *verified == "true"))
+}
+
+fn called(claims: &Claims) -> String {
+    printable(
+        ["preferred_username", "email"].iter().find_map(|claim| claims.all[claim].as_str()).unwrap_or(&claims.subject),
+    )
+}
+
+fn no_grant(provider: &Name, claims: &Claims, groups: &[String]) -> Failure {
+    let why = match &claims.groups {
+        None => format!(
+            "{provider} names no groups; an admin can select another claim: acpctl provider set {provider} --groups-claim roles"
+        ),
+        Some(_) if groups.is_empty() => "you are in no group; ask an admin for access".to_owned(),
+        Some(_) => format!("no grant names your groups ({}); ask an admin for access", listed(groups, GROUPS_SHOWN)),
+    };
+    denied(format!("you are signed in to {provider} as {}, but {why}", called(claims)))
+}
+
+/// Creates a user with a free name. A user who has the name already is somebody else.
+async fn create_user(app: &App, provider: &Name, claims: &Claims) -> Result<UserAccount, Failure> {
+    let wanted = called(claims);
+    let wanted = wanted.split('@').next().unwrap_or_default().chars();
+    let wanted: String =
+        wanted.filter(|one| one.is_ascii_alphanumeric() || ".-_".contains(*one)).take(NAME_CHARS_MAX).collect();
+    let wanted =
+        if wanted.parse::<Name>().is_ok() && wanted.parse::<Uid>().is_err() { wanted } else { "user".to_owned() };
+    let users = app.users().await?;
+    let names = [wanted.clone()].into_iter().chain((2..).map(|number| format!("{wanted}-{number}")));
+    let mut free =
+        names.take(users.len() + 1).filter(|name| users.iter().all(|user| user.access.name.as_str() != name));
+    let name =
+        free.find_map(|name| name.parse().ok()).ok_or_else(|| Failure::new(Code::Conflict, "no name is free"))?;
+    // With `login`, the next sign-in finds this user if this one is interrupted.
+    let display = claims.all["name"].as_str().map(printable);
+    let spec = UserSpec {
+        display,
+        provider: Some(provider.clone()),
+        login: Some(claims.subject.clone()),
+        ..UserSpec::default()
+    };
+    let request = CreateRequest { kind: Kind::User, name, uid: None, spec: json!(spec) };
+    app.user(app.context.client.own("cluster").call::<Create>(request).await?.uid).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nobody_becomes_an_invited_user_by_choosing_an_address() {
+        let proves = |all| has_login(&Claims { subject: "7".into(), groups: None, all }, "anna@example.org");
+        assert!(proves(json!({"email": "Anna@example.org", "email_verified": true})));
+        assert!(proves(json!({"preferred_username": "anna@example.org"})));
+        assert!(!proves(json!({"email": "anna@example.org"})));
+        assert!(!proves(json!({"email": "anna@example.org", "email_verified": false})));
+        assert!(!proves(
+            json!({"preferred_username": "anna@example.org", "email": "eve@example.org", "email_verified": true})
+        ));
+    }
+}

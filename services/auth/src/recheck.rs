@@ -1,0 +1,180 @@
+//! Checks at each provider whether the accounts of its users are still open, and which groups they have.
+//!
+//! **Invariant**: only the controller that signed a user in last uses a refresh token. Providers replace a token at each
+//! use, and treat a second use as theft.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use acp_base::{Code, Failure, Mutex, Uid, listed};
+use acp_io_client::{Mirror, Reporter};
+use acp_io_daemon::{Pace, wall_now};
+use acp_wire_api::hub::UserAccount;
+use acp_wire_model::{
+    Kind,
+    account::{AccountChange, ProviderIdentity},
+    object::{DeclaredObject, Facet},
+    provider::{ProviderSpec, ProviderStatus},
+    resource::Secret,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{app::App, oidc::Provider, provider_sign_in::kept_groups, vault::Vault};
+
+/// Format version of the file.
+const VERSION: u64 = 1;
+/// Longest pause between two runs, and before a provider is asked again after a failure.
+const PERIOD: Duration = Duration::from_secs(60);
+/// Number of confirmations in the log per grace period. With more, they would fill the audit log.
+const CONFIRMATIONS: u64 = 12;
+/// Maximum number of users in a message.
+const USERS_SHOWN: usize = 5;
+
+/// Refresh token of a sign-in, encrypted. A provider may send none.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct RefreshToken {
+    sign_in: Uid,
+    sealed: Option<String>,
+}
+
+/// Refresh tokens by the IDs of their users.
+#[derive(Debug)]
+pub(crate) struct RefreshTokens {
+    path: PathBuf,
+    tokens: Mutex<BTreeMap<Uid, RefreshToken>>,
+}
+
+impl RefreshTokens {
+    /// Reads the file. If it is damaged, the grace period of its users begins.
+    pub(crate) fn open(state: &Path) -> Self {
+        #[derive(Deserialize)]
+        struct File {
+            tokens: BTreeMap<Uid, RefreshToken>,
+        }
+        let path = state.join("refresh.json");
+        let file = acp_io_record::read::<File>(&path, VERSION)
+            .inspect_err(|error| tracing::warn!(%error, "cannot read the refresh tokens"));
+        Self { tokens: Mutex::new(file.ok().flatten().map(|file| file.tokens).unwrap_or_default()), path }
+    }
+
+    /// Stores the token of a user's newest sign-in.
+    pub(crate) fn put(&self, vault: &Vault, user: Uid, sign_in: Uid, token: Option<Secret>) -> Result<(), Failure> {
+        let sealed = token.map(|token| vault.seal(&sign_in.to_string(), &token)).transpose()?;
+        self.change(|tokens| {
+            // IDs increase with time. A check of an earlier sign-in may end after a new one.
+            if tokens.get(&user).is_none_or(|known| known.sign_in <= sign_in) {
+                tokens.insert(user, RefreshToken { sign_in, sealed });
+            }
+        });
+        Ok(())
+    }
+
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<Uid, RefreshToken>)) {
+        let mut tokens = self.tokens.lock();
+        change(&mut tokens);
+        // A full disk must not prevent a sign-in.
+        if let Err(error) = acp_io_record::write(&self.path, VERSION, &serde_json::json!({ "tokens": *tokens })) {
+            tracing::warn!(%error, "cannot store the refresh tokens");
+        }
+    }
+}
+
+/// Runs until the daemon is drained.
+pub(crate) async fn run(app: Arc<App>, reporter: Reporter) {
+    let mut objects = Mirror::new(app.context.client.clone(), vec![Kind::Provider]);
+    let mut reconciler = app.context.reconciler("checks at providers", Pace::every(PERIOD));
+    // For each version of a provider: the time of its next check.
+    let mut due: BTreeMap<(Uid, u64), Instant> = BTreeMap::new();
+    while reconciler.due_on(&mut objects).await {
+        due.retain(|(uid, version), _| objects.get(*uid).is_some_and(|provider| provider.version == *version));
+        for provider in objects.all::<ProviderSpec>() {
+            let next = due.entry((provider.uid, provider.version)).or_insert_with(Instant::now);
+            if *next <= Instant::now() {
+                let (began, interval) = (Instant::now(), Duration::from_millis(provider.spec.recheck_ms()));
+                let checked = check_provider(&app, &provider).await;
+                *next = if checked.is_ok() { began + interval } else { Instant::now() + interval.min(PERIOD) };
+                let status = ProviderStatus {
+                    reason: checked.unwrap_or_else(|failure| failure.message),
+                    observed: provider.version,
+                };
+                reporter.put(Kind::Provider, provider.uid, None, Facet::Status, &status);
+            }
+        }
+        reporter.retain(Kind::Provider, |uid| objects.get(uid).is_some());
+        reconciler.done(Ok::<(), Failure>(()));
+        due.values().for_each(|next| reconciler.within(next.saturating_duration_since(Instant::now())));
+    }
+}
+
+/// Checks a provider and its users. Returns a warning for its status, which is usually empty.
+async fn check_provider(app: &App, provider: &DeclaredObject<ProviderSpec>) -> Result<String, Failure> {
+    if provider.spec.issuer.is_none() {
+        return Ok(String::new());
+    }
+    let client = Provider::discover(&provider.spec).await?;
+    let tokens = app.refresh_tokens.tokens.lock().clone();
+    let (users, mut unchecked, mut failed) = (app.users().await?, Vec::new(), None);
+    for (uid, token) in tokens {
+        let is_newest = |user: &&UserAccount| {
+            let identity = user.account.identity.as_ref().filter(|_identity| user.account.confirmed_ms.is_some());
+            user.access.uid == uid && identity.is_some_and(|identity| identity.sign_in == token.sign_in)
+        };
+        match (users.iter().find(is_newest), &token.sealed) {
+            (None, _) => app.refresh_tokens.change(|tokens| tokens.retain(|_, known| known.sign_in != token.sign_in)),
+            (Some(user), _) if user.spec.provider.as_ref() != Some(&provider.name) => {}
+            (Some(user), None) => unchecked.push(&user.access.name),
+            // The failure of one user must not keep the closed accounts of the others open.
+            (Some(user), Some(sealed)) => match check_user(app, provider, &client, user, sealed).await {
+                Err(failure) if failure.code != Code::Conflict => {
+                    failed = Some(failure.context(format!("cannot check user {}", user.access.name)));
+                }
+                Ok(()) | Err(_) => {}
+            },
+        }
+    }
+    failed.map_or(Ok(()), Err)?;
+    Ok(if unchecked.is_empty() {
+        String::new()
+    } else {
+        format!(
+            "it has sent no refresh token for {}, so a closed account keeps its access for the grace period; allow refresh \
+             tokens or the scope offline_access for the client, then sign in again",
+            listed(&unchecked, USERS_SHOWN)
+        )
+    })
+}
+
+async fn check_user(
+    app: &App,
+    provider: &DeclaredObject<ProviderSpec>,
+    client: &Provider<'_>,
+    user: &UserAccount,
+    sealed: &str,
+) -> Result<(), Failure> {
+    let (uid, actor, vault) = (user.access.uid, format!("auth@{}", app.context.node()), app.vault().await?);
+    let Some(known) = &user.account.identity else { return Ok(()) };
+    let sign_in = known.sign_in;
+    let Some(token) = vault.open(&sign_in.to_string(), sealed) else { return Ok(()) };
+    let Some(tokens) = client.refresh(&token).await? else {
+        return app.change(uid, &actor, &AccountChange::Closed { sign_in }).await;
+    };
+    if tokens.refresh_token.is_some() {
+        app.refresh_tokens.put(&vault, uid, sign_in, tokens.refresh_token.clone())?;
+    }
+    let identity = match client.claims(&tokens, None).await? {
+        Some(claims) => {
+            let (groups, _is_granted) = kept_groups(app, &provider.name, &claims).await?;
+            ProviderIdentity { subject: claims.subject, groups, sign_in }
+        }
+        None => known.clone(),
+    };
+    let age_ms = wall_now().0.saturating_sub(user.account.confirmed_ms.unwrap_or(0));
+    if identity == *known && age_ms < provider.spec.grace_ms() / CONFIRMATIONS {
+        return Ok(());
+    }
+    app.change(uid, &actor, &AccountChange::Confirmed { identity, is_sign_in: false }).await
+}

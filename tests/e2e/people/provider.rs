@@ -1,0 +1,213 @@
+//! Sign-in at an identity provider: a small one in this process, which can misbehave.
+
+use std::{
+    collections::BTreeMap,
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    sync::Arc,
+    thread,
+};
+
+use acp_base::{Mutex, to_base64};
+use acp_dev_testkit::wait_for;
+use anyhow::{Context as _, Result, ensure};
+use aws_lc_rs::{
+    digest::{SHA256, digest},
+    signature::{Ed25519KeyPair, KeyPair as _},
+};
+use data_encoding::BASE64URL_NOPAD;
+use serde_json::{Value, json};
+
+use super::{laptop, laptop::Laptop, open};
+use crate::world::{LIMIT, World};
+
+const ISSUER: &str = "http://127.0.0.1:7390/realm/";
+const CLIENT_SECRET: &str = "a+b c";
+
+/// State of the provider, which has one account.
+#[derive(Default)]
+struct State {
+    /// Parameters of the last authorization request.
+    request: BTreeMap<String, String>,
+    /// Like GitLab, it has groups only in userinfo.
+    groups: Vec<&'static str>,
+    /// Claims that replace the right ones.
+    claims: Value,
+    /// Number of its signing key, and of the key that it publishes.
+    keys: (u8, u8),
+    /// Number of the only valid refresh token.
+    refresh: u64,
+    is_closed: bool,
+    is_silent: bool,
+    is_over: bool,
+}
+
+fn key(number: u8) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[number; 32]).expect("any 32 bytes are a seed")
+}
+
+fn parameters(query: &str) -> BTreeMap<String, String> {
+    form_urlencoded::parse(query.as_bytes()).into_owned().collect()
+}
+
+impl State {
+    fn answer(&mut self, path: &str, head: &str, form: &BTreeMap<String, String>) -> (u16, Value) {
+        let field = |name: &str| form.get(name).map_or("", String::as_str);
+        let challenge = BASE64URL_NOPAD.encode(digest(&SHA256, field("code_verifier").as_bytes()).as_ref());
+        let is_granted = self.request.get("code_challenge") == Some(&challenge)
+            || field("refresh_token") == self.refresh.to_string();
+        match path.trim_start_matches("/realm/") {
+            _ if self.is_silent => (502, Value::Null),
+            ".well-known/openid-configuration" => (
+                200,
+                json!({
+                    "issuer": ISSUER, "authorization_endpoint": format!("{ISSUER}auth"), "token_endpoint": format!("{ISSUER}token"),
+                    "jwks_uri": format!("{ISSUER}keys"), "userinfo_endpoint": format!("{ISSUER}me"), "scopes_supported": ["openid", "email"],
+                }),
+            ),
+            "keys" => {
+                let x = BASE64URL_NOPAD.encode(key(self.keys.1).public_key().as_ref());
+                (
+                    200,
+                    json!({ "keys": [{ "kty": "unknown" }, { "kty": "OKP", "crv": "Ed25519", "kid": self.keys.1.to_string(), "x": x }] }),
+                )
+            }
+            "me" => (200, json!({ "sub": self.claims["sub"].as_str().unwrap_or("4711"), "groups": self.groups })),
+            "token" if !head.contains(&to_base64(b"acp:a%2Bb+c")) => (401, json!({ "error": "invalid_client" })),
+            "token" if is_granted && !self.is_closed => {
+                self.refresh += 1;
+                (
+                    200,
+                    json!({ "id_token": self.id_token(), "access_token": "a", "refresh_token": self.refresh.to_string() }),
+                )
+            }
+            _ => (400, json!({ "error": "invalid_grant" })),
+        }
+    }
+
+    fn id_token(&self) -> String {
+        let exp = acp_io_daemon::wall_now().0 / 1_000 + 60;
+        let mut claims = json!({ "iss": ISSUER, "aud": "acp", "sub": "4711", "exp": exp, "nonce": self.request["nonce"], "email": "anna@example.org" });
+        if self.claims.is_object() {
+            acp_wire_model::merge(&mut claims, &self.claims);
+        }
+        let parts = [json!({ "alg": "EdDSA", "kid": self.keys.1.to_string() }), claims];
+        let signed = parts.map(|part| BASE64URL_NOPAD.encode(part.to_string().as_bytes())).join(".");
+        format!("{signed}.{}", BASE64URL_NOPAD.encode(key(self.keys.0).sign(signed.as_bytes()).as_ref()))
+    }
+}
+
+fn serve(state: &Mutex<State>, mut stream: &TcpStream) -> Result<()> {
+    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    while reader.read_line(&mut head)? > 2 {}
+    let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+    let mut body = String::new();
+    reader.take(length.unwrap_or(0)).read_to_string(&mut body)?;
+    let (status, reply) = state.lock().answer(head.split(' ').nth(1).context("no path")?, &head, &parameters(&body));
+    Ok(write!(stream, "HTTP/1.0 {status} X\r\n\r\n{reply}")?)
+}
+
+pub(super) fn closed_account(world: &World) -> Result<()> {
+    let (namespace, state) = (world.node.layout().namespace(), Arc::<Mutex<State>>::default());
+    let (listener, served) = (namespace.run(|| Ok(TcpListener::bind("127.0.0.1:7390")?))?, Arc::clone(&state));
+    thread::spawn(move || {
+        listener
+            .incoming()
+            .flatten()
+            .take_while(|_stream| !served.lock().is_over)
+            .for_each(|stream| drop(serve(&served, &stream)));
+    });
+    let result = scenario(world, &state);
+    state.lock().is_over = true;
+    namespace.run(|| Ok(TcpStream::connect("127.0.0.1:7390").is_ok()))?;
+    result
+}
+
+/// Signs the browser in. Returns the body of the last reply, which must have this status.
+fn sign_in(browser: &Laptop<'_>, state: &Mutex<State>, status: u16) -> Result<String> {
+    let begun = browser.expect(200, "POST", "/session/provider", &json!({ "provider": "corp" }))?;
+    let request = parameters(begun["url"].as_str().and_then(|url| url.split_once('?')).context("no URL")?.1);
+    ensure!(
+        request["scope"] == "openid email" && request["redirect_uri"] == format!("{}/signin", browser.url),
+        "{request:?}"
+    );
+    let body = json!({ "ticket": begun["ticket"], "authorization": "code", "state": request["state"] });
+    state.lock().request = request;
+    Ok(browser.expect(status, "POST", "/session", &body)?.to_string())
+}
+
+fn scenario(world: &World, state: &Mutex<State>) -> Result<()> {
+    let (run, anna) = (|arguments: &[&str]| world.node.run(arguments), laptop(world, "anna")?);
+    let shows = |words: &[&str], text: &str| {
+        wait_for(text, LIMIT, || {
+            run(words).ok().filter(|said| said.contains(text)).ok_or_else(|| format!("{:?}", run(words)))
+        })
+    };
+    let issuer = ISSUER.trim_end_matches('/');
+    run(&[
+        "provider",
+        "create",
+        "corp",
+        "--issuer",
+        issuer,
+        "--client-id",
+        "acp",
+        "--client-secret",
+        CLIENT_SECRET,
+        "--recheck",
+        "1s",
+    ])?;
+    run(&["grant", "create", "devs", "--groups", "corp:/devs", "--may", "write"])?;
+    run(&["grant", "create", "staff", "--groups", "corp:staff", "--may", "operate"])?;
+    // A local user with the same name is somebody else.
+    run(&["user", "create", "anna", "--may", "admin"])?;
+    ensure!(sign_in(&anna, state, 401)?.contains("you are in no group"), "the reason is missing");
+    state.lock().groups = vec!["guests"];
+    ensure!(sign_in(&anna, state, 401)?.contains("no grant names your groups (guests)"), "the groups are not named");
+    state.lock().groups = vec!["/devs", "staff"];
+    for wrong in [json!({"nonce": "x"}), json!({"aud": "other"}), json!({"iss": "https://other"}), json!({"exp": 1})] {
+        state.lock().claims = wrong;
+        ensure!(sign_in(&anna, state, 401)?.contains("ID token is invalid"), "{}", state.lock().claims);
+    }
+    state.lock().claims = Value::Null;
+    state.lock().keys = (1, 0);
+    sign_in(&anna, state, 401)?;
+    state.lock().keys = (0, 0);
+    sign_in(&anna, state, 204)?;
+    let me = anna.expect(200, "GET", "/session", &Value::Null)?;
+    ensure!(me["name"] == "anna-2" && me["scope"] == "write", "{me}");
+    anna.login_by_browser()?;
+    let key = anna.run(&["key", "create", "annas", "--scope", "write"])?;
+
+    // Groups change, with a new signing key. Neither an outage nor a wrong client secret closes the account.
+    state.lock().keys = (1, 1);
+    state.lock().groups = vec!["staff"];
+    shows(&["access", "why", "anna-2"], "scope operate")?;
+    run(&["provider", "set", "corp", "--client-secret", "wrong", "--no-wait"])?;
+    shows(&["provider", "list"], "invalid_client")?;
+    run(&["provider", "set", "corp", "--client-secret", CLIENT_SECRET])?;
+    state.lock().is_silent = true;
+    shows(&["provider", "list"], "status 502")?;
+    anna.run(&["system", "list"])?;
+    run(&["provider", "set", "corp", "--grace", "5s", "--no-wait"])?;
+    shows(&["access", "why", "anna-2"], "has not confirmed")?;
+    anna.refused(&["system", "list"], "has not confirmed")?;
+    state.lock().is_silent = false;
+    run(&["provider", "set", "corp", "--unset", "grace"])?;
+
+    let mut watch = anna.terminal(&["event", "follow"])?;
+    let mut held = open(world, "cluster", key.trim())?.context("the key is refused")?;
+    state.lock().is_closed = true;
+    ensure!(held.receive().is_ok_and(|reply| reply.is_none()), "the connection of the key is still open");
+    watch.wait_exit(LIMIT)?;
+    ensure!(open(world, "cluster", key.trim())?.is_none(), "the key of a closed account works");
+    // A new sign-in restores the key, but not the old sessions.
+    state.lock().is_closed = false;
+    sign_in(&anna, state, 204)?;
+    ensure!(open(world, "cluster", key.trim())?.is_some(), "the key has not returned");
+    anna.refused(&["system", "list"], "sign in again")?;
+    ensure!(!run(&["event", "list"])?.contains(CLIENT_SECRET), "the events show the client secret");
+    run(&["--yes", "grant", "delete", "devs", "staff"])?;
+    run(&["--yes", "user", "delete", "anna", "anna-2"])?;
+    run(&["--yes", "provider", "delete", "corp"]).map(drop)
+}
