@@ -40,6 +40,10 @@ const ANSWER_BYTES_MAX: u64 = 8 << 20;
 
 /// Scans the disks periodically, and publishes their status.
 pub(crate) async fn run(api: Api, reporter: Reporter) {
+    // A scan fails if this service ends during it. The node would count as unhealthy until the first scan.
+    if let Err(failure) = Unit::new(&api.context.client, TEMPLATE, INSTANCE).remove().await {
+        tracing::debug!(%failure, "cannot remove an earlier scan of the disks");
+    }
     sleep(FIRST_PAUSE).await;
     let (mut devices, mut pause) = (Vec::new(), FIRST_PAUSE);
     loop {
