@@ -28,11 +28,6 @@ node = json.loads(os.environ["ACP_E2E_NODES"])["n1"]
 found = []
 
 
-def label(button):
-    """What a button is called."""
-    return button.get_attribute("aria-label") or button.inner_text().strip()
-
-
 class Look:
     """Looks at one page after the other, in one theme and width."""
 
@@ -52,7 +47,7 @@ class Look:
         """Opens what the buttons of the page open, each kind once in all pages. What lies under a dialog cannot be pressed."""
         if self.page.locator(DIALOG).count():
             return
-        names = {(label(button), button.get_attribute("aria-haspopup")) for button in self.openers()}
+        names = set(self.names())
         for name, kind in sorted(names - self.seen, key=str):
             self.seen.add((name, kind))
             self.open(f"{path}, {name}", kind, lambda name=name, kind=kind: self.button(name, kind))
@@ -60,11 +55,16 @@ class Look:
     def openers(self):
         """The buttons that can be pressed. On a phone, a panel covers the page."""
         panel = self.page.locator("aside.panel")
-        return (panel if self.width == LOOKED_AT[0] and panel.count() else self.page).locator(OPENERS).all()
+        return (panel if self.width == LOOKED_AT[0] and panel.count() else self.page).locator(OPENERS)
+
+    def names(self):
+        """The label and the kind of each of these buttons. They are read in one step, because buttons come and go."""
+        read = "all => all.map(one => [one.getAttribute('aria-label') || one.innerText.trim(), one.getAttribute('aria-haspopup')])"
+        return [tuple(one) for one in self.openers().evaluate_all(read)]
 
     def button(self, name, kind):
         """The first button of this name, which a list may have moved since."""
-        return next(button for button in self.openers() if (label(button), button.get_attribute("aria-haspopup")) == (name, kind))
+        return self.openers().nth(self.names().index((name, kind)))
 
     def open(self, where, kind, button):
         """Opens one thing, looks at it, and closes it."""

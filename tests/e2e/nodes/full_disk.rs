@@ -55,7 +55,12 @@ fn drill(cluster: &Cluster) -> Result<()> {
         let change = ["network", "set", "meanwhile", &format!("--nat={nat}"), "--no-wait"];
         cluster.run(NodeId::N2, &change).map_err(|error| format!("{error:#}"))?;
         let said = cluster.acpctl(NodeId::N1, &["status"]).map_err(|error| format!("{error:#}"))?;
-        if said.stdout.contains("no room left") { Ok(()) } else { Err(said.stdout) }
+        // The database may still have room in its own files, depending on the cases before this one.
+        if ["no room left", "is 100 % full"].iter().any(|text| said.stdout.contains(text)) {
+            Ok(())
+        } else {
+            Err(said.stdout)
+        }
     })?;
     // A system that would move there stays where it is, with its disk.
     cluster.run(NodeId::N2, &["system", "create", STAYS, "--on", "n2", "--disk", "data,size=8MiB"])?;
