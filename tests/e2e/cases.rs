@@ -10,11 +10,13 @@ use crate::{
 /// Cases of the gate, by the beginning of their names: from each area, those that protect users most. Together they may
 /// take six minutes on two processors, so a new one must replace another. `cargo xtask soak cases` runs every case, and
 /// so does a command that names them.
-const GATE: [&str; 54] = [
+const GATE: [&str; 56] = [
     // A system and its parts: creation, console, changes, deletion.
     "life_cycle::",
     "console::",
-    "containers::",
+    "containers::from_",
+    "containers::snapshots_",
+    "containers::a_compose_",
     "images::",
     "volumes::",
     "backups::a_restored_",
@@ -101,6 +103,13 @@ pub(crate) fn all() -> Cases {
         case("console::a_terminal_with_several_readers", console::terminal),
         case("containers::from_a_registry_to_its_end", containers::whole_life),
         case("containers::snapshots_and_backups_are_consistent", containers::protected),
+        case("containers::a_compose_stack_runs_unchanged", containers::stack::whole_life),
+        case("containers::long_an_update_can_be_undone", containers::stack::updates),
+        case("containers::long_a_stack_starts_in_order_with_its_node", containers::stack::reboots),
+        case(
+            "containers::long_certificates_are_ordered_and_renewed",
+            containers::certificates::are_ordered_and_renewed,
+        ),
         case("images::invalid_images_are_rejected", images::garbage),
         case("images::a_backing_file_outside_is_refused", images::backing_outside),
         case("images::an_upload_in_parts_over_http", images::in_parts),

@@ -125,6 +125,10 @@ fn declared(kind: Kind) -> Option<KindExample> {
             &["--recheck", "5m", "--no-wait"],
             || (json!({"issuer": "https://127.0.0.1:1", "client_id": "a"}), json!({"recheck_s": 300})),
         ),
+        Kind::Registry => {
+            (&["--host", "alike"], &["--insecure"], || (json!({"host": "alike"}), json!({"insecure": true})))
+        }
+        Kind::Issuer => (&[], &["--url", "https://alike/"], || (json!({}), json!({"url": "https://alike/"}))),
         Kind::User => (&["--may", "read"], &["--disabled"], || (json!({"may": "read"}), json!({"disabled": true}))),
         Kind::Grant => (&["--groups", "none", "--may", "read"], &["--may", "write"], || {
             (json!({"groups": ["none"], "may": "read"}), json!({"may": "write"}))

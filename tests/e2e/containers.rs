@@ -1,5 +1,8 @@
 //! Tests of a container: its image from a registry, its address, programs in it, and its end.
 
+pub(crate) mod certificates;
+pub(crate) mod stack;
+
 use std::{
     fs,
     net::IpAddr,
@@ -227,38 +230,72 @@ fn nobody_on_the_host(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Registry with the image `box:1`. Stops when it is dropped.
-struct Registry(Child);
+/// User of a registry that needs a login, and its line for the password `s3cret`.
+const LOGIN: &str = "ci:s3cret";
+const PASSWORDS: &str = "ci:$2b$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG\n";
 
-impl Registry {
-    fn start(world: &World) -> Result<Self> {
-        let dir = world.scratch("registry")?;
-        let config = dir.join("config.yml");
-        let text = format!(
-            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: {REGISTRY}}}\n",
-            dir.join("store").display()
-        );
-        fs::write(&config, text)?;
-        make_image(&dir)?;
-        world.node.layout().namespace().run(|| {
-            let mut command = Command::new("docker-registry");
-            command.arg("serve").arg(&config).stdout(Stdio::null()).stderr(Stdio::null());
-            let registry = Self(command.spawn().context("cannot run docker-registry")?);
-            let target = format!("docker://{REGISTRY}/box:1");
-            wait_for("the registry to take the image", LIMIT, || {
-                let arguments =
-                    ["--insecure-policy", "copy", "--quiet", "--dest-tls-verify=false", "oci:image:1", &target];
-                tool(&dir, "skopeo", &arguments).map_err(|error| format!("{error:#}"))
-            })?;
-            Ok(registry)
-        })
+/// A program in the node's network namespace, which is ended when this is dropped.
+struct Server(Child);
+
+impl Server {
+    fn start(world: &World, command: &mut Command) -> Result<Self> {
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let started = world.node.layout().namespace().run(|| Ok(command.spawn()?));
+        started.map(Self).with_context(|| format!("cannot run {command:?}"))
     }
 }
 
-impl Drop for Registry {
+impl Drop for Server {
     fn drop(&mut self) {
         drop(self.0.kill());
         drop(self.0.wait());
+    }
+}
+
+/// Registry with the image `box:1`.
+struct Registry {
+    dir: PathBuf,
+    _server: Server,
+}
+
+impl Registry {
+    fn start(world: &World) -> Result<Self> {
+        Self::with(world, "")
+    }
+
+    fn with_login(world: &World) -> Result<Self> {
+        Self::with(world, "auth: {htpasswd: {realm: acp, path: passwords}}")
+    }
+
+    fn with(world: &World, settings: &str) -> Result<Self> {
+        let dir = world.scratch("registry")?;
+        let text = format!(
+            "version: 0.1\nstorage: {{filesystem: {{rootdirectory: store}}}}\nhttp: {{addr: {REGISTRY}}}\n{settings}"
+        );
+        fs::write(dir.join("config.yml"), text)?;
+        fs::write(dir.join("passwords"), PASSWORDS)?;
+        make_image(&dir)?;
+        let server =
+            Server::start(world, Command::new("docker-registry").args(["serve", "config.yml"]).current_dir(&dir))?;
+        let registry = Self { dir, _server: server };
+        registry.push(world).map(|()| registry)
+    }
+
+    /// Publishes a new version of the image, which has this environment variable.
+    fn publish(&self, world: &World, variable: &str) -> Result<()> {
+        tool(&self.dir, "umoci", &["config", "--image", "image:1", "--config.env", variable])?;
+        self.push(world)
+    }
+
+    fn push(&self, world: &World) -> Result<()> {
+        let line = format!(
+            "--insecure-policy copy -q --dest-tls-verify=false --dest-creds {LOGIN} oci:image:1 docker://{REGISTRY}/box:1"
+        );
+        let arguments: Vec<&str> = line.split(' ').collect();
+        world.node.layout().namespace().run(|| {
+            let push = || tool(&self.dir, "skopeo", &arguments).map_err(|error| format!("{error:#}"));
+            wait_for("the registry to take the image", LIMIT, push)
+        })
     }
 }
 

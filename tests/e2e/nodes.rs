@@ -20,6 +20,7 @@ mod s5_cut;
 mod s6_rotation;
 mod s7_moves;
 mod s8_failover;
+mod stacks;
 mod succession;
 mod traffic;
 mod view;
@@ -45,6 +46,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         backups::CASES,
         images::CASES,
         overlay::CASES,
+        stacks::CASES,
         placing::CASES,
         people::CASES,
         s1_agents::CASES,

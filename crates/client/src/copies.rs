@@ -172,7 +172,10 @@ fn copy_of(spec: &SystemSpec, frozen: &DiskSnapshot) -> SystemSpec {
 pub fn without_identity(spec: &SystemSpec) -> SystemSpec {
     let nic = |(name, nic): (&Name, &NicSpec)| {
         let forwards = Named::default();
-        (name.clone(), NicSpec { mac: None, address: None, address6: None, forwards, ..nic.clone() })
+        (
+            name.clone(),
+            NicSpec { mac: None, address: None, address6: None, forwards, aliases: Vec::new(), ..nic.clone() },
+        )
     };
     // A caller who may not see the password cannot copy it to the new spec. The cloned disk already contains the
     // password.
@@ -180,7 +183,7 @@ pub fn without_identity(spec: &SystemSpec) -> SystemSpec {
         .cloud
         .clone()
         .map(|cloud| CloudSpec { password: cloud.password.filter(|shown| shown != CONCEALED), ..cloud });
-    SystemSpec { cloud, power: None, nics: spec.nics.0.iter().map(nic).collect(), ..spec.clone() }
+    SystemSpec { cloud, power: None, previous_image: None, nics: spec.nics.0.iter().map(nic).collect(), ..spec.clone() }
 }
 
 #[cfg(test)]

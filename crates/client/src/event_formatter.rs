@@ -39,6 +39,8 @@ const FIELDS_MAX: usize = 8;
 const VALUE_CHARS_MAX: usize = 48;
 
 fn is_within(path: &str, field: &str) -> bool {
+    // The names of parts can contain dots, so a star stands for everything below it.
+    let field = field.split_once(".*").map_or(field, |(parts, _key)| parts);
     path.strip_prefix(field).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 

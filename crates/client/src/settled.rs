@@ -79,9 +79,11 @@ impl Objects<'_> {
     ) -> Result<(Object, Vec<PendingNode>), Failure> {
         let until = Instant::now() + within;
         let owner = kind.owner().ok_or_else(|| Failure::invalid(format!("{kind} objects cannot be declared")))?;
-        // No single service applies the spec of a node or a manifest, so no reporter can confirm its version.
-        let nodes =
-            if matches!(kind, Kind::Node | Kind::Manifest) { BTreeMap::new() } else { self.online(owner).await? };
+        // No service reports that it has applied the specs of these kinds.
+        let nodes = match kind {
+            Kind::Node | Kind::Manifest | Kind::Registry | Kind::Issuer | Kind::Certificate => BTreeMap::new(),
+            _ => self.online(owner).await?,
+        };
         let mut watch = self.watch(vec![kind], None);
         let mut newest = None;
         loop {

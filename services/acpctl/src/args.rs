@@ -50,7 +50,7 @@ pub use self::{
     people::{AccessVerb, ContextVerb, LoginArgs, UserVerb},
     pipeline::PipelineVerb,
     storage::{DiskFormatArg, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
-    system::SystemVerb,
+    system::{SystemVerb, UpdateArgs},
     verbs::{KindCommand, Verb},
 };
 pub(crate) use self::{aliases::instead_of, method::has_ids, short::lines as key_lines};

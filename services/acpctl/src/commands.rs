@@ -4,6 +4,7 @@ mod alarm;
 mod apply;
 mod backup;
 mod cluster;
+mod container;
 mod declare;
 mod doctor;
 mod domain;

@@ -129,7 +129,7 @@ struct System {
     name: Name,
     is_container: bool,
     disks: Vec<Disk>,
-    /// Its object as people see it, without secrets.
+    /// Its object with names instead of ids. It includes the secrets, because a restored container needs them.
     shown: Object,
     /// Other objects to which it refers, without secrets.
     references: Vec<Object>,
@@ -144,7 +144,7 @@ impl System {
         let name: Name = object.name.parse().map_err(|error| unreadable(&error))?;
         let mut spec: SystemSpec = shown.spec_as().map_err(|error| unreadable(&error))?;
         let is_container = spec.is_container();
-        hide_secrets(&mut shown);
+        shown.slots.clear();
         let mut names = Vec::new();
         spec.names(&mut |kind, name| names.push((kind, name.clone())));
         names.sort();

@@ -97,7 +97,7 @@ async fn declare(
     } else {
         give_up_taken(api, &mut spec).await?;
     }
-    (spec.node, spec.power, spec.made) = (api.context.node(), None, None);
+    (spec.node, spec.power, spec.made, spec.previous_image) = (api.context.node(), None, None, None);
     if new.is_isolated {
         (spec.nics, spec.shares) = Default::default();
         (spec.floating, spec.autostart) = (false, false);

@@ -1,8 +1,19 @@
 //! Creates the configuration of the container for `runc`.
 
-use std::{fs, io, os::fd::OwnedFd, path::Path};
+use std::{
+    fs, io,
+    os::{
+        fd::OwnedFd,
+        unix::fs::{PermissionsExt as _, chown},
+    },
+    path::Path,
+    time::Duration,
+};
 
-use acp_wire_model::container::{Container, words};
+use acp_wire_model::{
+    container::{Container, FileSpec, HealthCheck, OpenQuote, stop_signal, words},
+    system::{Restart, SystemSpec},
+};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -12,6 +23,7 @@ use crate::{
     error::{ContainerError, ErrorContext as _},
     image::Image,
     scratch::{DIRECTORY, RESOLV_CONF, ROOT},
+    users::User,
 };
 
 /// Capabilities of root in a container: those that programs of images expect, and none that affects the kernel.
@@ -65,11 +77,22 @@ const NEW_USERS: u32 = 0x1000_0000;
 /// Error for `clone3`, whose flags cannot be inspected: the system call does not exist. Libraries then use `clone`.
 const ENOSYS: u32 = 38;
 
+/// Value of `oom_score_adj` for a program that may use more memory than is reserved for it. It is killed first when the
+/// node has none left.
+const KILLED_FIRST: u32 = 500;
+
 /// A container that is ready to be started.
 #[derive(Debug)]
 pub(crate) struct Bundle {
     /// Signal that asks its program to end.
     pub(crate) stop_signal: Signal,
+    pub(crate) stop_time: Duration,
+    pub(crate) restart: Restart,
+    pub(crate) check: Option<HealthCheck>,
+    /// Whether it runs only an init process.
+    pub(crate) is_held: bool,
+    /// User and group of its program.
+    pub(crate) owner: (u32, u32),
     _image: Image,
 }
 
@@ -82,22 +105,60 @@ impl Bundle {
         disks: &Disks,
         console: &Console,
     ) -> Result<Self, ContainerError> {
+        let spec = &container.spec;
         let image = Image::open(archive, console)?;
         image.mount(disks.own.as_deref().unwrap_or(instance))?;
-        let said = image.description()?;
-        let stop_signal = stop_signal(&said["annotations"]["org.opencontainers.image.stopSignal"]);
-        let mut config = describe(said, container, disks).trying("parse its command")?;
-        if container.init.unwrap_or_else(|| !is_init(&config["process"]["args"][0])) {
-            start_by_init(&mut config, &find_init().trying("start its program")?);
+        let settings = image.settings()?;
+        let mut config = describe(image.description()?, &settings, container, disks).trying("parse its command")?;
+        if spec.hold {
+            config["process"]["args"] = json!([]);
+        }
+        if spec.hold || spec.init.unwrap_or_else(|| !is_init(&config["process"]["args"][0])) {
+            start_by_init(&mut config, &find_init().trying("start its program")?, spec.hold);
+        }
+        if let Some(user) = &spec.user {
+            let User { uid, gid, groups } = User::find(ROOT, user).trying("run its program as that user")?;
+            config["process"]["user"] = json!({ "uid": uid, "gid": gid, "additionalGids": groups });
         }
         let id = |key: &str| config["process"]["user"][key].as_u64().and_then(|id| u32::try_from(id).ok()).unwrap_or(0);
-        disks.fill(ROOT, (id("uid"), id("gid")))?;
+        let owner = (id("uid"), id("gid"));
+        disks.fill(ROOT, owner)?;
+        for (name, file) in &spec.files.0 {
+            write_file(name.as_str(), file, owner).trying(format!("create its file {name}"))?;
+        }
         let written = fs::write(format!("{DIRECTORY}/config.json"), config.to_string());
         written.trying("write its runtime configuration")?;
-        let hosts = format!("127.0.0.1 localhost\n127.0.1.1 {}\n", container.name.host_name());
+        let own = format!("127.0.0.1 localhost\n::1 localhost\n127.0.1.1 {}\n", host_name(container));
+        let hosts = spec.hosts.0.iter().fold(own, |hosts, (name, address)| format!("{hosts}{address} {name}\n"));
         fs::write(format!("{DIRECTORY}/hosts"), hosts).trying("write its hosts file")?;
-        Ok(Self { stop_signal, _image: image })
+        let signal = spec.stop_signal.as_deref().or(settings["StopSignal"].as_str()).filter(|_| !spec.hold);
+        Ok(Self {
+            stop_signal: signal.and_then(stop_signal).and_then(Signal::from_named_raw).unwrap_or(Signal::TERM),
+            stop_time: spec.stop_time(),
+            restart: spec.restart.unwrap_or_default(),
+            check: spec.health_check(),
+            is_held: spec.hold,
+            owner,
+            _image: image,
+        })
     }
+}
+
+fn host_name(container: &Container) -> String {
+    container.spec.hostname.as_ref().map_or_else(|| container.name.host_name(), ToString::to_string)
+}
+
+/// Returns where a file of the spec is kept. This is in memory, so secrets reach no disk.
+fn file_source(name: &str) -> String {
+    format!("{DIRECTORY}/file-{name}")
+}
+
+fn write_file(name: &str, file: &FileSpec, program: (u32, u32)) -> io::Result<()> {
+    let owner = file.owner.as_deref().map(|owner| User::find(ROOT, owner)).transpose()?;
+    let ((uid, gid), path) = (owner.map_or(program, |owner| (owner.uid, owner.gid)), file_source(name));
+    fs::write(&path, &file.content)?;
+    chown(&path, Some(uid), Some(gid))?;
+    fs::set_permissions(&path, fs::Permissions::from_mode(file.permissions().unwrap_or_default()))
 }
 
 /// Programs that have to be process 1 and reap orphaned processes themselves.
@@ -122,10 +183,10 @@ fn find_init() -> io::Result<String> {
 }
 
 /// Starts the program through an init process. This reaps orphaned processes, forwards signals, and can end programs
-/// that ignore signals.
-fn start_by_init(config: &mut Value, init: &str) {
+/// that ignore signals. If `is_held`, it only waits.
+fn start_by_init(config: &mut Value, init: &str, is_held: bool) {
     if let Some(arguments) = config["process"]["args"].as_array_mut() {
-        arguments.splice(0..0, [json!(INIT), json!("--")]);
+        arguments.splice(0..0, [json!(INIT), json!(if is_held { "-P" } else { "--" })]);
     }
     if let Some(mounts) = config["mounts"].as_array_mut() {
         mounts.push(json!({
@@ -134,14 +195,56 @@ fn start_by_init(config: &mut Value, init: &str) {
     }
 }
 
+/// Returns the program and its arguments. `settings` are those of the image.
+fn command_line(spec: &SystemSpec, settings: &Value) -> Result<Vec<String>, OpenQuote> {
+    let of_image = |key: &str| serde_json::from_value(settings[key].clone()).unwrap_or_default();
+    let (mut line, usual) = match &spec.command {
+        Some(command) => (words(command)?, Vec::new()),
+        None => (of_image("Entrypoint"), of_image("Cmd")),
+    };
+    line.extend(spec.arguments.as_deref().map_or(Ok(usual), words)?);
+    Ok(line)
+}
+
+/// Returns the mounts of the spec. Each comes after those that contain it.
+fn mounts_of(spec: &SystemSpec, disks: &Disks) -> Vec<Value> {
+    let bind = |inside: &str, source: &str, is_read_only: bool| {
+        let options = ["bind", if is_read_only { "ro" } else { "rw" }, "nosuid", "nodev"];
+        json!({ "destination": inside, "type": "bind", "source": source, "options": options })
+    };
+    let mut mounts: Vec<Value> = disks.others.iter().map(|(inside, source)| bind(inside, source, false)).collect();
+    mounts.extend(disks.shares.iter().map(|(inside, source, is_read_only)| bind(inside, source, *is_read_only)));
+    mounts
+        .extend(spec.files.0.iter().map(|(name, file)| bind(&file.absolute_path(), &file_source(name.as_str()), true)));
+    mounts.extend(spec.tmpfs.0.values().map(|tmpfs| {
+        let size = tmpfs.size_bytes.map(|size| format!("size={}", size.bytes()));
+        let options: Vec<String> =
+            ["nosuid", "nodev", "mode=1777"].map(str::to_owned).into_iter().chain(size).collect();
+        json!({ "destination": tmpfs.mount, "type": "tmpfs", "source": "tmpfs", "options": options })
+    }));
+    mounts.sort_by(|one, other| one["destination"].as_str().cmp(&other["destination"].as_str()));
+    mounts
+}
+
 /// Combines the configuration of the image with the requested settings.
-fn describe(mut said: Value, container: &Container, disks: &Disks) -> io::Result<Value> {
-    if let Some(command) = &container.command {
-        said["process"]["args"] = json!(words(command).map_err(io::Error::other)?);
-    }
-    let process = &mut said["process"];
+fn describe(mut said: Value, settings: &Value, container: &Container, disks: &Disks) -> io::Result<Value> {
+    let (spec, process) = (&container.spec, &mut said["process"]);
+    process["args"] = json!(command_line(spec, settings).map_err(io::Error::other)?);
     if let Some(env) = process["env"].as_array_mut() {
-        env.extend(container.env.0.iter().map(|(name, value)| json!(format!("{name}={value}"))));
+        // `umoci` adds the home directory of the image's user. Without one, `runc` finds that of the actual user.
+        let is_of_image = |entry: &Value| settings["Env"].as_array().is_some_and(|all| all.contains(entry));
+        env.retain(|entry| {
+            let name = entry.as_str().and_then(|entry| entry.split('=').next()).unwrap_or_default();
+            !spec.env.contains_key(name) && (name != "HOME" || is_of_image(entry))
+        });
+        env.insert(0, json!(format!("HOSTNAME={}", host_name(container))));
+        env.extend(spec.env.iter().map(|(name, value)| json!(format!("{name}={value}"))));
+    }
+    if let Some(workdir) = &spec.workdir {
+        process["cwd"] = json!(workdir);
+    }
+    if spec.burst_memory {
+        process["oomScoreAdj"] = json!(KILLED_FIRST);
     }
     process["terminal"] = json!(true);
     process["consoleSize"] = json!({ "height": 24, "width": 80 });
@@ -150,8 +253,8 @@ fn describe(mut said: Value, container: &Container, disks: &Disks) -> io::Result
     process["capabilities"] = json!({
         "bounding": CAPABILITIES, "effective": CAPABILITIES, "permitted": CAPABILITIES, "inheritable": [], "ambient": [],
     });
-    said["root"] = json!({ "path": ROOT });
-    said["hostname"] = json!(container.name.host_name());
+    said["root"] = json!({ "path": ROOT, "readonly": spec.read_only });
+    said["hostname"] = json!(host_name(container));
     if let Some(mounts) = said["mounts"].as_array_mut() {
         // `umoci` mounts a file system in memory with the source "none" for each volume of an image. Data written there
         // would be lost at each end, so these mounts are removed.
@@ -161,11 +264,12 @@ fn describe(mut said: Value, container: &Container, disks: &Disks) -> io::Result
         for options in shared.filter_map(|mount| mount["options"].as_array_mut()) {
             options.retain(|option| option.as_str().is_none_or(|option| !option.starts_with("size=")));
         }
-        mounts.push(file("/etc/resolv.conf", RESOLV_CONF));
-        mounts.push(file("/etc/hosts", &format!("{DIRECTORY}/hosts")));
-        mounts.extend(disks.others.iter().map(|(inside, source)| {
-            json!({ "destination": inside, "type": "bind", "source": source, "options": ["bind", "rw", "nosuid", "nodev"] })
-        }));
+        mounts.extend(mounts_of(spec, disks));
+        for (inside, source) in [("/etc/resolv.conf", RESOLV_CONF), ("/etc/hosts", &format!("{DIRECTORY}/hosts"))] {
+            if !mounts.iter().any(|mount| mount["destination"] == inside) {
+                mounts.push(file(inside, source));
+            }
+        }
     }
     // The container uses the network and the control groups of this process.
     said["linux"]["namespaces"] = json!(["pid", "ipc", "uts", "mount"].map(|kind| json!({ "type": kind })));
@@ -190,21 +294,6 @@ fn file(inside: &str, source: &str) -> Value {
     json!({ "destination": inside, "type": "bind", "source": source, "options": ["bind", "ro", "nosuid", "nodev", "noexec"] })
 }
 
-/// Parses the stop signal of an image, for example `SIGQUIT` or `3`. Most images have none.
-fn stop_signal(said: &Value) -> Signal {
-    let said = said.as_str().unwrap_or_default();
-    match said.strip_prefix("SIG").unwrap_or(said) {
-        "HUP" | "1" => Signal::HUP,
-        "INT" | "2" => Signal::INT,
-        "QUIT" | "3" => Signal::QUIT,
-        "KILL" | "9" => Signal::KILL,
-        "USR1" | "10" => Signal::USR1,
-        "USR2" | "12" => Signal::USR2,
-        "WINCH" | "28" => Signal::WINCH,
-        _ => Signal::TERM,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -222,42 +311,35 @@ mod tests {
         })
     }
 
+    fn described(mut spec: Value) -> Value {
+        spec["node"] = json!("n1");
+        let spec = serde_json::from_value(spec).expect("a spec");
+        let container = Container { name: "Web.1".parse().expect("a name"), spec, mounts: Vec::new() };
+        let settings = json!({ "Entrypoint": ["start"], "Cmd": ["nginx"] });
+        describe(said(), &settings, &container, &Disks::default()).expect("understood")
+    }
+
     #[test]
-    fn what_was_asked_for_goes_before_what_the_image_says() {
-        let name = |text: &str| text.parse().expect("a name");
-        let container = Container {
-            name: name("Web.1"),
-            command: Some("sh -c 'a b'".to_owned()),
-            env: [(name("MODE"), "x=y".to_owned())].into_iter().collect(),
-            restart: acp_wire_model::system::Restart::Failure,
-            init: None,
-            mounts: Vec::new(),
-        };
-        let mut config = describe(said(), &container, &Disks::default()).expect("understood");
-        assert_eq!(config["process"]["args"], json!(["sh", "-c", "a b"]));
-        assert_eq!(config["process"]["env"], json!(["PATH=/bin", "MODE=x=y"]));
-        assert_eq!((&config["process"]["user"]["uid"], &config["hostname"]), (&json!(101), &json!("web-1")));
-        start_by_init(&mut config, "/usr/bin/catatonit");
-        assert_eq!(config["process"]["args"], json!(["/dev/init", "--", "sh", "-c", "a b"]));
+    fn the_spec_overrides_the_image() {
+        for (spec, line) in [
+            (json!({}), json!(["start", "nginx"])),
+            (json!({ "arguments": "-t" }), json!(["start", "-t"])),
+            (json!({ "arguments": "" }), json!(["start"])),
+            (json!({ "command": "sh -c 'a b'" }), json!(["sh", "-c", "a b"])),
+            (json!({ "command": "sh", "arguments": "a" }), json!(["sh", "a"])),
+        ] {
+            assert_eq!(described(spec)["process"]["args"], line);
+        }
+        let mut config = described(json!({ "env": { "PATH": "/x", "_A": "b=c" } }));
+        assert_eq!(config["process"]["env"], json!(["HOSTNAME=web-1", "PATH=/x", "_A=b=c"]));
+        start_by_init(&mut config, "/usr/bin/catatonit", false);
+        assert_eq!(config["process"]["args"], json!(["/dev/init", "--", "start", "nginx"]));
         assert!(!is_init(&json!("sh")) && is_init(&json!("/init")) && is_init(&json!("/sbin/tini")));
-        let bare = Container { command: None, ..container };
-        assert_eq!(
-            describe(said(), &bare, &Disks::default()).expect("understood")["process"]["args"],
-            json!(["nginx"])
-        );
     }
 
     #[test]
     fn it_shares_the_network_of_its_monitor_and_nothing_of_the_host() {
-        let container = Container {
-            name: "a".parse().expect("a name"),
-            command: None,
-            env: acp_wire_model::resource::Named::default(),
-            restart: acp_wire_model::system::Restart::Failure,
-            init: None,
-            mounts: Vec::new(),
-        };
-        let config = describe(said(), &container, &Disks::default()).expect("understood");
+        let config = described(json!({}));
         let mounts = config["mounts"].as_array().expect("mounts");
         assert!(mounts.iter().all(|mount| mount["type"] != "cgroup"), "{mounts:?}");
         let shared = mounts.iter().find(|mount| mount["source"] == "shm").expect("shared memory");
@@ -267,13 +349,5 @@ mod tests {
         assert!(sources.iter().all(|source| source.starts_with(DIRECTORY)), "{sources:?}");
         assert!(!config["linux"]["namespaces"].to_string().contains("network"));
         assert_eq!(config["process"]["noNewPrivileges"], true);
-    }
-
-    #[test]
-    fn an_image_says_how_it_wants_to_end() {
-        assert_eq!(stop_signal(&json!("SIGQUIT")), Signal::QUIT);
-        assert_eq!(stop_signal(&json!("3")), Signal::QUIT);
-        assert_eq!(stop_signal(&json!("")), Signal::TERM);
-        assert_eq!(stop_signal(&Value::Null), Signal::TERM);
     }
 }

@@ -11,6 +11,7 @@ use std::{
     process::Command,
 };
 
+use acp_wire_model::container::Container;
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, open, openat2, syncfs},
     io::Errno,
@@ -34,17 +35,25 @@ pub(crate) struct Disks {
     pub(crate) own: Option<String>,
     /// The other disks: their paths in the container, and their directories here.
     pub(crate) others: Vec<(String, String)>,
+    /// The shares in the same form, and whether they are read-only.
+    pub(crate) shares: Vec<(String, String, bool)>,
 }
 
 impl Disks {
     /// Attaches the detached mounts, in the order of their paths in the container.
-    pub(crate) fn attach(mounts: &[OwnedFd], places: &[String]) -> Result<Self, ContainerError> {
+    pub(crate) fn attach(mounts: &[OwnedFd], container: &Container) -> Result<Self, ContainerError> {
         let mut disks = Self::default();
-        for (number, (mount, place)) in mounts.iter().zip(places).enumerate() {
+        let shares = container.spec.shares.0.values().filter_map(|share| Some((share.mount.as_ref()?, Some(share))));
+        let places = container.mounts.iter().map(|place| (place, None)).chain(shares);
+        for (number, (mount, (place, share))) in mounts.iter().zip(places).enumerate() {
             let here = format!("{DIRECTORY}/disk{number}");
             fs::create_dir(&here).trying(format!("create the mount point of its disk {place}"))?;
             move_mount(mount, "", CWD, &here, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
                 .trying(format!("mount its disk {place}"))?;
+            if let Some(share) = share {
+                disks.shares.push((place.clone(), here, share.read_only));
+                continue;
+            }
             if place == EVERYTHING {
                 disks.own = Some(here);
                 continue;
@@ -57,6 +66,7 @@ impl Disks {
         disks.others.sort();
         Ok(disks)
     }
+
     /// Fills each new disk with the container's files at its path, including owners and modes. So programs find the
     /// files of their image and can write to them. An empty disk belongs to the user of the container's program.
     pub(crate) fn fill(&self, root: &str, user: (u32, u32)) -> Result<(), ContainerError> {
@@ -70,6 +80,9 @@ impl Disks {
                     .trying(format!("copy the image's files to its new disk {place}"))?;
             }
             shown.push((place, files));
+        }
+        for (place, files, _read_only) in self.shares.iter().filter(|(.., read_only)| !read_only) {
+            fill_share(root, place, files).trying(format!("copy the image's files to its empty share {place}"))?;
         }
         Ok(())
     }
@@ -90,6 +103,27 @@ fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
     rest.strip_prefix('/')
 }
 
+/// Opens a directory of the container. Links are resolved within `root`.
+fn open_inside(root: &str, inside: &str) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    openat2(open(root, flags, Mode::empty())?, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT)
+}
+
+/// Copies the image's files to an empty share. Its top directory stays as it is: every user can write to it.
+fn fill_share(root: &str, inside: &str, share: &str) -> io::Result<()> {
+    let lock = fs::File::open(share)?;
+    // Of containers that start together, only one fills the share.
+    if lock.try_lock().is_err() {
+        return Ok(());
+    }
+    let is_empty = fs::read_dir(share)?.flatten().all(|entry| entry.file_name() == "lost+found");
+    let Some(covered) = open_inside(root, inside).ok().filter(|_| is_empty) else { return Ok(()) };
+    let mut copy = Command::new("find");
+    copy.args([".", "-mindepth", "1", "-maxdepth", "1", "-exec", "cp", "--archive", "-t", share, "{}", "+"]);
+    copy.current_dir(format!("/proc/self/fd/{}", covered.as_raw_fd()));
+    image::run(copy)
+}
+
 /// Copies the directory `inside` of `root`, and replaces the target in one step. Links are resolved within `root`.
 fn take_over(root: &str, inside: &str, files: &str, (uid, gid): (u32, u32)) -> io::Result<()> {
     let new = format!("{files}.new");
@@ -97,9 +131,7 @@ fn take_over(root: &str, inside: &str, files: &str, (uid, gid): (u32, u32)) -> i
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         Ok(()) | Err(_) => {}
     }
-    let root = open(root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    match openat2(&root, inside, flags, Mode::empty(), ResolveFlags::IN_ROOT) {
+    match open_inside(root, inside) {
         Ok(covered) => {
             let mut copy = Command::new("cp");
             copy.args(["--archive", ".", &new]).current_dir(format!("/proc/self/fd/{}", covered.as_raw_fd()));
@@ -136,7 +168,7 @@ mod tests {
         ["a", "b", "c"].iter().for_each(|disk| fs::create_dir(path(disk)).expect("our own directory"));
         let others = [("/new/place", "b"), ("/www", "a"), ("/www/inner", "c")];
         let others = others.map(|(place, disk)| (place.to_owned(), path(&format!("{disk}/files")))).into();
-        let disks = Disks { own: None, others };
+        let disks = Disks { others, ..Disks::default() };
         fs::create_dir(path("a/files.new")).expect("what a crash has left");
         disks.fill(&path("root"), own()).expect("filled");
         assert_eq!(fs::read_to_string(path("a/files/index")).expect("copied"), "hello");

@@ -19,11 +19,13 @@ use rustix::{
 };
 
 use crate::{
-    children,
+    children, copy,
     error::or_not,
     lifecycle::Machine,
     processes::ProcessHandle,
     runc::{self, StartedProcess},
+    scratch::ROOT,
+    users::User,
 };
 
 /// Maximum number of programs at the same time: enough for some users and their scripts. Each needs several threads
@@ -31,13 +33,23 @@ use crate::{
 const PROGRAMS_MAX: usize = 32;
 
 /// Number of output bytes that are forwarded at once.
-const CHUNK_BYTES: usize = 8192;
+pub(crate) const CHUNK_BYTES: usize = 8192;
 
 /// Exit status if a program could not be started, the same as in a shell.
 const NOT_STARTED: u8 = 127;
 
 /// Reason why no program can be run.
-const NOT_UP: &str = "the container's main program is not running; to see its output: acpctl system log NAME";
+const NOT_UP: &str = "the container's main program is not running; to see its output: acpctl system log NAME; to start \
+     the container without it: acpctl system set NAME --hold";
+
+/// A container whose program runs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RunningContainer {
+    /// Its first process.
+    pub(crate) first: Pid,
+    /// User and group of its program.
+    pub(crate) owner: (u32, u32),
+}
 
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
@@ -52,8 +64,11 @@ impl Drop for ExecSlot {
 
 /// Starts a program for the client at the other end of `way`.
 pub(crate) fn begin(machine: &Arc<Machine>, program: Program, way: UnixStream) -> Result<(), String> {
-    if program.command.is_empty() {
+    if program.command.is_empty() && program.copy.is_none() {
         return Err("the command is empty".to_owned());
+    }
+    if machine.is_paused() {
+        return Err("the container is paused; to continue it: acpctl system resume NAME".to_owned());
     }
     let place = ExecSlot;
     if RUNNING.fetch_add(1, Ordering::Relaxed) >= PROGRAMS_MAX {
@@ -65,13 +80,20 @@ pub(crate) fn begin(machine: &Arc<Machine>, program: Program, way: UnixStream) -
     way.set_nonblocking(false).map_err(|error| error.to_string())?;
     let machine = Arc::clone(machine);
     let begun = in_thread(move || {
-        let _place = place;
-        let is_up = if machine.is_up() { Ok(()) } else { Err(io::Error::other(NOT_UP)) };
-        let status = is_up.and_then(|()| run(program, &way)).unwrap_or_else(|error| {
+        let (_place, is_copy) = (place, program.copy.is_some());
+        let container = machine.running().ok_or_else(|| io::Error::other(NOT_UP));
+        let status = container.and_then(|container| match &program.copy {
+            Some(files) => copy::run(&container, files, &way).map(|()| 0),
+            None => run(program, &way),
+        });
+        let status = status.unwrap_or_else(|error| {
             send_frame(&way, &Frame::Errors(format!("{error}\n").into_bytes()));
             NOT_STARTED
         });
         send_frame(&way, &Frame::Ended(status));
+        if is_copy {
+            copy::discard_rest(&way);
+        }
     });
     begun.map(drop).map_err(|error| format!("cannot start another program in the container: {error}"))
 }
@@ -82,9 +104,12 @@ fn in_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io
     thread::Builder::new().spawn(work)
 }
 
-fn run(Program { command, terminal }: Program, way: &UnixStream) -> io::Result<u8> {
+fn run(Program { command, terminal, user, workdir, .. }: Program, way: &UnixStream) -> io::Result<u8> {
     let heard = way.try_clone()?;
-    let rest = [vec![runc::NAME.to_owned()], command].concat();
+    let user = user.map(|user| User::find(ROOT, &user)).transpose()?;
+    let user = user.map(|User { uid, gid, .. }| format!("--user={uid}:{gid}"));
+    let options = user.into_iter().chain(workdir.map(|path| format!("--cwd={path}")));
+    let rest: Vec<String> = options.chain([runc::NAME.to_owned()]).chain(command).collect();
     let Some(size) = terminal else { return run_plain(&rest, way, heard) };
     let StartedProcess { pid, terminal } = runc::start("exec", &rest)?;
     resize(&terminal, size);

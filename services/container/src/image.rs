@@ -66,11 +66,13 @@ impl Image {
 
     /// Returns the configuration of the image for `runc`.
     pub(crate) fn description(&self) -> Result<Value, ContainerError> {
-        let file =
-            File::open(self.directory.join("bundle/config.json")).trying("read the configuration of its image")?;
-        serde_json::from_reader(io::BufReader::new(file))
-            .map_err(io::Error::from)
-            .trying("parse the configuration of its image")
+        read_json(&self.directory.join("bundle/config.json")).trying("read the configuration of its image")
+    }
+
+    /// Returns the image's own settings, such as `Entrypoint`.
+    pub(crate) fn settings(&self) -> Result<Value, ContainerError> {
+        let mut all = read_json(&self.directory.join("image.json")).trying("read the settings of its image")?;
+        Ok(all["config"].take())
     }
 
     /// Mounts the image's files, with an overlay for the files that this container writes. These are in the directory
@@ -113,6 +115,7 @@ fn unpack_into(half: &Path, archive: &OwnedFd) -> Result<(), ContainerError> {
     let mut umoci = Command::new("umoci");
     umoci.arg("unpack").arg("--image").arg(format!("{}:image", layout.display())).arg(half.join("bundle"));
     run(umoci).trying("unpack its image")?;
+    keep_settings(&layout, &half.join("image.json")).trying("keep the settings of its image")?;
     fs::remove_dir_all(&layout).trying("delete the archive of its image")?;
     // Otherwise a power failure could leave the directory with empty files.
     File::open(half).and_then(|half| Ok(syncfs(half)?)).trying("write its unpacked image to the disk")
@@ -136,7 +139,7 @@ fn check_plain(directory: &Path) -> io::Result<()> {
 /// Sets the name of the first image in a layout to the one used for unpacking. Archives have other names, or none.
 fn name_it(layout: &Path) -> io::Result<()> {
     let path = layout.join("index.json");
-    let mut index: Value = serde_json::from_slice(&fs::read(&path)?)?;
+    let mut index = read_json(&path)?;
     let mut first = index["manifests"][0].take();
     if !first.is_object() {
         return Err(io::Error::other("it contains no image"));
@@ -144,6 +147,24 @@ fn name_it(layout: &Path) -> io::Result<()> {
     first["annotations"] = json!({ "org.opencontainers.image.ref.name": "image" });
     index["manifests"] = json!([first]);
     fs::write(path, index.to_string())
+}
+
+/// Moves the configuration of the image in a layout to a file. `umoci` does not keep the entry point apart from the
+/// arguments.
+fn keep_settings(layout: &Path, file: &Path) -> io::Result<()> {
+    let blob = |descriptor: &Value| {
+        let digest = descriptor["digest"].as_str().and_then(|digest| digest.strip_prefix("sha256:"));
+        let digest = digest.filter(|digest| digest.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        digest
+            .map(|digest| layout.join("blobs/sha256").join(digest))
+            .ok_or_else(|| io::Error::other("a digest is invalid"))
+    };
+    let manifest = read_json(&blob(&read_json(&layout.join("index.json"))?["manifests"][0])?)?;
+    fs::rename(blob(&manifest["config"])?, file)
+}
+
+fn read_json(path: &Path) -> io::Result<Value> {
+    Ok(serde_json::from_slice(&fs::read(path)?)?)
 }
 
 /// Deletes unpacked images that have not been used for a long time.

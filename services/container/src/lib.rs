@@ -1,8 +1,10 @@
 #![doc = include_str!("../README.md")]
 
 mod bundle;
+mod check;
 mod children;
 mod console;
+mod copy;
 mod disks;
 mod error;
 mod exec;
@@ -14,6 +16,7 @@ mod processes;
 mod qmp;
 mod runc;
 mod scratch;
+mod users;
 
 use std::{
     io::{self, Write as _},
@@ -74,8 +77,9 @@ fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Container
     children::reap();
     std::env::set_current_dir(directory).trying(format!("enter {}", directory.display()))?;
     scratch::make()?;
-    let disks = Disks::attach(&mounts, &container.mounts)?;
+    let disks = Disks::attach(&mounts, &container)?;
     links::give_rights();
+    links::set_parameters(&container.spec.sysctls)?;
     links::set_loopback_up()?;
     let (machine, terminal) = (Arc::new(Machine::default()), Arc::new(Console::new(log.into())));
     let (own, listener) = (Arc::clone(&terminal), UnixListener::from(console));
@@ -85,6 +89,6 @@ fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Container
     machine.wait_to_be_let_run();
     let prepared = Bundle::prepare(instance, &image, &container, &disks, &terminal);
     let bundle = prepared.inspect_err(|trouble| terminal.say(&trouble.to_string()))?;
-    machine.keep(&bundle, container.restart, &terminal);
+    machine.keep(&bundle, &terminal);
     Ok(())
 }

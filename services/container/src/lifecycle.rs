@@ -5,14 +5,23 @@ use std::{
     io::Write as _,
     os::unix::net::UnixStream,
     sync::{Condvar, Mutex, MutexGuard, PoisonError},
+    thread,
     time::{Duration, Instant},
 };
 
-use acp_wire_model::system::Restart;
-use rustix::process::{Pid, Signal};
+use acp_wire_model::{container::FINISHED, system::Restart};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::{bundle::Bundle, children, console::Console, processes, runc};
+use crate::{
+    bundle::Bundle,
+    check::{self, History, Verdict},
+    children,
+    console::Console,
+    exec::RunningContainer,
+    processes::{self, ProcessHandle},
+    runc,
+};
 
 /// First pause before an ended program is restarted. Each further failure doubles it.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -21,6 +30,12 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Runtime after which the next pause is the shortest again.
 const STEADY: Duration = Duration::from_secs(60);
+
+/// Runtime after which a program without a health check counts as healthy. Most mistakes in settings end it earlier.
+const SETTLED: Duration = Duration::from_secs(2);
+
+/// Reason in the status of a container that was started without its program.
+const HELD: &str = "it was started without its program; to end this, unset `hold` and restart it";
 
 /// Maximum time that a command to run a program waits for the first start of the container.
 const FIRST_START_MAX: Duration = Duration::from_secs(60);
@@ -53,8 +68,11 @@ enum PowerRequest {
 struct State {
     phase: Phase,
     wish: PowerRequest,
-    /// First process of the container, and the signal that asks it to end.
-    first: Option<(Pid, Signal)>,
+    /// The container, while its program runs.
+    running: Option<RunningContainer>,
+    is_healthy: bool,
+    /// Result of the health check for which the program is being restarted.
+    failed_check: Option<String>,
     /// Whether it was ever started. Before that, its image may still be unpacked.
     was_started: bool,
     client: Option<UnixStream>,
@@ -94,14 +112,14 @@ impl Machine {
     }
 
     pub(crate) fn status(&self) -> Value {
-        let phase = self.state().phase;
+        let State { phase, is_healthy, .. } = *self.state();
         let word = match phase {
             Phase::Prelaunch => "prelaunch",
             Phase::Running => "running",
             Phase::Paused => "paused",
             Phase::Shutdown => "shutdown",
         };
-        json!({ "status": word, "running": phase == Phase::Running })
+        json!({ "status": word, "running": phase == Phase::Running, "healthy": is_healthy })
     }
 
     /// Starts the container, or continues it after a pause.
@@ -117,48 +135,42 @@ impl Machine {
         let first = {
             let mut state = self.state();
             state.phase = phase;
-            state.first
+            state.running
         };
         self.changed.notify_all();
-        if let Some((first, _end)) = first {
+        if let Some(RunningContainer { first, .. }) = first {
             processes::signal_all(first, signal);
         }
         self.answer(&json!({ "event": event }));
     }
 
-    /// Asks the program to end, and kills it at the second call. Many programs ignore signals when they are process 1
-    /// in a container, and the power button is pressed again after 10 s.
+    /// Asks the program to end. It is killed after its stop time.
     pub(crate) fn power_down(&self) {
-        let was_told = self.state().wish == PowerRequest::PowerOff;
-        self.wish(PowerRequest::PowerOff, was_told);
+        self.wish(PowerRequest::PowerOff);
     }
 
     pub(crate) fn reset(&self) {
-        self.wish(PowerRequest::Reset, true);
+        self.wish(PowerRequest::Reset);
     }
 
     pub(crate) fn quit(&self) {
-        self.wish(PowerRequest::Quit, true);
+        self.wish(PowerRequest::Quit);
     }
 
-    /// Records a request, and sends the signal to the program, or kills it if `at_once` is set.
-    fn wish(&self, wish: PowerRequest, at_once: bool) {
-        let first = {
-            let mut state = self.state();
-            state.wish = wish;
-            state.first
-        };
+    /// Records a request for [`Self::end_on_request`].
+    fn wish(&self, wish: PowerRequest) {
+        self.state().wish = wish;
         self.changed.notify_all();
-        if let Some((first, end)) = first {
-            processes::signal(first, if at_once { Signal::KILL } else { end });
-        }
     }
 
-    /// Returns whether the container runs, so that programs can be run in it. Waits for its first start.
-    pub(crate) fn is_up(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
+        self.state().phase == Phase::Paused
+    }
+
+    /// Returns the container if it runs, so that programs can be run in it. Waits for its first start.
+    pub(crate) fn running(&self) -> Option<RunningContainer> {
         let is_coming = |state: &mut State| !state.was_started && state.wish == PowerRequest::Run;
-        let waited = self.changed.wait_timeout_while(self.state(), FIRST_START_MAX, is_coming);
-        waited.unwrap_or_else(PoisonError::into_inner).0.first.is_some()
+        self.wait_while(FIRST_START_MAX, is_coming).running
     }
 
     pub(crate) fn wait_to_be_let_run(&self) {
@@ -166,19 +178,19 @@ impl Machine {
     }
 
     /// Runs the container repeatedly, until it should end or its program has completed its work.
-    pub(crate) fn keep(&self, bundle: &Bundle, restart: Restart, console: &Console) {
+    pub(crate) fn keep(&self, bundle: &Bundle, console: &Console) {
         let mut pause = PAUSE_MIN;
         loop {
             let began = Instant::now();
             let ended = self.run(bundle, console);
             let wish = std::mem::take(&mut self.state().wish);
             let is_well = ended.is_ok();
-            let why = ended.err().unwrap_or_else(|| "its program has done its work".to_owned());
+            let why = ended.err().unwrap_or_else(|| FINISHED.to_owned());
             match wish {
                 PowerRequest::Reset => continue,
                 PowerRequest::PowerOff => return self.end(true),
                 PowerRequest::Quit => return self.end(false),
-                PowerRequest::Run if !is_started_again(restart, is_well) => {
+                PowerRequest::Run if !is_started_again(bundle.restart, is_well) => {
                     self.explain(&why);
                     return self.end(true);
                 }
@@ -218,32 +230,96 @@ impl Machine {
                 return Err(error.to_string());
             }
         };
-        let wish = {
+        {
             let mut state = self.state();
-            (state.first, state.was_started) = (Some((started.pid, bundle.stop_signal)), true);
+            state.running = Some(RunningContainer { first: started.pid, owner: bundle.owner });
+            (state.was_started, state.is_healthy) = (true, bundle.is_held);
             if state.phase == Phase::Paused {
                 processes::signal_all(started.pid, Signal::STOP);
             }
-            state.wish
-        };
-        self.changed.notify_all();
-        if wish != PowerRequest::Run {
-            // The request arrived while there was no process to signal.
-            self.wish(wish, wish != PowerRequest::PowerOff);
         }
-        self.explain("");
-        console.follow(started.terminal);
-        let status = children::wait(started.pid);
-        self.state().first = None;
+        self.changed.notify_all();
+        self.explain(if bundle.is_held { HELD } else { "" });
+        let first = ProcessHandle::new(started.pid);
+        let status = thread::scope(|scope| {
+            scope.spawn(|| self.end_on_request(bundle, &first));
+            if !bundle.is_held {
+                scope.spawn(|| self.watch_health(bundle, console));
+            }
+            console.follow(started.terminal);
+            let status = children::wait(started.pid);
+            self.state().running = None;
+            self.changed.notify_all();
+            status
+        });
         runc::forget();
         let ended = format!("its program has ended with status {status}");
         console.say(&ended);
-        if status == 0 { Ok(()) } else { Err(ended) }
+        let mut state = self.state();
+        state.is_healthy = false;
+        state.failed_check.take().or((status != 0).then_some(ended)).map_or(Ok(()), Err)
+    }
+
+    /// Ends the running program when that is requested, or when it is unhealthy.
+    fn end_on_request(&self, bundle: &Bundle, first: &ProcessHandle) {
+        let goes_on = |state: &mut State| {
+            state.running.is_some() && state.wish == PowerRequest::Run && state.failed_check.is_none()
+        };
+        drop(self.changed.wait_while(self.state(), goes_on));
+        let has_time = |state: &mut State| {
+            state.running.is_some() && matches!(state.wish, PowerRequest::Run | PowerRequest::PowerOff)
+        };
+        if has_time(&mut self.state()) {
+            first.signal(bundle.stop_signal);
+            drop(self.wait_while(bundle.stop_time, has_time));
+        }
+        first.signal(Signal::KILL);
+    }
+
+    /// Runs the health check while the program runs.
+    fn watch_health(&self, bundle: &Bundle, console: &Console) {
+        let goes_on = |state: &mut State| state.running.is_some() && state.wish == PowerRequest::Run;
+        let rest = |pause| goes_on(&mut self.wait_while(pause, goes_on));
+        let Some(check) = &bundle.check else {
+            if rest(SETTLED) {
+                self.set_healthy(true, "");
+            }
+            return;
+        };
+        let (began, mut history, mut before) = (Instant::now(), History::default(), Verdict::Starting);
+        while rest(history.pause(check)) {
+            // A paused program cannot answer, and no command may run in its container.
+            let result = (!self.is_paused()).then(|| check::run(check));
+            let Some(result) = result.filter(|_| !self.is_paused() && goes_on(&mut self.state())) else { continue };
+            let verdict = history.record(check, began.elapsed(), result.is_ok());
+            match (std::mem::replace(&mut before, verdict) != verdict, verdict, result) {
+                (true, Verdict::Healthy, _) => self.set_healthy(true, ""),
+                (true, Verdict::Unhealthy, Err(error)) => {
+                    let why = format!("its health check fails ({error})");
+                    console.say(&why);
+                    self.set_healthy(false, &why);
+                    if bundle.restart != Restart::Never {
+                        self.state().failed_check = Some(why);
+                        return self.changed.notify_all();
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn set_healthy(&self, is_healthy: bool, reason: &str) {
+        self.state().is_healthy = is_healthy;
+        self.explain(reason);
+    }
+
+    fn wait_while(&self, limit: Duration, is_waiting: impl FnMut(&mut State) -> bool) -> MutexGuard<'_, State> {
+        self.changed.wait_timeout_while(self.state(), limit, is_waiting).unwrap_or_else(PoisonError::into_inner).0
     }
 
     /// Waits before the next start. Ends early if there is a new request.
     fn rest(&self, pause: Duration) {
-        drop(self.changed.wait_timeout_while(self.state(), pause, |state| state.wish == PowerRequest::Run));
+        drop(self.wait_while(pause, |state| state.wish == PowerRequest::Run));
     }
 
     fn end(&self, by_guest: bool) {
@@ -294,11 +370,11 @@ mod tests {
     #[test]
     fn its_run_state_is_said_as_qemu_would() {
         let machine = Machine::default();
-        assert_eq!(machine.status(), json!({ "status": "prelaunch", "running": false }));
+        assert_eq!(machine.status(), json!({ "status": "prelaunch", "running": false, "healthy": false }));
         machine.cont();
-        assert_eq!(machine.status(), json!({ "status": "running", "running": true }));
+        assert_eq!(machine.status(), json!({ "status": "running", "running": true, "healthy": false }));
         machine.stop();
-        assert_eq!(machine.status(), json!({ "status": "paused", "running": false }));
+        assert_eq!(machine.status(), json!({ "status": "paused", "running": false, "healthy": false }));
         machine.end(true);
         assert_eq!(machine.status()["status"], "shutdown");
     }

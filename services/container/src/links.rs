@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use acp_wire_model::container::Link;
+use acp_wire_model::{container::Link, resource::Named};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::{
@@ -24,6 +24,14 @@ pub(crate) fn give_rights() {
     RIGHTS.iter().for_each(|(path, value)| or_not(fs::write(path, value)));
 }
 
+/// Sets the kernel parameters of the spec.
+pub(crate) fn set_parameters(parameters: &Named<String>) -> Result<(), ContainerError> {
+    parameters.0.iter().try_for_each(|(name, value)| {
+        let path = format!("/proc/sys/{}", name.as_str().replace('.', "/"));
+        fs::write(path, value).trying(format!("set the kernel parameter {name}"))
+    })
+}
+
 pub(crate) fn set_loopback_up() -> Result<(), ContainerError> {
     ip("link set lo up\n").trying("set its loopback link up")
 }
@@ -31,18 +39,23 @@ pub(crate) fn set_loopback_up() -> Result<(), ContainerError> {
 /// Sets the addresses and the default route of a link. Existing ones are not an error.
 pub(crate) fn set(link: &Link) -> Result<(), ContainerError> {
     ip(&commands(link)).trying(format!("set up its link {}", link.name))?;
-    let is_first = || fs::metadata(RESOLV_CONF).map_or(true, |file| file.len() == 0);
-    if link.name_servers.is_empty() || !(link.gateway.is_some() || is_first()) {
-        return Ok(());
-    }
-    fs::write(RESOLV_CONF, resolv_conf(link)).trying("write its name servers")
+    let before = fs::read_to_string(RESOLV_CONF).trying("read its name servers")?;
+    fs::write(RESOLV_CONF, resolv_conf(&before, link)).trying("write its name servers")
 }
 
-/// Returns the name servers of a single link. Programs accept the first answer that a name does not exist, and the
-/// servers of another network may know fewer names.
-fn resolv_conf(Link { name_servers, domain, .. }: &Link) -> String {
-    let search = domain.iter().map(|domain| format!("search {domain}\n"));
-    search.chain(name_servers.iter().map(|server| format!("nameserver {server}\n"))).collect()
+/// Adds a link to `resolv.conf`. It has the search domains of all links, but the name servers of only one: programs
+/// accept the first answer that a name does not exist, and the servers of another network may know fewer names.
+fn resolv_conf(before: &str, link: &Link) -> String {
+    let known = |key| before.lines().filter_map(move |line| line.strip_prefix(key)).flat_map(str::split_whitespace);
+    let mut servers: Vec<&str> = known("nameserver ").collect();
+    if servers.is_empty() || (link.gateway.is_some() && !link.name_servers.is_empty()) {
+        servers = link.name_servers.iter().map(String::as_str).collect();
+    }
+    // The domain of the cluster comes after those of the networks.
+    let mut domains: Vec<&str> = known("search ").filter(|known| !link.search.iter().any(|new| new == known)).collect();
+    domains.extend(link.search.iter().map(String::as_str));
+    let search = (!domains.is_empty()).then(|| format!("search {}\n", domains.join(" ")));
+    search.into_iter().chain(servers.iter().map(|server| format!("nameserver {server}\n"))).collect()
 }
 
 fn commands(Link { name, address, gateway, address6, gateway6, .. }: &Link) -> String {
@@ -75,9 +88,14 @@ mod tests {
         let full = Link { address: Some("10.0.0.5/24".to_owned()), gateway: Some("10.0.0.1".to_owned()), ..bare };
         let expected = "address replace 10.0.0.5/24 dev eth0\nlink set eth0 up\nroute replace default via 10.0.0.1\n";
         assert_eq!(commands(&full), expected);
-        let names =
-            Link { name_servers: vec!["10.0.0.1".to_owned()], domain: Some("acp.internal".to_owned()), ..full.clone() };
-        assert_eq!(resolv_conf(&names), "search acp.internal\nnameserver 10.0.0.1\n");
+        let names = |server: &str, network: &str, link: &Link| Link {
+            name_servers: vec![server.to_owned()],
+            search: vec![format!("{network}.net.acp"), "acp".to_owned()],
+            ..link.clone()
+        };
+        let both =
+            resolv_conf(&resolv_conf("", &names("10.0.0.1", "a", &full)), &names("10.1.0.1", "b", &Link::default()));
+        assert_eq!(both, "search a.net.acp b.net.acp acp\nnameserver 10.0.0.1\n");
         let (address6, gateway6) = (Some("fd00::5/64".to_owned()), Some("fd00::1".to_owned()));
         let both = commands(&Link { address6, gateway6, ..full });
         assert!(both.contains("fd00::5/64 dev eth0 nodad\nlink") && both.ends_with("default via fd00::1\n"), "{both}");

@@ -15,7 +15,7 @@ use acp_wire_model::{
     object::DeclaredObject,
     prefix::Prefix,
     system::{NicSpec, SystemSpec},
-    zone::{DEFAULT, PROBE, RESOLVER, ZoneSpec},
+    zone::{DEFAULT, NETWORKS, PROBE, RESOLVER, ZoneSpec},
 };
 
 use crate::public::Public;
@@ -25,8 +25,8 @@ use crate::public::Public;
 pub(crate) enum NamedObject {
     /// A zone with its name.
     Zone(Name, ZoneSpec),
-    /// A system with the addresses of its network interfaces.
-    System(Name, Vec<(Name, IpAddr)>),
+    /// A system with the addresses of its network interfaces, and those of its aliases.
+    System(Name, Vec<(Name, IpAddr)>, Vec<(String, IpAddr)>),
 }
 
 impl NamedObject {
@@ -57,7 +57,16 @@ impl NamedObject {
             let nic = nic.clone();
             old.into_iter().chain(new.map(IpAddr::V6)).map(move |address| (nic.clone(), address))
         };
-        Some(Self::System(name, spec.nics.0.iter().flat_map(addresses).collect()))
+        let mut aliases = Vec::new();
+        for (nic, spec) in &spec.nics.0 {
+            let network = spec.network.as_ref().unwrap_or(nic).host_name();
+            for alias in &spec.aliases {
+                // Programs ask for an alias as it is written, also with underscores.
+                let label = format!("{}.{network}.{NETWORKS}", alias.as_str().to_ascii_lowercase());
+                aliases.extend(addresses((nic, spec)).map(|(_nic, address)| (label.clone(), address)));
+            }
+        }
+        Some(Self::System(name, spec.nics.0.iter().flat_map(addresses).collect(), aliases))
     }
 }
 
@@ -95,10 +104,11 @@ pub(crate) fn names(
     nodes: &Nodes<'_>,
     has_upstream: bool,
 ) -> Names {
-    let mut systems = BTreeMap::new();
+    let (mut systems, mut aliases) = (BTreeMap::new(), Vec::new());
     let mut names = Names::default();
     for (_, named) in all.values() {
-        if let NamedObject::System(name, addresses) = named {
+        if let NamedObject::System(name, addresses, its_aliases) = named {
+            aliases.extend(its_aliases);
             systems.insert(name.host_name(), addresses);
         }
     }
@@ -118,6 +128,7 @@ pub(crate) fn names(
                 let label = |nic: &Name| format!("{}.{system}", nic.host_name());
                 addresses.iter().for_each(|(nic, address)| zone.put(address, &[system.clone(), label(nic)]));
             }
+            aliases.iter().for_each(|(label, address)| zone.put(address, std::slice::from_ref(label)));
             for (host, at) in nodes.ways_in {
                 let addresses = nodes.members.iter().filter(|(name, _)| at.contains(name));
                 addresses.for_each(|(_, address)| zone.add_line(address, host.as_str()));

@@ -15,6 +15,7 @@ use acp_io_client::{Client, Unit};
 use acp_wire_api::{
     framework::{Limits, SpawnUnitRequest},
     network::{OpenTap, OpenTapRequest},
+    storage::{OpenShare, ShareRequest},
     vmm::{Apply, ApplyRequest, Command, Step},
 };
 use acp_wire_model::{container::Container, image::DiskFormat, system::SystemSpec};
@@ -30,7 +31,8 @@ use crate::{
 const FDS: [&str; 2] = ["image", "container"];
 
 /// Builds the request that spawns the unit of a container.
-pub(crate) fn request(
+pub(crate) async fn request(
+    client: &Client,
     uid: Uid,
     name: &Name,
     spec: &SystemSpec,
@@ -60,14 +62,19 @@ pub(crate) fn request(
         }
     }
     let image = image.ok_or_else(|| Failure::internal("the container's image is missing"))?;
-    let container = Container {
-        name: name.clone(),
-        command: spec.command.clone(),
-        env: spec.env.clone(),
-        restart: spec.restart.unwrap_or_default(),
-        init: spec.init,
-        mounts,
-    };
+    for (number, share) in spec.shares.0.keys().enumerate() {
+        let opened =
+            client.service("storage").call_fds::<OpenShare>(ShareRequest { share: share.clone() }, Vec::new()).await;
+        files.extend(opened.map_err(|failure| failure.context("a share cannot be opened"))?.1);
+        // The framework mounts the descriptors whose names begin like this.
+        let name = format!("disk-share{number}");
+        arguments.push(format!("{{fd:{name}}}"));
+        names.push(name);
+    }
+    let container = Container { name: name.clone(), spec: spec.clone(), mounts };
+    let own = limits::memory_limit(spec.memory_bytes, Accelerator::Native).0;
+    let node = rustix::system::sysinfo();
+    let half_of_node = node.totalram.saturating_mul(node.mem_unit.into()) / 2;
     let said = in_memory(&container).map_err(|error| Failure::internal(format!("a file in memory: {error}")))?;
     let request = SpawnUnitRequest {
         template: CONTAINER.to_owned(),
@@ -75,8 +82,8 @@ pub(crate) fn request(
         arguments,
         fds: FDS.map(str::to_owned).into_iter().chain(names).collect(),
         limits: Limits {
-            memory_bytes: Some(limits::memory_limit(spec.memory_bytes, Accelerator::Native).0),
-            cpu_percent: Some(spec.cpus.get() * 100),
+            memory_bytes: Some(if spec.burst_memory { own.max(half_of_node) } else { own }),
+            cpu_percent: (!spec.burst_cpus).then(|| spec.cpus.get() * 100),
             tasks: None,
         },
         ..SpawnUnitRequest::default()
@@ -96,10 +103,15 @@ pub(crate) async fn link(client: &Client, system: Uid, spec: &SystemSpec) -> Res
     if process.is_none() {
         return Err(Failure::unavailable("the container's process has ended"));
     }
-    let mut steps = Vec::new();
+    let (mut steps, mut has_route) = (Vec::new(), false);
     for nic in spec.nics.0.keys() {
         let request = OpenTapRequest { system, nic: nic.clone(), process, coming: None };
-        let (reply, _none) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
+        let (mut reply, _none) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
+        // The first interface with a gateway gets the default route.
+        if let Some(link) = &mut reply.inside {
+            link.gateway = link.gateway.take().filter(|_| !has_route);
+            has_route |= link.gateway.is_some();
+        }
         let arguments = serde_json::to_value(reply.inside);
         let arguments = arguments.map_err(|error| Failure::internal(format!("cannot read a link: {error}")))?;
         let command = Command { execute: "set-link".to_owned(), arguments };

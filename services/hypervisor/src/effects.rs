@@ -317,7 +317,10 @@ impl StepContext {
     async fn spawn_qemu(&mut self) -> Result<Outcome, Failure> {
         let parts = self.parts.take().ok_or_else(|| Failure::internal("QEMU is missing its disks or interfaces"))?;
         let (mut request, mut fds) = match self.system.spec.is_container() {
-            true => container::request(self.system.uid, &self.system.name, &self.system.spec, parts.disks)?,
+            true => {
+                container::request(&self.client, self.system.uid, &self.system.name, &self.system.spec, parts.disks)
+                    .await?
+            }
             false => self.qemu_request(parts),
         };
         // Copying disks needs no firmware, drives or shares.
@@ -340,7 +343,7 @@ impl StepContext {
         if self.purpose == Purpose::Run && memory::is_awaited(&self.client, &self.system).await? {
             request.arguments.extend(command_line::INCOMING.map(str::to_owned));
         }
-        if is_whole {
+        if is_whole && !self.system.spec.is_container() {
             for (name, share) in &self.system.spec.shares.0 {
                 let served = shares::serve(&self.client, self.system.uid, name, share).await;
                 let (fd, connection) = served.map_err(|failure| failure.context(format!("share {name}")))?;

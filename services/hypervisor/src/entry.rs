@@ -139,6 +139,8 @@ pub(crate) struct Entry {
     pub(crate) is_stuck: bool,
     /// Whether the guest is in a reboot loop.
     pub(crate) is_looping: bool,
+    /// For a container: whether it is healthy.
+    pub(crate) is_healthy: Option<bool>,
     /// Number of times the guest has rebooted by itself, or the program of a container was restarted.
     pub(crate) restarts: u32,
     /// Number of its processes that the kernel killed because memory ran out.
@@ -207,6 +209,7 @@ impl Entry {
             guest_end: CancellationToken::new(),
             is_stuck: false,
             is_looping: false,
+            is_healthy: None,
             restarts: 0,
             oom_kills: 0,
             exhausted_task_limit: None,
@@ -293,7 +296,10 @@ impl Entry {
                     .iter()
                     .map(|(name, nic)| {
                         let forwards = Named::default();
-                        (name.clone(), NicSpec { firewall: None, trusted: false, forwards, ..nic.clone() })
+                        (
+                            name.clone(),
+                            NicSpec { firewall: None, trusted: false, forwards, aliases: Vec::new(), ..nic.clone() },
+                        )
                     })
                     .collect(),
             )

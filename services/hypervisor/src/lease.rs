@@ -13,10 +13,7 @@ use acp_wire_api::{
 };
 use tokio::{sync::watch, time::timeout};
 
-use crate::{
-    effects::{QEMU, VMM},
-    entry::LeaseState,
-};
+use crate::{effects::VMM, entry::LeaseState};
 
 /// Time limit for a machine monitor to store new deadlines. It needs a millisecond, and the next deadlines follow in
 /// two seconds.
@@ -58,9 +55,9 @@ async fn wait_for_grant(lease: &mut watch::Receiver<LeaseState>) -> Result<Deadl
     deadlines.ok_or_else(|| not_granted(&lease.borrow().reason))
 }
 
-/// Ends the control group of a QEMU whose lease is lost. Normally, its machine monitor has killed QEMU already.
-pub(crate) async fn end(client: &Client, uid: Uid) -> Result<(), Failure> {
-    Unit::new(client, QEMU, uid.simple()).remove().await
+/// Ends the control group of a guest whose lease is lost. Normally, its machine monitor has killed the guest already.
+pub(crate) async fn end(client: &Client, template: &'static str, uid: Uid) -> Result<(), Failure> {
+    Unit::new(client, template, uid.simple()).remove().await
 }
 
 /// Failure of a start that got no lease.

@@ -63,9 +63,9 @@ pub(crate) async fn machine(client: Client, owner: mpsc::Sender<Message>, uid: U
         if let Ok(mut replies) = client.instance(VMM, &uid.simple()).stream::<Watch>(Empty {}).await {
             while let Some(Ok(status)) = replies.next().await {
                 let (is_stuck, is_looping) = (status.run_state == "io-error", status.is_looping);
-                let restarts = status.restarts;
+                let (is_healthy, restarts) = (status.is_healthy, status.restarts);
                 let (guest, said) = (guest(&status), status.reason);
-                let message = Message::Machine { uid, watch, guest, said, is_stuck, is_looping, restarts };
+                let message = Message::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, restarts };
                 if owner.send(message).await.is_err() {
                     return;
                 }

@@ -87,7 +87,16 @@ pub(crate) enum Message {
     /// Current state of one unit, as requested from the framework.
     OneUnit { name: String, unit: Option<Unit> },
     /// Status of a machine from its monitor.
-    Machine { uid: Uid, watch: u64, guest: Guest, said: String, is_stuck: bool, is_looping: bool, restarts: u32 },
+    Machine {
+        uid: Uid,
+        watch: u64,
+        guest: Guest,
+        said: String,
+        is_stuck: bool,
+        is_looping: bool,
+        is_healthy: Option<bool>,
+        restarts: u32,
+    },
     /// All units with their measurements; empty if they are not available.
     Measured(Vec<Unit>),
     /// Request to cancel a job.
@@ -250,10 +259,10 @@ impl Owner {
             Message::AllUnits(units) => self.all_units(units),
             Message::SomeUnits { units, gone } => self.some_units(units, gone),
             Message::OneUnit { name, unit } => self.one_unit(name, unit),
-            Message::Machine { uid, watch, guest, said, is_stuck, is_looping, restarts } => {
+            Message::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, restarts } => {
                 if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.watches == watch) {
                     (entry.said, entry.is_stuck, entry.is_looping) = (said, is_stuck, is_looping);
-                    entry.restarts = restarts;
+                    (entry.is_healthy, entry.restarts) = (is_healthy, restarts);
                     self.drive(uid, Input::Machine(guest));
                 }
             }

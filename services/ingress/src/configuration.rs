@@ -37,7 +37,7 @@ impl DeclaredObject {
         if object.kind == Kind::Ingress {
             return object.spec_as().ok().map(Self::Ingress);
         }
-        let spec: SystemSpec = object.spec_as().ok()?;
+        let spec: SystemSpec = object.spec_as().ok().filter(|_| object.kind == Kind::System)?;
         let mut nics: Vec<&NicSpec> = spec.nics.0.values().collect();
         nics.sort_by_key(|nic| nic.slot);
         let address = nics.into_iter().find_map(|nic| nic.address.as_deref()?.parse().ok());
@@ -60,6 +60,10 @@ pub(crate) struct IngressRoutes {
     pub(crate) reason: String,
     /// Parts that are missing on other nodes and may appear at any moment.
     pub(crate) awaited: Vec<String>,
+    /// Thumbprint of the ACME account whose challenges are answered.
+    pub(crate) thumbprint: Option<String>,
+    /// Addresses of its containers on this node that are not healthy.
+    pub(crate) unhealthy: BTreeSet<IpAddr>,
 }
 
 impl IngressRoutes {
@@ -167,7 +171,10 @@ pub(crate) fn configuration(
     let mut say = |line: &str| writeln!(text, "{line}").expect("a text takes whatever is written");
     for (uid, spec, way) in &open {
         if !way.own.is_empty() {
-            let servers = way.own.iter().map(|(_, address)| format!(" server {};", socket(*address, spec.port.get())));
+            // If no system is healthy, the check may be wrong, so all of them get requests.
+            let has_healthy = way.own.iter().any(|(_, address)| !way.unhealthy.contains(address));
+            let used = way.own.iter().filter(|(_, address)| !has_healthy || !way.unhealthy.contains(address));
+            let servers = used.map(|(_, address)| format!(" server {};", socket(*address, spec.port.get())));
             say(&format!("    upstream {} {{{} }}", own_upstream(**uid), servers.collect::<String>()));
         }
         if way.is_entrance() && !way.far.is_empty() {
@@ -205,7 +212,11 @@ fn from_outside(open: &[(&Uid, &IngressSpec, &IngressRoutes)], site: NodeSetting
             Some(_) => location(&spec.path, "return 301 https://$host$request_uri"),
         });
         let (plain, listen_plain) = (closed(plain.collect(), 404), listen(80, "", site.has_ipv6));
-        say(&format!("    server {{ {listen_plain} server_name {host};{plain} }}"));
+        let challenge = of_host().find_map(|(.., way)| way.thumbprint.as_ref()).map(|thumbprint| {
+            let path = r#"~ "^/\.well-known/acme-challenge/([-_a-zA-Z0-9]+)$""#;
+            location(path, &format!(r#"default_type text/plain; return 200 "$1.{thumbprint}""#))
+        });
+        say(&format!("    server {{ {listen_plain} server_name {host};{}{plain} }}", challenge.unwrap_or_default()));
         // Each host has one certificate, whichever of its ingresses contains it.
         let Some(tls) = of_host().find_map(|(_, spec, _)| spec.tls.as_deref()) else { continue };
         let secure = of_host().filter(|(_, spec, _)| spec.tls.is_some());

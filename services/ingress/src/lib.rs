@@ -1,10 +1,12 @@
 #![doc = include_str!("../README.md")]
 
+mod acme;
 mod certificates;
 mod config;
 mod configuration;
 mod nginx;
 mod peers;
+mod renewal;
 mod service;
 
 use acp_io_daemon::{Context, Daemon, Fatal, Router};

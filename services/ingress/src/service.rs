@@ -9,6 +9,7 @@ use std::{
 };
 
 use acp_base::{Name, Uid};
+use acp_client::Connection;
 use acp_io_client::{Client, Mirror, Reporter};
 use acp_io_daemon::{Context, Health, Pace, Reconciler, wall_now};
 use acp_io_record::publish;
@@ -17,6 +18,7 @@ use acp_wire_model::{
     host_name::HostName,
     ingress::{IngressSpec, IngressStatus},
     object::Facet,
+    system::SystemStatus,
 };
 use tokio::time::Instant;
 
@@ -26,6 +28,7 @@ use crate::{
     configuration::{DeclaredObject, IngressRoutes, NodeSettings, configuration, has_stale_upstream, local_ingresses},
     nginx::{Nginx, is_installed},
     peers::{PeerDiscovery, Peers},
+    renewal::{self, Renewal},
 };
 
 /// Time for which changes are collected, because nginx starts new workers with each reload.
@@ -52,6 +55,9 @@ const UNSERVED: &str = "no node accepts requests for it: one of its `nodes` must
 
 /// Interval at which the expiry dates of certificates are checked.
 const CERTIFICATES_LOOKED_AT_EVERY: Duration = Duration::from_secs(10 * 60);
+
+/// Time limit for calls to the cluster service.
+const CALL_LIMIT: Duration = Duration::from_secs(30);
 
 /// Returns the times of the reconciler.
 pub(crate) fn pace(config: Config) -> Pace {
@@ -83,6 +89,9 @@ pub(crate) struct Service {
     /// Whether nginx did not run with the current file. A certificate may have been deleted since the test.
     is_in_doubt: bool,
     scout: PeerDiscovery,
+    renewal: Renewal,
+    /// Time until the next order of a certificate.
+    next_order: Option<Duration>,
     /// Ingresses for which other nodes still have to do something, with the version of the spec and the start of the
     /// wait.
     awaited: BTreeMap<Uid, (u64, Instant)>,
@@ -96,6 +105,11 @@ impl Service {
         let scout = PeerDiscovery::new(context.client.clone(), reporter.clone(), context.paths.state.clone());
         Self {
             scout,
+            renewal: Renewal::new(
+                Connection::over(context.client.clone(), context.node(), CALL_LIMIT),
+                context.paths.state.clone(),
+            ),
+            next_order: None,
             awaited: BTreeMap::new(),
             client: context.client.clone(),
             node: context.node(),
@@ -115,12 +129,14 @@ impl Service {
 
     /// Runs until the daemon is drained. nginx continues.
     pub(crate) async fn run(mut self, mut reconciler: Reconciler) {
-        let mut mirror = Mirror::new(self.client.clone(), vec![Kind::Ingress, Kind::System]);
+        let mut mirror =
+            Mirror::new(self.client.clone(), vec![Kind::Ingress, Kind::System, Kind::Issuer, Kind::Certificate]);
         // Reports of other nodes about ingresses arrive after their declaration.
         let mut others = Mirror::new(self.client.clone(), vec![Kind::Ingress]).of_all_nodes().brief();
         loop {
             tokio::select! {
                 () = mirror.changed() => reconciler.trigger(),
+                () = self.renewal.ended() => reconciler.trigger(),
                 _change = others.next() => reconciler.trigger(),
                 is_due = reconciler.due() => {
                     if !is_due {
@@ -132,6 +148,7 @@ impl Service {
                     if is_starting {
                         reconciler.within(START_PAUSE);
                     }
+                    self.next_order.take().into_iter().for_each(|pause| reconciler.within(pause));
                     self.check_certificates(&mirror).await;
                     self.health.degrade(self.expiring.join("; "));
                 }
@@ -145,7 +162,7 @@ impl Service {
             return;
         }
         let ways = local_ingresses(&self.node, &DeclaredObject::all(mirror), &self.scout.peers);
-        let served = ways.values().filter(|(spec, way)| spec.tls.is_some() && way.is_entrance());
+        let served = ways.values().filter(|(spec, way)| spec.tls.is_some() && !spec.uses_acme() && way.is_entrance());
         let hosts: BTreeSet<HostName> = served.map(|(spec, _)| spec.host.clone()).collect();
         let is_current = |(at, known): &(Instant, BTreeSet<HostName>)| {
             at.elapsed() < CERTIFICATES_LOOKED_AT_EVERY && *known == hosts
@@ -172,7 +189,12 @@ impl Service {
         let looked = if has_ingress || !self.scout.confirm() { self.scout.refresh(&self.node).await } else { Ok(()) };
         let peers = self.scout.peers.clone();
         let mut ways = local_ingresses(&self.node, all, &peers);
-        let mut result = match looked {
+        let automatic: BTreeMap<Uid, IngressSpec> = ways
+            .iter()
+            .filter(|(_, (spec, _))| spec.uses_acme())
+            .map(|(uid, (spec, _))| (*uid, spec.clone()))
+            .collect();
+        let mut result = match looked.and_then(|()| self.complete(&mut ways, mirror)) {
             Ok(()) => self.configure_nginx(&mut ways, &peers).await,
             failed => failed,
         };
@@ -187,14 +209,46 @@ impl Service {
                 tracing::warn!(%failure, "cannot stop nginx, which forwards requests to the wrong system");
             }
         }
-        for (uid, (_, way)) in &ways {
+        let mut own = Vec::new();
+        for (uid, (spec, way)) in &ways {
             let version = all.get(uid).map_or(0, |(version, _)| *version);
-            let status = self.status(*uid, version, way, &peers, result.as_ref().err());
+            let mut status = self.status(*uid, version, way, &peers, result.as_ref().err());
+            if let Some(declared) = automatic.get(uid).filter(|_| status.served_by.first() == Some(&self.node)) {
+                own.push((version, declared.clone()));
+                let reasons = [status.reason.as_str(), self.renewal.reason(&spec.host, version).unwrap_or_default()];
+                status.reason = reasons.into_iter().filter(|reason| !reason.is_empty()).collect::<Vec<_>>().join("; ");
+            }
             self.reporter.put(Kind::Ingress, *uid, None, Facet::Status, &status);
         }
         self.reporter.retain(Kind::Ingress, |uid| ways.contains_key(&uid));
         self.awaited.retain(|uid, _| ways.contains_key(uid));
+        self.next_order = self.renewal.advance(mirror, &own);
+        if result.is_ok() && self.read.is_some() {
+            let is_used = is_open(&ways, &peers);
+            let used = if is_used { fs::read_to_string(self.conf()).ok() } else { Some(String::new()) };
+            used.iter().for_each(|configuration| self.renewal.delete_unused(configuration));
+        }
         result
+    }
+
+    /// Adds the health of local containers to the routes, and replaces `acme` by the directory of the certificate. Until a
+    /// host has one, it is served without TLS.
+    fn complete(&self, ways: &mut LocalIngresses, mirror: &Mirror) -> Result<(), String> {
+        let systems = mirror.objects().filter(|object| object.kind == Kind::System);
+        let unhealthy = systems
+            .filter(|system| system.status_as().is_some_and(|status: SystemStatus| status.healthy == Some(false)));
+        let unhealthy: BTreeSet<&str> = unhealthy.map(|system| system.name.as_str()).collect();
+        for (spec, way) in ways.values_mut() {
+            let own = way.own.iter().filter(|(name, _)| unhealthy.contains(name.as_str()));
+            way.unhealthy = own.map(|(_, address)| *address).collect();
+            if spec.uses_acme() && way.takes_requests {
+                way.thumbprint = renewal::thumbprint(mirror, spec);
+                let installed = self.renewal.install(mirror, &spec.host);
+                spec.tls =
+                    installed.map_err(|error| format!("cannot write the certificate of {}: {error}", spec.host))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the reported state of an ingress. Missing parts on other nodes are reported only after a while.

@@ -17,6 +17,7 @@ use acp_wire_model::{
     prefix::Prefix,
     resource::Resource as _,
     system::{NicSpec, SystemSpec},
+    zone::NETWORKS,
 };
 
 use crate::{
@@ -139,7 +140,9 @@ impl TapPlan {
                 self.renew_pair(netlink, before, inside, *mac, (*process, bridge.mtu)).await?;
                 let (name_servers, domain) = names;
                 let name_servers = name_servers.iter().map(Ipv4Addr::to_string).collect();
-                (Some(Link { name_servers, domain: domain.map(|domain| domain.to_string()), ..inside.clone() }), None)
+                let network = self.network.name.host_name();
+                let domains = |domain: HostName| vec![format!("{network}.{NETWORKS}.{domain}"), domain.to_string()];
+                (Some(Link { name_servers, search: domain.map(domains).unwrap_or_default(), ..inside.clone() }), None)
             }
         };
         self.attach(netlink, bridge).await?;

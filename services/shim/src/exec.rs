@@ -85,9 +85,13 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<Infallible, Exec
     }
     match launch.namespaced_ids {
         Some(first) => {
-            for number in &launch.disks {
+            // Directories come first. Mounting a file leaves the mount namespace in which they can be copied.
+            let mut disks = launch.disks.clone();
+            disks.sort_by_key(|number| received.get(*number).is_some_and(namespaces::is_file));
+            for number in &disks {
                 let file = received.get_mut(*number).ok_or(Errno::BADF).trying("find a disk")?;
-                namespaces::mount_disk(file, first).trying("mount a disk")?;
+                let mount = namespaces::copy_mount(file, first).trying("mount a disk")?;
+                rustix::io::dup2(mount, file).trying("pass a disk on")?;
             }
             let directory = launch.mount.and_then(|number| received.get_mut(number));
             let mount = directory.map(|directory| namespaces::copy_mount(directory, first)).transpose();

@@ -3,18 +3,21 @@
 use std::{
     fs,
     io::{self, Read as _},
-    os::fd::{AsRawFd as _, IntoRawFd as _, OwnedFd},
+    os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
     process::{Command, Stdio},
 };
 
-use acp_io_unit::launch::{IDS, MOUNT};
+use acp_io_unit::{
+    launch::{IDS, MOUNT},
+    loop_device,
+};
 use nix::{
     fcntl::{FcntlArg, fcntl},
     libc,
     sched::{CloneFlags, unshare},
 };
 use rustix::{
-    fs::{AtFlags, CWD, FileType, FlockOperation, Mode, OFlags, chownat, flock, fstat, open},
+    fs::{AtFlags, CWD, FileType, chownat, fstat},
     io::dup2,
     mount::{
         MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount_change, mount_remount,
@@ -34,7 +37,7 @@ const OWN: CloneFlags = CloneFlags::CLONE_NEWUSER
 /// Returns a directory as a detached mount, which can be moved to another namespace. If it is a file with a file
 /// system, that file system is mounted instead.
 pub(crate) fn copy_mount(directory: &mut OwnedFd, first: u32) -> io::Result<OwnedFd> {
-    if FileType::from_raw_mode(fstat(&*directory)?.st_mode) == FileType::RegularFile {
+    if is_file(directory) {
         mount_disk(directory, first)?;
         return directory.try_clone();
     }
@@ -42,45 +45,59 @@ pub(crate) fn copy_mount(directory: &mut OwnedFd, first: u32) -> io::Result<Owne
     Ok(open_tree(&*directory, "", flags)?)
 }
 
-/// Mount options for disks. The loop device is removed with the last mount. A damaged file system is remounted
-/// read-only, whatever its own settings are, because these could request a kernel panic.
-const DISK_OPTIONS: &str = "loop,nodev,nosuid,noatime,noinit_itable,errors=remount-ro";
+pub(crate) fn is_file(descriptor: &OwnedFd) -> bool {
+    fstat(descriptor).is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::RegularFile)
+}
+
+/// Mount options for disks. A damaged file system is remounted read-only, whatever its own settings are, because these
+/// could request a kernel panic.
+const DISK_OPTIONS: &str = "nodev,nosuid,noatime,noinit_itable,errors=remount-ro";
 
 /// Byte of a disk's file whose lock shows QEMU and the storage service that the disk is in use for writing.
 const WRITE_USED: libc::off_t = 101;
 
+/// Byte whose lock lets one process at a time mount the file.
+const MOUNTING: libc::off_t = 400;
+
 /// Mounts the file system in a file, and replaces `file` by the mount. Its holder can write files but not the raw disk.
-/// The mount is not visible to others. `first` is the user id that owns the files. A file can be mounted for several
-/// programs: `mount` reuses the existing loop device, provided that only one of them looks for it at a time.
-pub(crate) fn mount_disk(file: &mut OwnedFd, first: u32) -> io::Result<()> {
-    flock(&*file, FlockOperation::LockExclusive)?;
+/// The mount is not visible to others. `first` is the user id that owns the files.
+///
+/// **Invariant**: the loop device holds the lock of the file. So no other node can open the file until this kernel has
+/// written its cached data, which can be long after the last process has ended.
+fn mount_disk(file: &mut OwnedFd, first: u32) -> io::Result<()> {
+    fcntl(&*file, FcntlArg::F_OFD_SETLKW(&byte(MOUNTING, libc::F_WRLCK)?))?;
+    let mut other = byte(WRITE_USED, libc::F_WRLCK)?;
+    fcntl(&*file, FcntlArg::F_OFD_GETLK(&mut other))?;
     unshare(CloneFlags::CLONE_NEWNS)?;
     // Unmounts on the host have to reach this namespace. Otherwise the program would keep all file systems that the
     // host had at its start.
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    run("mount", &["--no-canonicalize", "--types", "ext4", "--options", DISK_OPTIONS, &path, MOUNT])?;
+    let mount = |source: &str, options: &str| {
+        run("mount", &["--no-canonicalize", "--types", "ext4", "--options", options, source, MOUNT])
+    };
+    if libc::c_int::from(other.l_type) == libc::F_UNLCK {
+        fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(WRITE_USED, libc::F_RDLCK)?))?;
+        let (path, _device) = loop_device::attach(file.as_fd())?;
+        mount(&path, DISK_OPTIONS)?;
+    } else {
+        // Several systems of one node use a share. `mount` finds the loop device of the first one.
+        mount(&format!("/proc/self/fd/{}", file.as_raw_fd()), &format!("loop,{DISK_OPTIONS}"))?;
+    }
     if let Err(error) = grow() {
         crate::say(&format!("cannot grow the file system of a disk: {error}"));
     }
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let mounted = open_tree(CWD, MOUNT, flags)?;
     unmount(MOUNT, UnmountFlags::DETACH)?;
-    keep_lock(&path)?;
+    fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(MOUNTING, libc::F_UNLCK)?))?;
     chownat(&mounted, "", Some(Uid::from_raw(first)), Some(Gid::from_raw(first)), AtFlags::EMPTY_PATH)?;
     Ok(dup2(&mounted, file)?)
 }
 
-/// Keeps a disk locked while this process or the program that it executes runs. The lock of the passed file ends with
-/// its file descriptor, because the kernel has opened the file again for the mount. The new file descriptor stays open,
-/// and is read-only.
-fn keep_lock(path: &str) -> io::Result<()> {
-    let file = open(path, OFlags::RDONLY, Mode::empty())?;
+/// Describes a lock of one byte.
+fn byte(l_start: libc::off_t, kind: libc::c_int) -> io::Result<libc::flock> {
     let short = |number: libc::c_int| libc::c_short::try_from(number).map_err(io::Error::other);
-    let (l_type, l_whence) = (short(libc::F_RDLCK)?, short(libc::SEEK_SET)?);
-    fcntl(&file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type, l_whence, l_start: WRITE_USED, l_len: 1, l_pid: 0 }))?;
-    let _number = file.into_raw_fd();
-    Ok(())
+    Ok(libc::flock { l_type: short(kind)?, l_whence: short(libc::SEEK_SET)?, l_start, l_len: 1, l_pid: 0 })
 }
 
 /// Extends the mounted file system to the size of its file, which may have grown.

@@ -45,7 +45,7 @@ const AGAIN: Duration = Duration::from_millis(50);
 const LEAVING: [&str; 2] = ["finish-migrate", "postmigrate"];
 
 const PAUSED: &str = "paused: its lease was not renewed in time; it continues when the lease is renewed";
-const KILLED: &str = "its lease has ended: QEMU was killed";
+const KILLED: &str = "its lease has ended: the guest was killed";
 
 #[derive(Debug)]
 struct Extension {
@@ -271,7 +271,7 @@ impl LeaseEnforcer {
             return true;
         }
         if self.status.borrow().reason != KILLED {
-            error!("the lease has ended: killing QEMU");
+            error!("the lease has ended: killing the guest");
             self.machine.set_reason(KILLED);
         }
         match self.qemu.kill() {

@@ -196,6 +196,7 @@ impl Monitor {
             guest_shutdown: false,
             is_reset: false,
             is_looping: false,
+            is_healthy: None,
             restarts: 0,
             reason: String::new(),
             console_readers: 0,
@@ -337,7 +338,8 @@ impl Monitor {
                         status.is_reset &= state == MachineState::Shutdown;
                         (status.state, status.run_state) = (state, word);
                     }
-                    is_new
+                    let is_healthy = answer["healthy"].as_bool();
+                    std::mem::replace(&mut status.is_healthy, is_healthy) != is_healthy || is_new
                 });
             }
             Err(ExecuteError::Closed { .. }) => debug!("the connection to QEMU ended during a query"),

@@ -31,7 +31,8 @@ pub(crate) struct Shell {
 impl Shell {
     /// Starts a shell in a container.
     pub(crate) async fn new(app: &App, key: &Key, system: &Name, size: TerminalSize) -> Result<Self, Failure> {
-        let program = Program { command: COMMAND.map(str::to_owned).to_vec(), terminal: Some(size) };
+        let program =
+            Program { command: COMMAND.map(str::to_owned).to_vec(), terminal: Some(size), ..Program::default() };
         let (_empty, io) = monitor(app, key, system).await?.upgrade::<AttachProgram>(program).await?;
         Ok(Self { system: system.clone(), io })
     }

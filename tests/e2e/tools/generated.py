@@ -23,6 +23,7 @@ SPECS = {
     "zone": {"domain": "example.org", "records": {"www": {"to": "10.0.0.9"}}},
     "ingress": {"host": "example.org", "systems": ["behind"]},
     "provider": {"issuer": "https://127.0.0.1:1", "client_id": "acp", "client_secret": "a"},
+    "registry": {"host": "registry.example.org", "user": "a", "password": "b"},
     "grant": {"groups": ["none"], "may": "read"},
     "primary": {"node": "n1"},
     "rule": {"of": "system", "when": "state=paused"},

@@ -84,11 +84,20 @@ pub(crate) enum RemedyKind {
 
 impl Subject {
     /// Extracts the relevant part of an object. Returns `None` for jobs, which end by themselves, for objects that
-    /// monitors write, and for manifests, users and grants, which cannot fail.
+    /// monitors write, and for kinds without a status.
     pub fn of(object: &Object) -> Option<Self> {
         if matches!(
             object.kind,
-            Kind::Alarm | Kind::Job | Kind::Manifest | Kind::Mute | Kind::Primary | Kind::User | Kind::Grant
+            Kind::Alarm
+                | Kind::Certificate
+                | Kind::Issuer
+                | Kind::Registry
+                | Kind::Job
+                | Kind::Manifest
+                | Kind::Mute
+                | Kind::Primary
+                | Kind::User
+                | Kind::Grant
         ) {
             return None;
         }

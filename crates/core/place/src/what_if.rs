@@ -159,8 +159,10 @@ fn drain(mut view: View, name: &Name) -> Result<Outcome, String> {
 fn tied(system: &System) -> Option<&'static str> {
     let spec = &system.spec;
     let has_others_volume = || !spec.floating && spec.disks.0.values().any(|disk| disk.size_bytes.is_none());
-    if spec.is_container() {
-        Some("it is a container, and containers cannot be moved yet")
+    if spec.is_container() && !spec.floating {
+        Some("it is a pinned container, and only floating containers can be moved")
+    } else if spec.is_container() && system.is_on {
+        Some("it is a container, and a container can only be moved while it is off")
     } else if system.is_on && !spec.shares.0.is_empty() {
         Some("it has shares, and a running system with shares cannot be moved")
     } else {

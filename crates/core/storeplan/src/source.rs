@@ -31,7 +31,7 @@ pub enum SourceError {
     )]
     Scheme,
     /// The name of an image in a registry contains a user.
-    #[error("the name of an image in a registry has no user in it: one that wants a login is imported from a file")]
+    #[error("the name of an image in a registry has no user in it: to log in, see acpctl registry --help")]
     Login,
     /// The host is missing.
     #[error("the URL names no host")]

@@ -31,7 +31,8 @@ pub(crate) const DISKS: &[&str] = &["smartmontools"];
 pub(crate) const IMAGE: &[&str] = &["syslinux", "dosfstools", "mtools", "qemu-utils"];
 
 /// Additional packages for the tests: system call traces, UEFI, a disk image with programs but without debug
-/// information, pools on devices, wrong clocks, a guest's DHCP client, a browser, containers and a registry, encryption
+/// information, pools on devices, wrong clocks, a guest's DHCP client, a browser, containers and a registry, ingresses
+/// and an ACME server, encryption
 /// between nodes, DNS queries, backups in a public format, and servers for backups.
 pub(crate) const TESTS: &[&str] = &[
     "strace",
@@ -47,6 +48,8 @@ pub(crate) const TESTS: &[&str] = &[
     "umoci",
     "catatonit",
     "docker-registry",
+    "nginx",
+    "pebble",
     "wireguard-tools",
     "bind9-dnsutils",
     "restic",

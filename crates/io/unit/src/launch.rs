@@ -51,7 +51,7 @@ pub struct Launch {
     pub mount: Option<usize>,
     /// Whether this mount is read-only.
     pub mount_read_only: bool,
-    /// Indexes of descriptors for files that contain a file system. Each of them is mounted, and the program receives
+    /// Indexes of descriptors for directories, or files with a file system. Each of them is mounted, and the program receives
     /// the mount instead of the file.
     pub disks: Vec<usize>,
     /// Directories of the cgroups to which the process is moved.

@@ -1,8 +1,8 @@
 //! Processes of units: starts them with a shim, records them, finds them again, monitors them and sends them signals.
 //!
-//! The shim uses [`launch`], [`record`], [`capability`], [`procfs`] and [`bind_notify`], which are blocking code
-//! (without the feature `supervise`). The framework uses the other modules too. `acp-core-supervise` decides when a
-//! unit starts or restarts. `services/shim` implements the shim.
+//! The shim uses [`launch`], [`record`], [`capability`], [`loop_device`], [`procfs`] and [`bind_notify`], which are
+//! blocking code (without the feature `supervise`). The framework uses the other modules too.
+//! `acp-core-supervise` decides when a unit starts or restarts. `services/shim` implements the shim.
 //!
 //! **Invariant**: a process is always identified by its ID together with its start time. Signals are sent through a
 //! pidfd that was opened while both matched. So a signal never reaches another process that has got the same ID.
@@ -11,6 +11,7 @@ pub mod capability;
 pub mod guard;
 mod inherited;
 pub mod launch;
+pub mod loop_device;
 pub mod procfs;
 pub mod record;
 

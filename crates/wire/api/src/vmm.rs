@@ -91,6 +91,9 @@ pub struct MachineStatus {
     /// Whether the guest has rebooted repeatedly within the last minute.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_looping: bool,
+    /// For a container: whether it is healthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_healthy: Option<bool>,
     /// Number of times that the guest has restarted by itself, since its monitor started.
     #[serde(default)]
     pub restarts: u32,

@@ -4,6 +4,7 @@ use acp_base::{ByteSize, Uid};
 use acp_wire_model::{
     image::DiskFormat,
     pool::PoolStats,
+    registry::RegistrySpec,
     snapshot::Label,
     system::{Firmware, VolumeOwner},
 };
@@ -369,6 +370,9 @@ pub struct ImportRequest {
     /// Whether to allow downloads from this node itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_local: bool,
+    /// Settings for the registry in the URL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub registry: Option<RegistrySpec>,
     /// Expected checksum of the image, as in its spec.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,

@@ -1,10 +1,28 @@
-//! Data for the monitor of a container: the container itself, its network interfaces, and commands.
+//! Parts of the spec that only containers have, and the data for the monitor of a container.
 
-use acp_base::Name;
+use std::time::Duration;
+
+use acp_base::{ByteSize, Name};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::{resource::Named, system::Restart};
+use crate::{resource::BoundedU32, system::SystemSpec};
+
+/// A time from one second to one day.
+pub type Seconds = BoundedU32<1, 86_400>;
+
+/// Reason in the status of a container whose program has ended with status 0.
+pub const FINISHED: &str = "its program has done its work";
+
+/// Signals that can ask a program to end, with their numbers on Linux.
+const STOP_SIGNALS: [(&str, i32); 8] =
+    [("HUP", 1), ("INT", 2), ("QUIT", 3), ("KILL", 9), ("USR1", 10), ("USR2", 12), ("TERM", 15), ("WINCH", 28)];
+
+/// Returns the number of a stop signal such as `SIGQUIT`, `QUIT` or `3`.
+pub fn stop_signal(text: &str) -> Option<i32> {
+    let name = text.strip_prefix("SIG").unwrap_or(text);
+    STOP_SIGNALS.iter().find(|(known, number)| *known == name || name.parse() == Ok(*number)).map(|(_, number)| *number)
+}
 
 /// Description of a container.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -12,16 +30,116 @@ use crate::{resource::Named, system::Restart};
 pub struct Container {
     /// Name of the system.
     pub name: Name,
-    /// Command with shell quoting; absent: the one of the image.
-    pub command: Option<String>,
-    /// Environment variables in addition to those of the image.
-    pub env: Named<String>,
-    /// Restart policy of its program.
-    pub restart: Restart,
-    /// Whether an init process starts the program. Default: yes, unless the program is an init itself.
-    pub init: Option<bool>,
-    /// Mount points of its disks, in the order of the file descriptors.
+    /// Spec of the system.
+    pub spec: SystemSpec,
+    /// Mount points of its disks, in the order of the file descriptors. Those of its shares follow, in the order of the
+    /// spec.
     pub mounts: Vec<String>,
+}
+
+/// A file of a container.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct FileSpec {
+    /// Path in the container. A relative path is below `/run/secrets`.
+    pub path: String,
+    /// The text. `acpctl` reads `@FILE` from that file.
+    pub content: String,
+    /// Permissions as octal digits. Default: `644`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<String>,
+    /// Owner, as `USER` or `USER:GROUP`. Default: the user of the program.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+}
+
+impl FileSpec {
+    /// Returns the absolute path.
+    pub fn absolute_path(&self) -> String {
+        if self.path.starts_with('/') { self.path.clone() } else { format!("/run/secrets/{}", self.path) }
+    }
+
+    /// Returns the permissions, if they are valid.
+    pub fn permissions(&self) -> Option<u32> {
+        u32::from_str_radix(self.mode.as_deref().unwrap_or("644"), 8).ok().filter(|mode| *mode <= 0o777)
+    }
+}
+
+/// A directory of a container that is kept in memory.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TmpfsSpec {
+    /// Path in the container.
+    pub mount: String,
+    /// Size limit. Default: the memory of the container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<ByteSize>,
+}
+
+/// Test of a health check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// A GET request to this port and path gets a status below 400.
+    Http(u16, String),
+    /// This port accepts a connection.
+    Tcp(u16),
+    /// This command ends with status 0.
+    Command(Vec<String>),
+}
+
+impl Probe {
+    /// Parses `http:PORT/PATH`, `tcp:PORT`, or a command with shell quoting.
+    pub fn parse(text: &str) -> Option<Self> {
+        let port = |digits: &str| digits.parse().ok().filter(|port| *port > 0);
+        if let Some(rest) = text.strip_prefix("http:") {
+            let (digits, path) = rest.split_once('/').unwrap_or((rest, ""));
+            let is_plain = path.chars().all(|character| character.is_ascii_graphic());
+            return port(digits).filter(|_| is_plain).map(|port| Self::Http(port, format!("/{path}")));
+        }
+        match text.strip_prefix("tcp:") {
+            Some(digits) => port(digits).map(Self::Tcp),
+            None => words(text).ok().filter(|words| !words.is_empty()).map(Self::Command),
+        }
+    }
+}
+
+/// A health check, with the defaults filled in.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HealthCheck {
+    /// The test.
+    pub probe: Probe,
+    /// Interval of the tests.
+    pub every: Duration,
+    /// Time limit of one test.
+    pub timeout: Duration,
+    /// Number of failures in a row after which the program is restarted.
+    pub failures: u32,
+    /// Time after a start in which failures do not count, until the first success.
+    pub grace: Duration,
+}
+
+fn seconds(given: Option<Seconds>, default: u32) -> Duration {
+    Duration::from_secs(given.map_or(default, BoundedU32::get).into())
+}
+
+impl SystemSpec {
+    /// Returns the health check of a container.
+    pub fn health_check(&self) -> Option<HealthCheck> {
+        Some(HealthCheck {
+            probe: Probe::parse(self.check.as_deref()?)?,
+            every: seconds(self.check_every_s, 30),
+            timeout: seconds(self.check_timeout_s, 5),
+            failures: self.check_failures.map_or(3, BoundedU32::get),
+            grace: seconds(self.check_grace_s, 60),
+        })
+    }
+
+    /// Returns how long the program of a container may take to end.
+    pub fn stop_time(&self) -> Duration {
+        seconds(self.stop_s, 10)
+    }
 }
 
 /// The container's end of a pair of network interfaces.
@@ -45,9 +163,9 @@ pub struct Link {
     /// Name servers. Each of them can answer all queries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub name_servers: Vec<String>,
-    /// The domain in which names without dots are looked for; absent: none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub domain: Option<String>,
+    /// The domains in which names without dots are looked for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub search: Vec<String>,
 }
 
 /// Error: a quote or a backslash at the end of a command is not complete.

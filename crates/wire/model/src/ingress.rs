@@ -28,10 +28,20 @@ pub struct IngressSpec {
     /// HTTP port of the systems. Default: 80.
     #[serde(default = "http")]
     pub port: BoundedU32<1, 65535>,
-    /// Use HTTPS with the certificate in this directory of the nodes, which contains `fullchain.pem` and `privkey.pem`,
-    /// as created by certbot. The user `acp-nginx` must be able to read them. Default: HTTP only.
+    /// Use HTTPS. `acme` orders and renews the certificate automatically. Otherwise this is a directory of the nodes with
+    /// `fullchain.pem` and `privkey.pem`, which the user `acp-nginx` can read. Default: HTTP only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<String>,
+    /// For `acme`: the issuer of the certificate. Default: `default`, which is Let's Encrypt unless you change it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<Name>,
+}
+
+impl IngressSpec {
+    /// Whether its certificate is ordered automatically.
+    pub fn uses_acme(&self) -> bool {
+        self.tls.as_deref() == Some("acme")
+    }
 }
 
 fn root() -> String {
@@ -83,6 +93,7 @@ impl Resource for IngressSpec {
 
     fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {
         self.systems.iter_mut().for_each(|system| each(Kind::System, system));
+        self.issuer.iter_mut().for_each(|issuer| each(Kind::Issuer, issuer));
     }
 
     fn claims(&self, _name: &Name) -> Vec<Claim> {

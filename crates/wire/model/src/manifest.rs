@@ -6,7 +6,7 @@ use zlink::introspect::Type;
 
 use crate::{
     Kind,
-    resource::{Claim, Named, NoStats, Resource},
+    resource::{Claim, Named, NoStats, NoStatus, Resource},
 };
 
 /// Spec of a manifest.
@@ -30,16 +30,11 @@ pub struct ManifestEntry {
     pub name: Name,
 }
 
-/// Status of a manifest, which no service reports.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct ManifestStatus {}
-
 impl Resource for ManifestSpec {
     const KIND: Kind = Kind::Manifest;
     // No daemon has this name, and nothing waits for a status.
     const OWNER: &'static str = "acpctl";
-    type Status = ManifestStatus;
+    type Status = NoStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[("OBJECTS", "/spec/objects/*/name")];
     const LEAVES: &'static str = "its objects stay";

@@ -14,7 +14,7 @@ pub struct TerminalSize {
 }
 
 /// A command to run.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
 pub struct Program {
     /// The program and its arguments.
@@ -22,6 +22,28 @@ pub struct Program {
     /// Size of its terminal; absent: none, and standard error is separate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terminal: Option<TerminalSize>,
+    /// Its user, as `USER` or `USER:GROUP`; absent: the one of the container's program.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Its working directory; absent: the one of the container's program.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workdir: Option<String>,
+    /// Files to copy instead of running a command. The input or the output is a tar archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<FileCopy>,
+}
+
+/// A copy of files into a container or out of it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct FileCopy {
+    /// Path in the container.
+    pub path: String,
+    /// Whether the files are copied into the container. If `path` is no directory there, the top entry of the archive gets
+    /// this path.
+    pub is_upload: bool,
+    /// Whether uploaded files keep their owners. Otherwise they belong to the user of the program.
+    pub keeps_owners: bool,
 }
 
 /// Maximum content of a frame in bytes.

@@ -20,6 +20,9 @@ pub const RESOLVER: &str = "127.0.0.99";
 /// works at an address. No system can have this name.
 pub const PROBE: &str = "_resolver";
 
+/// Label below which the aliases of each network are: `ALIAS.NETWORK.net.DOMAIN`.
+pub const NETWORKS: &str = "net";
+
 /// Spec of a zone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

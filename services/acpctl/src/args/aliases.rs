@@ -25,7 +25,7 @@ const OF_KIND: &[(&str, &str, &[&str])] = &[
     ("system", "pause", &["suspend"]),
     ("system", "resume", &["unpause"]),
     ("system", "move", &["migrate"]),
-    ("system", "clone", &["copy", "cp"]),
+    ("system", "copy", &["cp"]),
     ("system", "revert", &["rollback", "restore"]),
     ("system", "console", &["attach", "terminal"]),
     ("node", "drain", &["evacuate"]),

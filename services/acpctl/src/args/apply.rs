@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 /// Arguments of `apply`.
 #[derive(Clone, Debug, Args)]
 pub struct ApplyArgs {
-    /// A file with objects, or a directory with .yaml, .yml and .json files; can be repeated
+    /// A compose file, a file with objects, or a directory with .yaml, .yml and .json files; can be repeated
     #[arg(short, long = "file", value_name = "PATH", required = true)]
     pub files: Vec<PathBuf>,
     /// Record the objects under this name, so that --prune finds those that leave the files [default with --prune: the
@@ -26,6 +26,12 @@ pub struct ApplyArgs {
         hide_possible_values = true
     )]
     pub prune: Option<Prune>,
+    /// For a compose file: copy the content of Docker's volumes on this machine to the new disks; stop them first
+    #[arg(long)]
+    pub data: bool,
+    /// For a compose file: also create the services of this profile; can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub profile: Vec<String>,
     /// Only show what would change
     #[arg(long)]
     pub plan: bool,

@@ -46,7 +46,9 @@ pub(super) fn verbs(command: Command, about: &'static KindInfo) -> Command {
     let set = Command::new("set").about(format!("Change {plural}")).arg(some()).args(flags(false));
     let (create, set) = match about.kind {
         Kind::System => {
-            (create.args(short::forms()).args(short::cloud()), set.arg(short::newer_image()).args(short::cloud()))
+            let create = create.args(short::forms()).args(short::cloud());
+            let set = set.arg(short::newer_image()).args(short::cloud());
+            (create.mut_args(short::with_heading), set.mut_args(short::with_heading))
         }
         _ => (create, set),
     };
@@ -89,6 +91,9 @@ const UNTIL: &str = "until_ms";
 /// Name of the field with tags. A tag needs no value.
 const TAGS: &str = "tags";
 
+/// Name of the field with environment variables, whose names are not those of objects.
+const ENV: &str = "env";
+
 pub(super) fn fields(ty: &'static Type<'static>) -> impl Iterator<Item = &'static Field<'static>> {
     ty.as_object().expect("a spec is a struct").iter().filter(|field| is_given(field))
 }
@@ -104,10 +109,13 @@ fn bare<'a>(ty: &'a Type<'a>) -> &'a Type<'a> {
 fn flag_name(field: &Field<'_>) -> String {
     let name = field.name().to_string();
     let name = ["_bytes", "_s", "_ms"].iter().find_map(|unit| name.strip_suffix(unit)).unwrap_or(&name);
-    let name = if matches!(bare(field.ty()), Type::Map(_)) { name.trim_end_matches('s') } else { name };
+    let name =
+        if matches!(bare(field.ty()), Type::Map(_)) && name != "tmpfs" { name.trim_end_matches('s') } else { name };
     match name {
         "node" => "on".to_owned(),
         "until" => "for".to_owned(),
+        "stop" => "stop-time".to_owned(),
+        "aliases" => "alias".to_owned(),
         _ => name.replace('_', "-"),
     }
 }
@@ -217,6 +225,11 @@ pub(super) fn read(name: &str, ty: &Type<'_>, text: &str) -> Result<Value, Strin
             items.map(|one| read(name, item.inner(), one.trim())).collect::<Result<Vec<_>, _>>().map(Value::from)
         }
         Type::Map(_) if name == TAGS => notes::read_tag(text),
+        Type::Map(_) if name == ENV => {
+            let (variable, value) = text.split_once('=').ok_or("use the form NAME=VALUE")?;
+            Ok(json!({ variable: value }))
+        }
+        Type::String if name == "ca" && text.starts_with('@') => short::read(&text[1..]).map(Value::from),
         Type::Map(part) if bare(part.inner()).as_object().is_none() => {
             let (named, value) = text.split_once('=').ok_or("use the form NAME=VALUE")?;
             let named: Name = named.parse().map_err(|error| format!("begin with a name: {error}"))?;

@@ -2,17 +2,50 @@
 
 use std::fs;
 
-use acp_base::Name;
+use acp_base::{Name, NameError};
+use acp_wire_model::forward::Forward;
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use serde_json::{Map, Value, json};
 
+/// Beginnings of the fields of a system that only containers have.
+const OF_CONTAINERS: [&str; 18] = [
+    "command",
+    "arguments",
+    "env",
+    "user",
+    "workdir",
+    "hostname",
+    "hosts",
+    "sysctls",
+    "files",
+    "tmpfs",
+    "read_only",
+    "check",
+    "stop_",
+    "burst_",
+    "hold",
+    "previous_image",
+    "restart",
+    "init",
+];
+
+/// Lists the options that only containers have under their own heading.
+pub(super) fn with_heading(arg: Arg) -> Arg {
+    let id = arg.get_id().as_str();
+    let is_theirs = id != "user_data" && OF_CONTAINERS.iter().any(|field| id.starts_with(field));
+    if is_theirs { arg.help_heading("Containers") } else { arg }
+}
+
 /// Returns the additional options for creating a system.
-pub(super) fn forms() -> [Arg; 4] {
-    let image = Arg::new("image").long("image").value_name("IMAGE").value_parser(value_parser!(Name));
+pub(super) fn forms() -> [Arg; 5] {
+    let image = Arg::new("image").long("image").value_name("IMAGE").value_parser(image);
+    let port = Arg::new("forward").long("port").value_name("NODE:GUEST").value_parser(value_parser!(Forward));
     let network = Arg::new("network").long("network").value_name("NETWORK").value_parser(value_parser!(Name));
     let start = Arg::new("start").long("start").action(ArgAction::SetTrue);
     [
-        image.help("Image for the boot disk; short for --disk root,image=IMAGE"),
+        image
+            .help("Image for the boot disk, or an image in a registry, like nginx:1.27, which is fetched if necessary"),
+        port.action(ArgAction::Append).help("Forward a port of the node to the system, like 8080:80 or 53:53/udp"),
         network.action(ArgAction::Append).help("Connect the system to this network; short for --nic NETWORK"),
         start.help("Start the system once it is created").conflicts_with("no_wait"),
         Arg::new("password_file").long("password-file").value_name("FILE").help(
@@ -23,7 +56,7 @@ pub(super) fn forms() -> [Arg; 4] {
 
 /// Returns the additional option for changing a system.
 pub(super) fn newer_image() -> Arg {
-    let image = Arg::new("image").long("image").value_name("IMAGE").value_parser(value_parser!(Name));
+    let image = Arg::new("image").long("image").value_name("IMAGE").value_parser(image);
     image.help("New image of a container, used from its next start; its own files stay")
 }
 
@@ -39,7 +72,12 @@ pub(super) fn cloud() -> [Arg; 2] {
     ]
 }
 
-fn read(file: &str) -> Result<String, String> {
+/// Accepts the name of an image, or a reference to an image in a registry.
+fn image(text: &str) -> Result<String, NameError> {
+    if text.contains(['/', ':']) { Ok(text.to_owned()) } else { text.parse::<Name>().map(|name| name.to_string()) }
+}
+
+pub(super) fn read(file: &str) -> Result<String, String> {
     fs::read_to_string(file).map_err(|error| error.to_string())
 }
 
@@ -61,7 +99,7 @@ pub(crate) fn lines(text: &str) -> Vec<String> {
 /// Adds the values of the short options to the spec.
 pub(super) fn take(spec: &mut Value, matches: &ArgMatches) {
     let names = |flag: &str| matches.try_get_many::<Name>(flag).ok().flatten().into_iter().flatten();
-    for image in names("image") {
+    if let Some(image) = matches.try_get_one::<String>("image").ok().flatten() {
         spec["disks"]["root"]["image"] = json!(image);
     }
     for network in names("network") {
@@ -69,6 +107,11 @@ pub(super) fn take(spec: &mut Value, matches: &ArgMatches) {
         if nic.is_null() {
             *nic = json!({});
         }
+    }
+    for forward in matches.try_get_many::<Forward>("forward").ok().flatten().into_iter().flatten() {
+        let given = spec["nics"].as_object().and_then(|nics| nics.keys().next().cloned());
+        let nic = names("network").next().map(Name::to_string).or(given).unwrap_or_else(|| "default".to_owned());
+        spec["nics"][nic]["forwards"][format!("{}{}", forward.protocol(), forward.port)] = json!(forward);
     }
     if let Some(keys) = matches.try_get_many::<Vec<String>>("key").ok().flatten() {
         spec["cloud"]["keys"] = keys.flatten().cloned().collect();

@@ -3,9 +3,26 @@
 use std::path::PathBuf;
 
 use acp_base::Name;
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use super::{ImportArgs, NamesArg, Span, Wait};
+
+/// Arguments of `system update`.
+#[derive(Clone, Debug, Args)]
+pub struct UpdateArgs {
+    /// The containers
+    #[arg(value_name = "NAME", required_unless_present = "conditions", conflicts_with = "conditions")]
+    pub names: Vec<Name>,
+    /// All containers that meet this condition, like stack=shop
+    #[arg(long = "where", value_name = "CONDITION")]
+    pub conditions: Vec<String>,
+    /// Use this image, like nginx:1.28 [default: fetch the same tag again]
+    #[arg(long, conflicts_with = "conditions")]
+    pub image: Option<String>,
+    /// Return to the image and the disks from before the last update, within 7 days
+    #[arg(long, conflicts_with = "image")]
+    pub back: bool,
+}
 
 /// Commands for systems.
 #[derive(Clone, Debug, Subcommand)]
@@ -66,10 +83,28 @@ pub enum SystemVerb {
         /// How long the program may run in a virtual machine [default: 1h]
         #[arg(long, value_name = "TIME")]
         within: Option<Span>,
+        /// In a container: the user, as USER or USER:GROUP [default: the one of its program]
+        #[arg(short, long)]
+        user: Option<String>,
+        /// In a container: the working directory [default: the one of its program]
+        #[arg(short, long, value_name = "PATH")]
+        workdir: Option<String>,
         /// The program with its arguments; for pipes and the like: sh -c 'dmesg | tail'
         #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
+    /// Copy a file or a directory into a running container, or out of it
+    Copy {
+        /// A local path, NAME:PATH in a container, or - for a tar archive on standard input; DIR/. is the content of DIR
+        from: String,
+        /// NAME:PATH, a local path, or - for a tar archive on standard output
+        to: String,
+        /// Keep the owners of files that are copied into the container [default: they belong to its program's user]
+        #[arg(short, long)]
+        archive: bool,
+    },
+    /// Restart containers with the newest version of their image, and go back if they do not become healthy
+    Update(UpdateArgs),
     /// Save a screenshot of a system's display as PNG
     Screenshot {
         /// The system

@@ -66,6 +66,7 @@ fn common(kind: Kind) -> &'static [&'static str] {
         Kind::Node | Kind::Service | Kind::Source => &[],
         Kind::Image => &["list", "show", "rename"],
         Kind::Backup => &["show"],
+        Kind::Certificate => &["list", "show", "delete"],
         Kind::Manifest => &["list", "show", "rename", "delete"],
         // The deletion of a system is declared with its method.
         Kind::System => &["create", "set", "rename", "list", "show"],

@@ -6,7 +6,9 @@
 //! **Invariant**: an object is in the manifest before it is created, and until it is deleted. So an interrupted run
 //! leaves no object that `--prune` does not know.
 
+mod compose;
 mod files;
+mod stack;
 mod steps;
 mod yaml;
 
@@ -22,14 +24,41 @@ use acp_wire_api::{
 use acp_wire_model::{Kind, Object, manifest::ManifestSpec, notes::NOTES};
 use serde_json::{Value, json};
 
-use self::steps::{Run, Step, key};
-use super::declare::settle;
+use self::{
+    files::DesiredObjects,
+    steps::{Run, Step, key},
+};
+use super::{
+    container::image::{self, NewImage},
+    declare::settle,
+};
 use crate::{args::ApplyArgs, error, output::to_value, session::Session, wait};
 
 pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8, Failure> {
+    if let Some(files) = compose::files::find(&args.files)? {
+        return stack::run(session, args, &files).await;
+    }
+    if args.data || !args.profile.is_empty() {
+        return Err(Failure::invalid("--data and --profile are only for compose files"));
+    }
     let desired = files::read(&args.files)?;
+    args.manifest = manifest_name(&args, &session.list(Kind::Manifest, Vec::new()).await?)?;
+    let changes = converge(session, &args, &desired, &[]).await?;
+    if changes > 0 && session.out.is_for_people() {
+        session.out.writer().text("all changes are made\n")?;
+    }
+    Ok(crate::DONE)
+}
+
+/// Plans the changes, and makes them unless only the plan is wanted. `images` have to be fetched for them. Returns the
+/// number of changes that were made.
+async fn converge(
+    session: &mut Session,
+    args: &ApplyArgs,
+    desired: &DesiredObjects,
+    images: &[NewImage],
+) -> Result<usize, Failure> {
     let manifests = session.list(Kind::Manifest, Vec::new()).await?;
-    args.manifest = manifest_name(&args, &manifests)?;
     let is_own = |manifest: &Object| args.manifest.as_ref().is_some_and(|name| manifest.name == name.as_str());
     let (mut own, others): (Vec<_>, Vec<_>) = manifests.into_iter().partition(is_own);
     let recorded = own.first().map(entries).transpose()?.unwrap_or_default();
@@ -38,10 +67,12 @@ pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8
     for kind in kinds.filter(|kind| kind.is_declared()).collect::<BTreeSet<_>>() {
         existing.extend(session.list(kind, Vec::new()).await?);
     }
-    let Run { steps, mut manifest, notes } = steps::find(&desired, &existing, &recorded, args.prune)?;
+    let Run { steps, mut manifest, notes } = steps::find(desired, &existing, &recorded, args.prune)?;
     check_owners(&steps, &others)?;
-    let plans = session.acp().objects().plan(steps.iter().map(|step| step.change.clone()).collect()).await;
-    let plans = plans.inspect_err(|_failure| notes.iter().for_each(|note| error::say(note)))?;
+    let planned = images.iter().map(assumed_image).chain(steps.iter().map(|step| step.change.clone()));
+    let plans = session.acp().objects().plan(planned.collect()).await;
+    let plans =
+        plans.inspect_err(|_failure| notes.iter().for_each(|note| error::say(note)))?.into_iter().skip(images.len());
     let is_adopted = |step: &Step| args.manifest.is_some() && !recorded.objects.0.contains_key(&key(step.uid));
     let is_change = |(step, plan): &(Step, ObjectPlan)| {
         step.change.action != PlanAction::Replace || !plan.changes.is_empty() || is_adopted(step)
@@ -50,17 +81,29 @@ pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8
     print(session, &changes)?;
     notes.iter().for_each(|note| error::say(note));
     if args.plan {
-        return Ok(crate::DONE);
+        images.iter().for_each(|new| error::say(&format!("image {} will be fetched from {}", new.name, new.reference)));
+        return Ok(0);
     }
     if !changes.is_empty() {
         session.confirm(&format!("make the changes above ({})", summary(&changes)))?;
     }
-    let Some(name) = &args.manifest else { return make(session, &changes).await };
+    for new in images {
+        image::fetch(session, new).await?;
+    }
+    let Some(name) = &args.manifest else { return make(session, &changes).await.map(|()| changes.len()) };
     let before = record(session.acp(), name, own.pop(), &manifest).await?;
     make(session, &changes).await?;
     let deleted = changes.iter().filter(|(step, _plan)| step.change.action == PlanAction::Delete);
     deleted.for_each(|(step, _plan)| drop(manifest.objects.0.remove(&key(step.uid))));
-    record(session.acp(), name, Some(before), &manifest).await.map(|_manifest| crate::DONE)
+    record(session.acp(), name, Some(before), &manifest).await.map(|_manifest| changes.len())
+}
+
+/// Returns the step that stands for an image in a plan, before the image is fetched.
+fn assumed_image(NewImage { name, pool, .. }: &NewImage) -> PlanStep {
+    let pool = pool.as_ref().map_or("default", Name::as_str);
+    let spec =
+        json!({ "pool": pool, "format": "oci", "size_bytes": 1, "virtual_size_bytes": 1, "sha256": "0".repeat(64) });
+    PlanStep { spec: Some(spec), ..PlanStep::new(PlanAction::Create, Kind::Image, name.clone()) }
 }
 
 /// Returns the manifest of a run. A single directory names it if the run prunes, or if an earlier run did.
@@ -119,7 +162,7 @@ async fn record(acp: &Connection, name: &Name, old: Option<Object>, spec: &Manif
 }
 
 /// Makes the changes in order, and stops at the first failure.
-async fn make(session: &mut Session, changes: &[(Step, ObjectPlan)]) -> Result<u8, Failure> {
+async fn make(session: &Session, changes: &[(Step, ObjectPlan)]) -> Result<(), Failure> {
     for (done, (step, _plan)) in changes.iter().enumerate() {
         make_one(session, step).await.map_err(|failure| {
             let (kind, name) = (step.change.kind, &step.change.name);
@@ -128,10 +171,7 @@ async fn make(session: &mut Session, changes: &[(Step, ObjectPlan)]) -> Result<u
             if done > 0 { failure.changed(Change::Partial) } else { failure }
         })?;
     }
-    if !changes.is_empty() && session.out.is_for_people() {
-        session.out.writer().text("all changes are made\n")?;
-    }
-    Ok(crate::DONE)
+    Ok(())
 }
 
 async fn make_one(session: &Session, Step { uid, change }: &Step) -> Result<(), Failure> {

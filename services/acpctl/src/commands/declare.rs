@@ -6,7 +6,11 @@ use std::{collections::BTreeSet, time::Duration};
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{AppliedObject, JOB_LIMIT, in_words};
 use acp_wire_api::cluster::WriteReply;
-use acp_wire_model::{Kind, provider::LOCAL, resource::KindInfo};
+use acp_wire_model::{
+    Kind,
+    provider::LOCAL,
+    resource::{KindInfo, secret_pointers},
+};
 use serde_json::{Value, json};
 
 use super::{in_turn, list, show, snapshot, system, user};
@@ -65,19 +69,18 @@ pub(super) async fn declare(
 /// Replaces secrets of the form `@FILE` with the content of the file. This keeps them out of the process list and the
 /// shell history.
 pub(super) fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure> {
-    let fill = |value: &mut Value| -> Result<(), Failure> {
-        let Some(file) = value.as_str().and_then(|text| text.strip_prefix('@')) else { return Ok(()) };
-        let text = std::fs::read_to_string(file);
-        let text = text.map_err(|error| Failure::invalid(format!("a secret cannot be read from {file}: {error}")))?;
-        *value = json!(text.trim_end_matches('\n'));
-        Ok(())
-    };
-    for field in kind.secrets() {
-        match spec.get_mut(field) {
-            Some(Value::Object(several)) => several.values_mut().try_for_each(fill)?,
-            Some(one) => fill(one)?,
-            None => {}
-        }
+    for pointer in secret_pointers(kind, &spec) {
+        let Some(value) = spec.pointer_mut(&pointer) else { continue };
+        let Some(file) = value.as_str().and_then(|text| text.strip_prefix('@')) else { continue };
+        *value = json!(match file.starts_with('@') {
+            // Two of them stand for the character itself.
+            true => file.to_owned(),
+            false => {
+                let unreadable = |error| Failure::invalid(format!("a secret cannot be read from {file}: {error}"));
+                let text = std::fs::read_to_string(file).map_err(unreadable)?;
+                if pointer.starts_with("/files/") { text } else { text.trim_end_matches('\n').to_owned() }
+            }
+        });
     }
     Ok(spec)
 }

@@ -8,11 +8,11 @@ use acp_wire_api::{
     hypervisor::{MoveSystem, StartSystem},
     vmm::{ReadConsole, ReadConsoleRequest},
 };
-use acp_wire_model::{Kind, Object, system::SystemStatus};
+use acp_wire_model::{Kind, Object, program::Program, system::SystemStatus};
 use anstream::adapter::StripStr;
 use serde_json::{Map, json};
 
-use super::{declare, guest_login, import, in_turn, method, replica, service, snapshot, why};
+use super::{container, declare, guest_login, import, in_turn, method, replica, service, snapshot, why};
 use crate::{
     args::{MethodCalls, ServiceVerb, SystemVerb, UnitArg, Verb, Wait},
     console, error,
@@ -78,14 +78,22 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
         SystemVerb::Import(args) => import::run(session, *args).await,
         SystemVerb::Console { name, screen: true, .. } => console::print(session, &name).await,
         SystemVerb::Console { name, backlog, .. } => console::run(session, &name, backlog).await,
-        SystemVerb::Exec { name, within, command } => {
+        SystemVerb::Exec { name, within, user, workdir, command } => {
             session.go_to_system(&name).await?;
             let system = session.get(Kind::System, name.as_str()).await?;
             if template(&system) == "container" {
-                return console::program::run(session, &name, command).await;
+                return console::program::run(session, &name, Program { command, user, workdir, ..Program::default() })
+                    .await;
+            }
+            if user.is_some() || workdir.is_some() {
+                return Err(Failure::invalid(format!(
+                    "{name} is a virtual machine, so --user and --workdir cannot be used"
+                )));
             }
             execute(session, &name, command, within.map_or(PROGRAM_LIMIT, |span| span.0)).await
         }
+        SystemVerb::Copy { from, to, archive } => container::copy::run(session, &from, &to, archive).await,
+        SystemVerb::Update(args) => container::update::run(session, args).await,
         SystemVerb::Screenshot { name, file } => {
             session.go_to_system(&name).await?;
             let picture = session.acp().systems().screenshot(&name).await?;
@@ -114,7 +122,14 @@ async fn run_verb(session: &mut Session, verb: SystemVerb) -> Result<u8, Failure
 pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Failure> {
     match verb {
         Verb::Create { name, mut spec, is_waiting, is_started } => {
-            guest_login::prepare(session, &name, &mut spec).await?;
+            if container::image::resolve(session, &mut spec).await? {
+                // Programs of such images expect a network.
+                if spec.get("nics").is_none() {
+                    spec["nics"] = json!({ "default": {} });
+                }
+            } else {
+                guest_login::prepare(session, &name, &mut spec).await?;
+            }
             let is_placed = spec["node"].is_null();
             let written = declare::declare(session, Kind::System, &name, spec, is_waiting).await?;
             // Name the node if the cluster has chosen it.
@@ -122,6 +137,12 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
             let place = place.unwrap_or_default();
             if is_started {
                 let done = format!("system {name} is running{place}");
+                if written.spec["type"] == "container" {
+                    let started = container::start(session, &name).await;
+                    let state = started.map_err(|failure| failure.context(format!("system {name} is created")))?;
+                    session.out.done(&format!("system {name} {state}{place}"), &declare::fields(&name, &written))?;
+                    return Ok(crate::DONE);
+                }
                 let started = start(session, &name, &done).await;
                 return started
                     .map_err(|failure| failure.context(format!("system {name} is created, but not started")));
@@ -129,7 +150,8 @@ pub(super) async fn object(session: &mut Session, verb: Verb) -> Result<u8, Fail
             session.out.done(&format!("system {name} is created{place}"), &declare::fields(&name, &written))?;
             Ok(crate::DONE)
         }
-        Verb::Set { names, patch, is_waiting } => {
+        Verb::Set { names, mut patch, is_waiting } => {
+            container::image::resolve(session, &mut patch).await?;
             let set = async |session: &mut Session, name: &Name| {
                 let (written, done) = declare::change(session, Kind::System, name, &patch, is_waiting).await?;
                 let status: Option<SystemStatus> = session.get(Kind::System, name.as_str()).await?.status_as();

@@ -23,12 +23,12 @@ use crate::{
 };
 
 /// Runs a program on the node of the system and returns its exit status.
-pub(crate) async fn run(session: &mut Session, name: &Name, command: Vec<String>) -> Result<u8, Failure> {
+pub(crate) async fn run(session: &mut Session, name: &Name, program: Program) -> Result<u8, Failure> {
     let system = session.get(Kind::System, name.as_str()).await?;
     let monitor = monitor(session, &system)?;
     let size = (stdin().is_terminal() && stdout().is_terminal()).then(size);
     let about = |failure: Failure| failure.context(format!("system {name}"));
-    let (_empty, io) = monitor.upgrade::<AttachProgram>(Program { command, terminal: size }).await.map_err(about)?;
+    let (_empty, io) = monitor.upgrade::<AttachProgram>(Program { terminal: size, ..program }).await.map_err(about)?;
     let raw = size.map(|_| RawMode::enter()).transpose();
     let raw = raw.map_err(|error| Failure::internal(format!("the terminal cannot be put into raw mode: {error}")))?;
     let status = converse(session, io).await;

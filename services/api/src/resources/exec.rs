@@ -71,7 +71,7 @@ async fn run(call: Call, ProgramStart { mut command }: ProgramStart) -> Result<O
 
 async fn run_in_container(call: &Call, system: &Name, command: Vec<String>) -> Result<ProgramEnd, Failure> {
     let monitor = call.acp().systems().monitor(system).await?;
-    let (_empty, io) = monitor.upgrade::<AttachProgram>(Program { command, terminal: None }).await?;
+    let (_empty, io) = monitor.upgrade::<AttachProgram>(Program { command, ..Program::default() }).await?;
     let ran = timeout_at(call.until, listen(io)).await;
     let late = |_elapsed| Failure::new(Code::DeadlineExceeded, "the program did not exit in time and was killed");
     ran.map_err(late)?

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use acp_base::Failure;
+use acp_base::{Code, Failure};
 use acp_core_cdb::View;
 use acp_io_daemon::Caller;
 use acp_wire_api::{Access, Scope};
@@ -18,12 +18,20 @@ impl Viewer {
     }
 
     pub(crate) fn sees_secrets(&self, kind: Kind) -> bool {
-        kind.secrets().is_empty() || self.0.daemon() == kind.owner() || is_admin(&self.0)
+        kind.secrets().is_empty()
+            // A restored system needs them.
+            || (kind == Kind::System && self.0.daemon() == Some("backup"))
+            || self.0.daemon() == kind.owner()
+            || is_admin(&self.0)
     }
 
     /// Returns the object as this caller may see it.
     pub(crate) fn show(&self, view: View) -> View {
-        if self.sees_secrets(view.kind) { view } else { view.concealed() }
+        // A clone of a container needs its variables and files. Those who may clone it also get its disks.
+        let has_no_password = view.kind == Kind::System
+            && view.record.as_ref().is_some_and(|record| record.value["cloud"]["password"].is_null());
+        let may_clone = || self.0.check("this", Access { scope: Scope::Write, callers: &[] }).is_ok();
+        if self.sees_secrets(view.kind) || (has_no_password && may_clone()) { view } else { view.concealed() }
     }
 
     /// Hides the secrets in the action of a log entry.
@@ -45,6 +53,9 @@ fn is_admin(caller: &Caller) -> bool {
 
 /// Rejects a caller who may not declare objects of this kind.
 pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure> {
+    if caller.daemon() == Some("ingress") && !matches!(kind, Kind::Issuer | Kind::Certificate) {
+        return Err(Failure::new(Code::PermissionDenied, format!("the ingress service cannot change {kind} objects")));
+    }
     if !kind.is_admins() || (kind.owner().is_some() && caller.daemon() == kind.owner()) {
         return Ok(());
     }

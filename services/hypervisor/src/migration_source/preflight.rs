@@ -29,7 +29,7 @@ pub(super) type ReceiveCall = Replies<ReceiveSystem>;
 impl MigrationPlan {
     /// Lists all obstacles of a migration, in addition to those that the state machine has found.
     pub(crate) async fn plan(&self, mut obstacles: Vec<String>) -> Result<PlanMoveReply, Failure> {
-        if !self.system.spec.is_container() {
+        if !self.system.spec.is_container() || obstacles.is_empty() {
             obstacles.extend(self.obstacles().await?);
         }
         let disks = self.system.spec.disks.0.values().filter(|_disk| !self.system.spec.floating);

@@ -40,6 +40,11 @@ impl HotplugState {
         Self { is_unsure: true, ..Self::default() }
     }
 
+    /// Forgets a failed change. The next guest starts with all changes.
+    pub(crate) fn forget_trouble(&mut self) {
+        (self.trouble, self.retry_at) = (String::new(), None);
+    }
+
     /// Explains why a change failed; empty if there is no problem.
     pub(crate) fn trouble(&self) -> &str {
         &self.trouble

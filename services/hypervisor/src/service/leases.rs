@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{Message, Owner};
 use crate::{
-    effects::{QEMU, VMM, unit_name},
+    effects::{CONTAINER, QEMU, VMM, unit_name},
     entry::{Entry, LeaseState},
     lease,
 };
@@ -207,13 +207,13 @@ impl Owner {
             entry.system.lease_lost();
             entry.guest_end.cancel();
         }
-        if !self.has_unit(QEMU, uid) {
+        let Some(template) = [QEMU, CONTAINER].into_iter().find(|template| self.has_unit(template, uid)) else {
             return;
-        }
+        };
         let client = self.client.clone();
         self.context.spawn("lease end", async move {
-            if let Err(failure) = lease::end(&client, uid).await {
-                tracing::error!(system = %uid, %failure, "cannot end a QEMU without a lease");
+            if let Err(failure) = lease::end(&client, template, uid).await {
+                tracing::error!(system = %uid, %failure, "cannot end a guest without a lease");
             }
         });
     }

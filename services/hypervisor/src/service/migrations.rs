@@ -245,13 +245,19 @@ impl Owner {
 /// Lists the obstacles of a migration that this node knows, each as a sentence.
 fn obstacles(entry: &Entry) -> Vec<String> {
     let name = &entry.name;
-    if entry.spec.is_container() {
+    let state = entry.report.as_ref().map(|report| report.state);
+    if entry.spec.is_container() && !entry.spec.floating {
         return vec![format!(
-            "{name} is a container, and containers cannot be migrated yet; create a similar one on the other node"
+            "{name} is a pinned container, and only floating containers can be moved; restore a backup of it on the \
+             other node"
+        )];
+    }
+    if entry.spec.is_container() && matches!(state, Some(SystemState::Running | SystemState::Paused)) {
+        return vec![format!(
+            "{name} is a container, and can only be moved while it is off: acpctl system shutdown {name}"
         )];
     }
     let mut obstacles = Vec::new();
-    let state = entry.report.as_ref().map(|report| report.state);
     if entry.spec.is_restoring() {
         obstacles.push(format!("{name} is still being restored: wait until that is done"));
     }

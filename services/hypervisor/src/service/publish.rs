@@ -44,6 +44,9 @@ impl Owner {
             }
             _ => {}
         }
+        if matches!(report.state, SystemState::Stopped | SystemState::Failed) {
+            entry.plugging.forget_trouble();
+        }
         let has_started = report.state == SystemState::Running && before != Some(report.state);
         entry.report = Some(report);
         if has_started {
@@ -127,6 +130,7 @@ impl Owner {
             node,
             pid,
             accelerator: entry.accelerator.filter(|_| runs).map(|accelerator| accelerator.name().to_owned()),
+            healthy: entry.is_healthy.filter(|_| runs),
             restarts: if runs { entry.restarts } else { 0 },
             oom_kills: if runs { u32::try_from(entry.oom_kills).unwrap_or(u32::MAX) } else { 0 },
             since_ms: entry.since.0,
@@ -280,6 +284,12 @@ fn looping_container(entry: &Entry) -> String {
 }
 
 fn short_of_memory(entry: &Entry) -> String {
+    if entry.run().burst_memory {
+        let count = entry.oom_kills;
+        return format!(
+            "{count} of its processes were killed: it used half of its node's memory, or the node had none left"
+        );
+    }
     format!(
         "{} of its processes were killed because its memory of {} was full: acpctl system set {} --memory SIZE",
         entry.oom_kills,

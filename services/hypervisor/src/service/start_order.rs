@@ -56,7 +56,12 @@ impl Owner {
         if waiting.is_empty() {
             return;
         }
-        let (on_their_way, now) = (numbers(|entry| entry.system.is_starting()), boot_now());
+        // The next containers often need a database that accepts connections.
+        let on_their_way = numbers(|entry| {
+            let is_ready = !entry.spec.is_container() || entry.is_healthy == Some(true);
+            entry.system.is_starting() || (entry.system.has_guest() && !is_ready)
+        });
+        let now = boot_now();
         let Some(number) = start_order::to_start(&waiting, &on_their_way, now.since(self.turns.started)) else {
             return;
         };

@@ -7,13 +7,14 @@ use acp_io_client::{socket_pair, while_passing};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
-    cluster::{Create, CreateRequest, Update, UpdateRequest},
+    cluster::{Create, CreateRequest, ListRequest, Update, UpdateRequest},
     jobs::StartedJob,
     worker::{FileInfo, FileRef, FileRequest, Import, ImportReply, ImportRequest, Remove},
 };
 use acp_wire_model::{
     Kind,
     image::{ImageFormat, ImageSpec, Template},
+    registry::RegistrySpec,
     system::Firmware,
 };
 use serde::{Deserialize, Serialize};
@@ -247,13 +248,16 @@ async fn receive(
     step: &str,
     fds: Vec<OwnedFd>,
 ) -> Result<ImportedFile, Failure> {
+    let registry = registry_of(api, detail.url.as_deref()).await?;
     let request = ImportRequest {
         file: image_file(detail.uid),
         in_pieces: detail.fetched_bytes.or(detail.uploaded_bytes),
         format: None,
         url: detail.url.clone(),
         layer: detail.layer.clone(),
-        allow_local: detail.allow_local,
+        // Only admins declare registries.
+        allow_local: detail.allow_local || registry.is_some(),
+        registry,
         sha256: detail.sha256.clone(),
         checksum: detail.checksum.clone(),
         owner: None,
@@ -261,6 +265,16 @@ async fn receive(
     let (info, sha256, reply) = write(api, job, &detail.pool, step, request, fds).await?;
     point("storage.import.fetched")?;
     Ok(ImportedFile::new(&info, sha256, reply))
+}
+
+/// Returns the declared registry of an image's URL.
+async fn registry_of(api: &Api, url: Option<&str>) -> Result<Option<RegistrySpec>, Failure> {
+    let host = url.and_then(|url| url.strip_prefix("docker://")?.split('/').next());
+    let Some(host) = host else { return Ok(None) };
+    let request = ListRequest { kind: Some(Kind::Registry), selectors: Vec::new(), min_index: None, here: None };
+    let registries = api.cluster().list(request).await?;
+    let mut specs = registries.iter().filter_map(|registry| registry.spec_as::<RegistrySpec>().ok());
+    Ok(specs.find(|spec| spec.host.eq_ignore_ascii_case(host)))
 }
 
 /// Has the worker of a pool write and check a file. Returns the file with its SHA-256 and other properties.

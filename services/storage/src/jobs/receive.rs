@@ -160,6 +160,7 @@ async fn end(
 
 async fn write_volume(api: &Api, job: &JobHandle, request: &WriteVolumeRequest, from: OwnedFd) -> Result<(), Failure> {
     let order = ImportRequest {
+        registry: None,
         file: volume_file(&request.volume),
         in_pieces: Some(request.file_bytes),
         format: request.format,

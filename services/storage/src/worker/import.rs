@@ -129,7 +129,9 @@ impl Worker {
                 (staged, taken)
             }
             Origin::Url { url, allow_local } if url.is_in_registry() => {
-                self.fetch_container(&url, allow_local, staged, &retrieval).await?
+                let layout =
+                    Layout::fetch(&url, allow_local, request.registry.as_ref(), &self.config, &directory).await?;
+                self.pack_container(&layout, staged, &retrieval).await?
             }
             Origin::Url { url, allow_local } => self.download(url, allow_local, staged, &retrieval).await?,
             Origin::Layer(layer) => self.pack(&layer, staged, &retrieval).await?,
@@ -347,17 +349,6 @@ impl Worker {
             (url, staged) = (next, copied.0);
         }
         Err(self.too_many_redirects())
-    }
-
-    async fn fetch_container(
-        &self,
-        source: &Source,
-        allow_local: bool,
-        staged: StagedFile,
-        retrieval: &Retrieval<'_>,
-    ) -> Result<(StagedFile, RetrievalSummary), WorkerError> {
-        let layout = Layout::fetch(source, allow_local, &self.config, retrieval.directory).await?;
-        self.pack_container(&layout, staged, retrieval).await
     }
 
     async fn pack_container(

@@ -3,6 +3,8 @@
 //! **Invariant**: the same image results in the same bytes on every node, so that nodes can copy it from each other.
 
 use std::{
+    fs::{self, File},
+    io::{self, Write as _},
     net::IpAddr,
     os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
     time::Duration,
@@ -11,6 +13,10 @@ use std::{
 use acp_base::ByteSize;
 use acp_core_storeplan::{Archive, Source};
 use acp_io_process::{Command, Process, ProcessError};
+use acp_wire_model::registry::RegistrySpec;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use rustix::fs::{MemfdFlags, memfd_create};
+use serde_json::json;
 
 use super::{WorkerConfig, WorkerError, blocking, directory::Directory, download::addresses, staged::StagedFile};
 
@@ -36,6 +42,7 @@ impl Layout {
     pub(super) async fn fetch(
         source: &Source,
         allow_local: bool,
+        registry: Option<&RegistrySpec>,
         config: &WorkerConfig,
         directory: &Directory,
     ) -> Result<Self, WorkerError> {
@@ -43,13 +50,33 @@ impl Layout {
         let layout = Self { directory: directory.clone(), name: acp_io_daemon::new_uid().simple() };
         let mut command = Command::new("skopeo").time_limit(config.download_limit());
         let staging = layout.staging(&mut command)?;
+        let login = registry.and_then(login_file).transpose().map_err(WorkerError::io("prepare the login"))?;
+        let login = login.map(|file| format!("--src-authfile=/proc/self/fd/{}", command.inherit(file)));
+        let authority =
+            registry.and_then(|registry| registry.ca.as_deref()).map(|ca| Self::of_authority(directory, ca));
+        let authority = authority.transpose().map_err(WorkerError::io("write the certificate of the registry"))?;
+        let trusted = authority.as_ref().map(|authority| format!("--src-cert-dir={staging}/{}", authority.name));
+        let is_verified = trusted.is_some() || !is_here;
+        let is_verified = is_verified && !registry.is_some_and(|registry| registry.insecure);
         let command = command.args(["--insecure-policy", "--tmpdir"]).arg(&staging).args(["copy", "--quiet"]);
-        let command = command.arg(format!("--src-tls-verify={}", !is_here)).arg(source.secret());
+        let command =
+            command.args(login).args(trusted).arg(format!("--src-tls-verify={is_verified}")).arg(source.secret());
         let fetched = tokio::select! {
             fetched = command.arg(format!("oci:{staging}/{}:image", layout.name)).run_ok() => fetched,
             error = full(directory) => return Err(error),
         };
-        fetched.map(|_output| layout).map_err(|error| refused(source, error))
+        fetched.map(|_output| layout).map_err(|error| refused(source, registry, error))
+    }
+
+    /// Creates a directory with the certificate of an authority, because `skopeo` takes no single file.
+    fn of_authority(directory: &Directory, certificate: &str) -> io::Result<Self> {
+        let made = Self { directory: directory.clone(), name: acp_io_daemon::new_uid().simple() };
+        fs::create_dir(made.path())?;
+        fs::write(format!("{}/ca.crt", made.path()), certificate).map(|()| made)
+    }
+
+    fn path(&self) -> String {
+        format!("/proc/self/fd/{}/{}", self.directory.staging().as_raw_fd(), self.name)
     }
 
     /// Unpacks an image from an archive. Missing or damaged parts cause an error.
@@ -117,9 +144,8 @@ impl Layout {
 
 impl Drop for Layout {
     fn drop(&mut self) {
-        let path = format!("/proc/self/fd/{}/{}", self.directory.staging().as_raw_fd(), self.name);
-        match std::fs::remove_dir_all(path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+        match fs::remove_dir_all(self.path()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(name = self.name, %error, "cannot remove a downloaded image; the next worker will remove it");
             }
             Ok(()) | Err(_) => {}
@@ -140,15 +166,36 @@ pub(super) async fn full(directory: &Directory) -> WorkerError {
     }
 }
 
+/// Returns the login as a file in memory, so that the password is neither in arguments nor on a disk.
+fn login_file(registry: &RegistrySpec) -> Option<io::Result<OwnedFd>> {
+    let login = format!("{}:{}", registry.user.as_ref()?, registry.password.as_ref()?.reveal());
+    let text = json!({ "auths": { &registry.host: { "auth": STANDARD.encode(login) } } }).to_string();
+    let file = memfd_create("login", MemfdFlags::CLOEXEC).map(File::from).map_err(io::Error::from);
+    Some(file.and_then(|mut file| file.write_all(text.as_bytes()).map(|()| file.into())))
+}
+
 /// Translates the error message of a registry.
-fn refused(source: &Source, error: ProcessError) -> WorkerError {
-    let (host, said) = (source.host(), message(error.stderr()));
+fn refused(source: &Source, registry: Option<&RegistrySpec>, error: ProcessError) -> WorkerError {
+    let (host, said) = (source.secret().split('/').nth(2).unwrap_or_default(), message(error.stderr()));
+    let declare = match registry {
+        Some(_) => format!("acpctl registry set NAME --host {host}"),
+        None => format!("acpctl registry create NAME --host {host}"),
+    };
     let is_said = |words: &[&str]| words.iter().any(|word| said.contains(word));
     if is_said(&["manifest unknown", "name unknown"]) {
         return WorkerError::NotInRegistry(source.to_string());
     }
-    if is_said(&["unauthorized", "denied"]) {
-        let text = format!("{host} does not have the image, or requires a login for it: import the image from a file");
+    if is_said(&["unauthorized", "denied", "authentication required", "invalid username"]) {
+        let why = if registry.is_some_and(|registry| registry.user.is_some()) { "rejects the" } else { "requires a" };
+        let text = format!("{host} does not have the image, or {why} login: {declare} --user USER --password @FILE");
+        return WorkerError::Download(text);
+    }
+    if is_said(&["HTTP response to HTTPS client"]) {
+        return WorkerError::Download(format!("{host} does not use TLS; to accept this: {declare} --insecure"));
+    }
+    if is_said(&["x509:"]) {
+        let text =
+            format!("the certificate of {host} is not trusted ({said}); to trust its authority: {declare} --ca @FILE");
         return WorkerError::Download(text);
     }
     if is_said(&["toomanyrequests", "429"]) {

@@ -61,7 +61,7 @@ function partOf(flag: string, name: string, part: Json, gone: string[]): string[
   return [`--${flag} ${word([name, ...given.map(([field, value]) => `${flagOf(field)}=${written(field, value)}`)].join(","))}`];
 }
 
-const VARIABLE = /^([A-Za-z0-9][\w.-]{0,62})=(.*)$/;
+const VARIABLE = /^([^\s=]+)=(.*)$/;
 /** Variables from lines like `NAME=VALUE`; a text: what is wrong with one. */
 export function readVariables(text: string): Record<string, string> | string {
   const lines = text.split("\n").map((line) => line.trim()).filter(Boolean);

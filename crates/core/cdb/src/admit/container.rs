@@ -1,16 +1,18 @@
 //! Validation of containers: systems that start from an OCI image, and whose other disks are file systems.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use acp_base::ByteSize;
 use acp_wire_model::{
-    container::words,
+    container::{stop_signal, words},
     image::ImageFormat,
+    registry::RegistrySpec,
+    resource::CONCEALED,
     system::{DiskSpec, SystemSpec, SystemType},
 };
 
 use super::{
-    Subject,
+    Subject, certificates,
     image::image_of,
     system::{complete_disk, old_spec},
     text,
@@ -33,6 +35,9 @@ const DISK_MIN: ByteSize = ByteSize::mib(16);
 /// Maximum length of a mount path, in bytes.
 const PATH_BYTES_MAX: usize = 255;
 
+/// Maximum size of a command, a variable or a file, in bytes. Larger data belongs on a disk.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+
 /// Paths that cannot be mount points: kernel file systems, and `/dev`, which is created anew at each start.
 const TAKEN: [&str; 3] = ["/proc", "/sys", "/dev"];
 
@@ -54,15 +59,20 @@ pub(super) fn complete(state: &State, subject: Subject<'_>, spec: &mut SystemSpe
     Ok(())
 }
 
-/// Checks that each disk except the image has a mount point of its own.
-fn admit_disks(spec: &SystemSpec) -> Result<(), Refusal> {
+/// Checks that each disk except the image, each share, each file and each tmpfs has a path of its own.
+fn admit_mounts(spec: &SystemSpec) -> Result<(), Refusal> {
+    let disks = spec.disks.0.iter().filter(|(name, _disk)| name.as_str() != ROOT);
+    let all = (disks.map(|(name, disk)| ("disks", name, "mount", disk.mount.clone())))
+        .chain(spec.shares.0.iter().map(|(name, share)| ("shares", name, "mount", share.mount.clone())))
+        .chain(spec.tmpfs.0.iter().map(|(name, tmpfs)| ("tmpfs", name, "mount", Some(tmpfs.mount.clone()))))
+        .chain(spec.files.0.iter().map(|(name, file)| ("files", name, "path", Some(file.absolute_path()))));
     let mut taken = BTreeSet::new();
-    for (name, disk) in spec.disks.0.iter().filter(|(name, _disk)| name.as_str() != ROOT) {
-        let refuse = |why: String| Err(Refusal::invalid(why).at(format!("disks.{name}")));
-        let Some(path) = &disk.mount else {
-            return refuse("mount: give the path in the container, like mount=/var/lib/data".to_owned());
+    for (parts, name, field, path) in all {
+        let refuse = |why: String| Err(Refusal::invalid(format!("{field}: {why}")).at(format!("{parts}.{name}")));
+        let Some(path) = path else {
+            return refuse("give the path in the container, like mount=/var/lib/data".to_owned());
         };
-        let is_path = path == "/"
+        let is_path = (path == "/" && parts == "disks")
             || path.strip_prefix('/').is_some_and(|path| {
                 path.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.chars().any(char::is_control))
             });
@@ -70,11 +80,85 @@ fn admit_disks(spec: &SystemSpec) -> Result<(), Refusal> {
             .iter()
             .any(|taken| path.strip_prefix(*taken).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')));
         if !is_path || is_taken || path.len() > PATH_BYTES_MAX {
-            return refuse(format!("mount: {path:?} cannot be a mount point: use a path like /var/lib/data, or /"));
+            return refuse(format!("{path:?} cannot be a mount point: use a path like /var/lib/data"));
         }
-        if !taken.insert(path) {
-            return refuse(format!("mount: another disk is already mounted at {path}"));
+        if !taken.insert(path.clone()) {
+            return refuse(format!("something else is already mounted at {path}"));
         }
+    }
+    Ok(())
+}
+
+/// Checks the fields that describe the program.
+fn admit_program(spec: &SystemSpec) -> Result<(), Refusal> {
+    let check = |field: &str, is_valid: bool, why: &str| match is_valid {
+        true => Ok(()),
+        false => Err(Refusal::invalid(format!("{field}: {why}"))),
+    };
+    for (field, line) in [("command", &spec.command), ("arguments", &spec.arguments), ("check", &spec.check)] {
+        let Some(line) = line else { continue };
+        long_text(field, line)?;
+        let words = words(line).map_err(|error| Refusal::invalid(format!("{field}: {error}")))?;
+        check(field, field == "arguments" || !words.is_empty(), "the command is empty; omit it instead")?;
+    }
+    let is_probe = spec.check.is_none() || spec.health_check().is_some();
+    check("check", is_probe, "write http:8080/health, tcp:5432, or a command")?;
+    let is_signal = spec.stop_signal.as_deref().is_none_or(|signal| stop_signal(signal).is_some());
+    check("stop_signal", is_signal, "use SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH or SIGKILL")?;
+    spec.user.iter().try_for_each(|user| text("user", user))?;
+    spec.workdir.iter().try_for_each(|path| text("workdir", path))?;
+    check("workdir", spec.workdir.as_ref().is_none_or(|path| path.starts_with('/')), "the path must begin with /")?;
+    for (name, value) in &spec.env {
+        text("env", name)?;
+        check("env", !name.is_empty() && !name.contains('='), "the name of a variable is empty or contains =")?;
+        long_text(&format!("env.{name}"), value)?;
+    }
+    for (name, address) in &spec.hosts.0 {
+        check(&format!("hosts.{name}"), address.parse::<IpAddr>().is_ok(), "this is not an IP address")?;
+    }
+    for (name, value) in &spec.sysctls.0 {
+        let (field, is_own) = (format!("sysctls.{name}"), name.as_str().starts_with("net."));
+        check(&field, is_own, "a container can only set parameters that begin with net.; set others on its node")?;
+        text(&field, value)?;
+    }
+    for (name, file) in &spec.files.0 {
+        long_text(&format!("files.{name}.content"), &file.content)?;
+        file.owner.iter().try_for_each(|owner| text(&format!("files.{name}.owner"), owner))?;
+        check(&format!("files.{name}.mode"), file.permissions().is_some(), "write octal digits, like 640")?;
+    }
+    Ok(())
+}
+
+/// Checks a text that may have several lines.
+fn long_text(field: &str, text: &str) -> Result<(), Refusal> {
+    let why = match text {
+        CONCEALED => "*** is shown in place of a secret: give the secret itself".to_owned(),
+        _ if text.contains('\0') => {
+            "it contains a zero byte; for binary data, see acpctl system copy --help".to_owned()
+        }
+        _ if text.len() > TEXT_BYTES_MAX => format!("it has {} bytes; the maximum is {TEXT_BYTES_MAX}", text.len()),
+        _ => return Ok(()),
+    };
+    Err(Refusal::invalid(format!("{field}: {why}")))
+}
+
+pub(super) fn admit_registry(spec: &RegistrySpec) -> Result<(), Refusal> {
+    text("host", &spec.host)?;
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b".-:[]".contains(&byte);
+    if spec.host.is_empty() || !spec.host.bytes().all(is_plain) {
+        return Err(Refusal::invalid("host: give only the host in lower case, like registry.example.org:5000"));
+    }
+    if spec.user.is_some() != spec.password.is_some() {
+        return Err(Refusal::invalid("a login needs both: --user NAME --password @FILE"));
+    }
+    spec.user.iter().try_for_each(|user| text("user", user))?;
+    certificates("ca", spec.ca.as_deref())
+}
+
+/// Checks the content and the size of each disk except the image.
+fn admit_disks(spec: &SystemSpec) -> Result<(), Refusal> {
+    for (name, disk) in spec.disks.0.iter().filter(|(name, _disk)| name.as_str() != ROOT) {
+        let refuse = |why: String| Err(Refusal::invalid(why).at(format!("disks.{name}")));
         if disk.image.is_some() {
             return refuse("a container's disk is created empty or from a snapshot: omit the image".to_owned());
         }
@@ -113,15 +197,9 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
     if old.is_some_and(|old| old.r#type != spec.r#type) {
         return Err(Refusal::precondition("type: the type of a system cannot change; create another system"));
     }
-    if let Some(command) = &spec.command {
-        text("command", command)?;
-        let words = words(command).map_err(|error| Refusal::invalid(format!("command: {error}")))?;
-        if words.is_empty() {
-            return Err(Refusal::invalid("command: the command is empty; omit it to use the command of the image"));
-        }
-    }
-    spec.env.0.iter().try_for_each(|(name, value)| text(&format!("env.{name}"), value))?;
     if spec.is_container() {
+        admit_program(spec)?;
+        admit_mounts(spec)?;
         admit_disks(spec)?;
     } else if let Some((name, _disk)) = spec.disks.0.iter().find(|(_name, disk)| disk.mount.is_some()) {
         return Err(Refusal::invalid(
@@ -131,14 +209,28 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
     }
     let of_containers = [
         ("command", spec.command.is_some()),
+        ("arguments", spec.arguments.is_some()),
         ("env", !spec.env.is_empty()),
+        ("user", spec.user.is_some()),
+        ("workdir", spec.workdir.is_some()),
+        ("hostname", spec.hostname.is_some()),
+        ("hosts", !spec.hosts.is_empty()),
+        ("sysctls", !spec.sysctls.is_empty()),
+        ("files", !spec.files.is_empty()),
+        ("tmpfs", !spec.tmpfs.is_empty()),
+        ("read_only", spec.read_only),
+        ("check", spec.check.is_some() || spec.check_failures.is_some()),
+        ("check", spec.check_every_s.or(spec.check_timeout_s).or(spec.check_grace_s).is_some()),
+        ("stop", spec.stop_signal.is_some() || spec.stop_s.is_some()),
+        ("burst", spec.burst_memory || spec.burst_cpus),
+        ("hold", spec.hold),
+        ("previous_image", spec.previous_image.is_some()),
+        ("mount", spec.shares.0.values().any(|share| share.mount.is_some())),
         ("restart", spec.restart.is_some()),
         ("init", spec.init.is_some()),
     ];
     let of_machines = [
         ("firmware", spec.firmware.is_some()),
-        ("floating", spec.floating),
-        ("shares", !spec.shares.is_empty()),
         ("clock", spec.clock.is_some()),
         ("bus", spec.disks.0.values().any(|disk| disk.bus.is_some())),
         ("model", spec.nics.0.values().any(|nic| nic.model.is_some())),

@@ -17,6 +17,9 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &mut SystemSpec) 
         return pin(subject, spec);
     }
     spec.power.get_or_insert(PowerIntent::Off);
+    if spec.is_container() {
+        admit_container(state, subject, spec)?;
+    }
     let volumes = spec.disks.0.values().filter_map(|disk| disk.place());
     let volumes: Vec<String> = volumes.map(|(pool, volume)| format!("{pool}/{volume}")).collect();
     spec.made.iter_mut().for_each(|made| made.retain(|volume| volumes.contains(volume)));
@@ -43,6 +46,23 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &mut SystemSpec) 
             subject.name,
             shared(state)
         ))),
+    }
+}
+
+/// Checks that another node would find the image of a container, and the files that it writes outside its volumes.
+fn admit_container(state: &State, subject: Subject<'_>, spec: &SystemSpec) -> Result<(), Refusal> {
+    let refuse = |why: String| {
+        Err(Refusal::precondition(format!("{} cannot be floating: {why} ({})", subject.name, shared(state))))
+    };
+    if !spec.disks.0.values().any(|disk| disk.mount.as_deref() == Some("/")) {
+        return refuse("its files would stay on its node: add `--disk own,size=10GiB,mount=/,pool=NAME`".to_owned());
+    }
+    let image = spec.disks.0.values().find_map(|disk| disk.image.as_ref().zip(disk.pool.as_ref()));
+    match image.filter(|(_image, pool)| !is_shared(state, pool)) {
+        Some((image, pool)) => refuse(format!(
+            "its image {image} is in pool {pool}, which is not shared: import it under another name with `--pool NAME`"
+        )),
+        None => Ok(()),
     }
 }
 

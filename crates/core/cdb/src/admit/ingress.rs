@@ -1,7 +1,8 @@
 //! Validation of ingresses.
 
-use acp_wire_model::ingress::IngressSpec;
+use acp_wire_model::{certificate::IssuerSpec, ingress::IngressSpec, provider::is_secure_url};
 
+use super::{certificates, text};
 use crate::{
     limits::{INGRESS_SYSTEMS_MAX, TEXT_BYTES_MAX},
     refusal::Refusal,
@@ -11,7 +12,12 @@ use crate::{
 /// has duplicates.
 pub(super) fn admit(spec: IngressSpec) -> Result<IngressSpec, Refusal> {
     path("path", &spec.path)?;
-    spec.tls.as_deref().map_or(Ok(()), |directory| path("tls", directory))?;
+    if !spec.uses_acme() {
+        spec.tls.as_deref().map_or(Ok(()), |directory| path("tls", directory))?;
+        if spec.issuer.is_some() {
+            return Err(Refusal::invalid("issuer: only an ingress with --tls acme has an issuer"));
+        }
+    }
     let count = spec.systems.len();
     if !(1..=INGRESS_SYSTEMS_MAX).contains(&count) {
         return Err(Refusal::invalid(format!(
@@ -22,6 +28,14 @@ pub(super) fn admit(spec: IngressSpec) -> Result<IngressSpec, Refusal> {
         Some((_, twice)) => Err(Refusal::invalid(format!("systems: {twice} is listed twice"))),
         None => Ok(spec),
     }
+}
+
+pub(super) fn admit_issuer(spec: &IssuerSpec) -> Result<(), Refusal> {
+    text("url", &spec.url)?;
+    if !spec.url.starts_with("https://") || !is_secure_url(&spec.url) {
+        return Err(Refusal::invalid("url: give the ACME directory, like https://ca.example.org/acme/directory"));
+    }
+    certificates("ca", spec.ca.as_deref())
 }
 
 fn path(field: &str, path: &str) -> Result<(), Refusal> {

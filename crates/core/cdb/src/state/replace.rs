@@ -6,7 +6,7 @@ use acp_base::Uid;
 use acp_wire_model::{
     Kind, merge,
     notes::NOTES,
-    resource::{CONCEALED, KindInfo},
+    resource::{CONCEALED, KindInfo, secret_pointers},
 };
 use serde_json::{Map, Value, json};
 
@@ -48,20 +48,13 @@ impl State {
     /// they have read.
     pub fn reveal(&self, kind: Kind, uid: Uid, spec: &mut Value) {
         let Ok(record) = self.living(kind, uid) else { return };
-        for field in kind.secrets() {
-            let pointer = format!("/{}", field.replace('.', "/"));
-            if let Some((given, secret)) = spec.pointer_mut(&pointer).zip(record.value.pointer(&pointer)) {
-                reveal(given, secret);
+        for pointer in secret_pointers(kind, spec) {
+            let given = spec.pointer_mut(&pointer).filter(|given| **given == CONCEALED);
+            if let Some((given, secret)) = given.zip(record.value.pointer(&pointer).filter(|secret| secret.is_string()))
+            {
+                *given = secret.clone();
             }
         }
-    }
-}
-
-fn reveal(given: &mut Value, secret: &Value) {
-    match given {
-        Value::Object(several) => several.iter_mut().for_each(|(name, one)| reveal(one, &secret[name])),
-        one if *one == CONCEALED && secret.is_string() => *one = secret.clone(),
-        _other => {}
     }
 }
 

@@ -84,6 +84,11 @@ fn examples(kind: Kind) -> Vec<Value> {
         Kind::Provider => json!([{"issuer": "https://id.example.org", "client_id": "acp"},
             {"issuer": "https://id.example.org/", "client_id": "acp", "client_secret": "secret", "groups_claim": "roles",
              "scopes": ["email"], "recheck_s": 60, "grace_s": 600}]),
+        Kind::Registry => json!([{"host": "a"}, {"host": "a:1", "user": "b", "password": "c", "insecure": true}]),
+        Kind::Issuer => json!([{}, {"url": "https://ca.example.org/directory", "key": "a"}]),
+        Kind::Certificate => {
+            json!([{"host": "example.org", "issued_by": "a", "chain": "b", "key": "c", "renew_ms": 1, "expires_ms": 2}])
+        }
         Kind::User => json!([{}, {"display": "Tom", "may": "read", "groups": ["b", "a"], "disabled": false}]),
         Kind::Grant => {
             json!([{"groups": ["a"], "may": "read"}, {"users": [], "groups": ["a"], "may": "admin", "until_ms": 5}])

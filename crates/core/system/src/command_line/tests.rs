@@ -112,7 +112,7 @@ fn the_maximum_number_of_devices_has_unique_addresses() {
 #[test]
 fn a_machine_with_shares_has_memory_that_their_servers_write() {
     let name: Name = "docs".parse().expect("a name");
-    let share = SharedSpec { slot: SlotNumber::new(2), read_only: false };
+    let share = SharedSpec { slot: SlotNumber::new(2), ..SharedSpec::default() };
     let spec = SystemSpec { shares: [(name.clone(), share)].into_iter().collect(), ..SystemSpec::on(name.clone()) };
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
     let line = arguments(&Machine { name: &name, uid, spec: &spec, accelerator, disks: &[], nics: &[] });

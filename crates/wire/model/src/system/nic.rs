@@ -56,6 +56,9 @@ pub struct NicSpec {
     /// Port forwarding from its node, for example `2222:22`. Needs a network with NAT.
     #[serde(default, skip_serializing_if = "Named::is_empty")]
     pub forwards: Named<Forward>,
+    /// Short names by which the containers of this network find the system, for example `db`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<Name>,
     /// Network card: `virtio`, or `e1000e` for guests without virtio drivers. Default: `virtio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<NicModel>,

@@ -109,6 +109,9 @@ pub struct SystemStatus {
     /// `kvm` or `tcg` while it runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator: Option<String>,
+    /// For a running container: whether its health check passes. Without a check: whether its program has run for 2 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy: Option<bool>,
     /// Number of times that the guest or the program of the container has restarted by itself, since the last start.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u32,

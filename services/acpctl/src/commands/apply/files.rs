@@ -44,7 +44,7 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<DesiredObjects, Failure> {
     Ok(objects)
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
+pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
     Failure::invalid(format!("cannot read {}: {error}", path.display()))
 }
 
@@ -107,7 +107,7 @@ fn object(mut document: Value) -> Result<(Kind, Name, Value), Failure> {
 }
 
 /// Converts the texts in a value to the type of their field. The cluster reports unknown fields and other mistakes.
-fn typed(path: &str, ty: &Type<'_>, value: Value) -> Result<Value, String> {
+pub(super) fn typed(path: &str, ty: &Type<'_>, value: Value) -> Result<Value, String> {
     let field = |key: String, ty: Option<&Type<'_>>, value| match ty {
         Some(ty) => typed(&format!("{path}.{key}"), ty, value).map(|value| (key, value)),
         None => Ok((key, value)),

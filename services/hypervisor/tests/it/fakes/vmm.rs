@@ -24,6 +24,7 @@ fn status(state: MachineState, guest_shutdown: bool) -> MachineStatus {
         guest_shutdown,
         is_reset: false,
         is_looping: false,
+        is_healthy: None,
         restarts: 0,
         reason: String::new(),
         console_readers: 0,

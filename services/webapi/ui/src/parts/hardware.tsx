@@ -79,7 +79,7 @@ export function Parts({ system, open, edit }: PartsProps) {
         const about = [nic.name !== nic.network && `on ${nic.network}`, nic.address, nic.model === "e1000e" && "e1000e", nic.firewall && `behind ${nic.firewall}`, ...Object.values<string>(nic.forwards ?? {}).map((ports) => `port ${ports.replace(":", " → ")}`), nic.mac].filter(Boolean).join(", ");
         return row(`nic ${nic.name}`, IconWorld, <Link to="/network/$name" params={{ name: nic.network }}>{nic.name}</Link>, about, later(`nic ${nic.name}`));
       })}
-      {named(spec.shares).map((share) => row(`share ${share.name}`, IconFolderShare, share.name, <span title="Run this in the guest to mount the share">mount -t virtiofs {share.name} /mnt</span>, later("shares") || (share.read_only && "read-only")))}
+      {named(spec.shares).map((share) => row(`share ${share.name}`, IconFolderShare, share.name, share.mount ?? <span title="Run this in the guest to mount the share">mount -t virtiofs {share.name} /mnt</span>, later("shares") || (share.read_only && "read-only")))}
       {spec.cd && row("cd drive", IconDisc, "CD", `${spec.cd}; boots if the disks do not`, later("cd"))}
       {spec.cloud?.keys && row("keys", IconKey, some(spec.cloud.keys.length, "SSH key"), spec.cloud.keys.map((key: string) => key.split(" ").slice(2).join(" ")).join(", "), later("cloud"))}
       {/* The page of a container shows its variables with its program. */}

@@ -2,6 +2,7 @@
 
 import { SegmentedControl } from "@mantine/core";
 import { IconExternalLink, IconX } from "@tabler/icons-react";
+import { Fragment } from "react";
 import { change, declare } from "../actions";
 import { useMembers, useNow } from "../api/live";
 import { named, nodeOf, statusOf, type Json, type Thing } from "../api/shapes";
@@ -13,18 +14,25 @@ import { Do, useObstacle, useRun } from "./do";
 
 const RESTARTS = { failure: "After a failure", always: "Always", never: "Never" } as const;
 
+/** Returns the variables with one line, or with several. The form can only show the former. */
+const variablesOf = (system: Thing, hasLines: boolean): Record<string, string> =>
+  Object.fromEntries(Object.entries<string>(system.spec.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines));
+
 const editing = (system: Thing): Question =>
   ask({
     title: "Edit program",
-    about: "Changes apply with the next restart of the container. Everybody who can read systems can read the variables.",
+    about: "Changes apply with the next restart of the container. Everybody who can change systems can read the variables.",
     fields: {
       command: { label: "Command", hint: "empty: as the image defines", value: system.spec.command },
-      variables: { label: "Environment variables", hint: "NAME=VALUE", value: variableLines(system.spec.env), lines: true },
+      args: { label: "Arguments", hint: "empty: as the image defines", value: system.spec.arguments },
+      check: { label: "Health check", hint: "http:8080/health, tcp:5432, or a command", value: system.spec.check },
+      variables: { label: "Environment variables", hint: "NAME=VALUE", value: variableLines(variablesOf(system, false)), lines: true },
     },
-    make: ({ command, variables }) => {
-      const env = readVariables(variables);
-      if (typeof env === "string") return env;
-      return declare("system", undefined, { command: command || undefined, env: Object.keys(env).length ? env : undefined }, system);
+    make: ({ command, args, check, variables }) => {
+      const read = readVariables(variables);
+      if (typeof read === "string") return read;
+      const env = { ...variablesOf(system, true), ...read };
+      return declare("system", undefined, { command: command || undefined, arguments: args || undefined, check: check || undefined, env: Object.keys(env).length ? env : undefined }, system);
     },
   });
 
@@ -42,6 +50,13 @@ export function Program({ system }: { system: Thing }) {
   const images = (useNow().of.image ?? []).filter((image) => image.spec.format === "oci").map((image) => image.name);
   const disk = named(spec.disks).find((one) => one.image);
   const variables = Object.keys(spec.env ?? {});
+  const { healthy } = statusOf(system);
+  const details = [
+    ["Arguments", spec.arguments],
+    ["User", spec.user],
+    ["Health check", spec.check && `${spec.check}${healthy === undefined ? "" : healthy ? " (healthy)" : " (not healthy)"}`],
+    ["Files", named(spec.files).map((file) => file.path).join(", ")],
+  ].filter(([, text]) => text);
   return (
     <section className="sec">
       <Head title="Program" more={<AskButton question={editing(system)} look="s" />} />
@@ -57,6 +72,12 @@ export function Program({ system }: { system: Thing }) {
         )}
         <dt>Command</dt>
         <dd className="mono wrapped">{spec.command ?? "as the image defines"}</dd>
+        {details.map(([label, text]) => (
+          <Fragment key={label}>
+            <dt>{label}</dt>
+            <dd className="mono wrapped">{text}</dd>
+          </Fragment>
+        ))}
         {variables.length > 0 && (
           <>
             <dt>Variables</dt>

@@ -1,0 +1,182 @@
+//! Translates the keys of a service that describe its program.
+
+use acp_base::ByteSize;
+use acp_wire_model::container::words;
+use serde_json::{Value, json};
+
+use super::{Translator, entries, files, is_true, items, texts};
+
+/// Memory that is reserved for a service without a limit, and the smallest limit.
+const MEMORY_RESERVED: u64 = 128 << 20;
+const MEMORY_MIN: u64 = 32 << 20;
+
+/// Capabilities that a container has, or that have no effect in a user namespace and that programs can do without.
+const HARMLESS: &str = "CHOWN DAC_OVERRIDE FOWNER FSETID KILL NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID \
+    SYS_CHROOT AUDIT_WRITE IPC_LOCK MKNOD SYS_NICE SYS_RESOURCE";
+
+/// Keys whose values are taken as they are, with their fields.
+const SAME: [(&str, &str); 5] = [
+    ("user", "user"),
+    ("working_dir", "workdir"),
+    ("hostname", "hostname"),
+    ("stop_signal", "stop_signal"),
+    ("sysctls", "sysctls"),
+];
+
+impl Translator<'_> {
+    pub(super) fn program(&mut self, key: &str, service: &Value, spec: &mut Value) -> Result<(), String> {
+        for (key, field) in SAME.into_iter().filter(|(key, _field)| !service[key].is_null() && service[key] != "") {
+            spec[field] = service[key].clone();
+        }
+        match (command(&service["entrypoint"])?, command(&service["command"])?) {
+            // An empty entry point removes that of the image.
+            (Some(entry), Some(command)) if entry.is_empty() => spec["command"] = json!(command),
+            (Some(entry), None) if entry.is_empty() => {
+                return Err("entrypoint: it is empty, so give a command".to_owned());
+            }
+            (entry, arguments) => (spec["command"], spec["arguments"]) = (json!(entry), json!(arguments)),
+        }
+        spec["env"] = json!(self.environment(service)?);
+        let listed = texts(&service["extra_hosts"]).into_iter().filter_map(|text| text.split_once([':', '=']));
+        let named =
+            entries(&service["extra_hosts"]).filter_map(|(host, address)| Some((host.as_str(), address.as_str()?)));
+        for (host, address) in listed.chain(named) {
+            match address {
+                "host-gateway" => self.note(format!("service {key}: {host} is left out; use the address of the node")),
+                address => spec["hosts"][host] = json!(address.trim_matches(['[', ']'])),
+            }
+        }
+        let is_harmless =
+            |name: &&str| HARMLESS.split_whitespace().any(|known| name.trim_start_matches("CAP_") == known);
+        if let Some(capability) = texts(&service["cap_add"]).into_iter().find(|name| !is_harmless(name)) {
+            return Err(format!("cap_add: containers cannot have {capability}; use a virtual machine"));
+        }
+        let (restart, autostart) = match service["restart"].as_str().unwrap_or("no") {
+            "always" | "unless-stopped" => ("always", true),
+            "no" | "false" => ("never", false),
+            policy if policy.starts_with("on-failure") => ("failure", false),
+            other => return Err(format!("restart: {other:?} is not a restart policy")),
+        };
+        (spec["restart"], spec["autostart"]) = (json!(restart), json!(autostart));
+        spec["read_only"] = json!(is_true(&service["read_only"]));
+        spec["init"] = json!(service.get("init").map(is_true));
+        spec["stop_s"] = seconds(service, "stop_grace_period")?;
+        health_check(&service["healthcheck"], spec).map_err(|why| format!("healthcheck: {why}"))?;
+        resources(service, spec)?;
+        spec.as_object_mut().into_iter().for_each(|fields| fields.retain(|_field, value| !value.is_null()));
+        Ok(())
+    }
+
+    fn environment(&mut self, service: &Value) -> Result<files::Variables, String> {
+        let (mut all, known) = (files::Variables::new(), &self.project.variables);
+        for file in items(&service["env_file"]) {
+            let path = self.project.directory.join(file.as_str().or(file["path"].as_str()).unwrap_or_default());
+            if path.exists() || file["required"].is_null() || is_true(&file["required"]) {
+                let mut notes = Vec::new();
+                let read = files::env_file(&path, known, &mut notes);
+                all.extend(read.map_err(|failure| format!("env_file: {}", failure.message))?);
+                notes.into_iter().for_each(|note| self.note(note));
+            }
+        }
+        for (name, value) in entries(&service["environment"]) {
+            let value = value.as_str().or(known.get(name).map(String::as_str));
+            all.extend(value.map(|value| (name.clone(), value.to_owned())));
+        }
+        Ok(all)
+    }
+}
+
+/// Returns a command as one text with shell quoting.
+fn command(value: &Value) -> Result<Option<String>, String> {
+    match value {
+        Value::Null => Ok(None),
+        Value::String(line) => {
+            words(line).map(|words| Some(quoted(&words))).map_err(|error| format!("command: {error}"))
+        }
+        list => Ok(Some(quoted(&texts(list)))),
+    }
+}
+
+fn quoted(words: &[impl AsRef<str>]) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./=:,@%+".contains(letter);
+    let word = |word: &str| match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    };
+    words.iter().map(|one| word(one.as_ref())).collect::<Vec<_>>().join(" ")
+}
+
+fn health_check(check: &Value, spec: &mut Value) -> Result<(), String> {
+    spec["check"] = json!(match (check["test"].as_str(), texts(&check["test"]).as_slice()) {
+        _ if is_true(&check["disable"]) => return Ok(()),
+        (None, [] | ["NONE", ..]) => return Ok(()),
+        (Some(line), _) => quoted(&["/bin/sh", "-c", line]),
+        (None, ["CMD-SHELL", line @ ..]) => quoted(&["/bin/sh", "-c", &line.join(" ")]),
+        (None, ["CMD", words @ ..]) => quoted(words),
+        (None, _) => return Err("test: the list must begin with CMD, CMD-SHELL or NONE".to_owned()),
+    });
+    spec["check_every_s"] = seconds(check, "interval")?;
+    // Docker's default. It only marks a container, so a short start period never ended a program there.
+    spec["check_timeout_s"] = json!(seconds(check, "timeout")?.as_u64().unwrap_or(30));
+    spec["check_grace_s"] = json!(seconds(check, "start_period")?.as_u64().filter(|seconds| *seconds > 60));
+    if let Some(text) = check["retries"].as_str() {
+        let retries: u32 = text.parse().map_err(|_error| format!("retries: {text:?} is not a number"))?;
+        spec["check_failures"] = json!(retries.clamp(1, 1000));
+    }
+    Ok(())
+}
+
+/// Parses a time like `1m30s`, and rounds it up to whole seconds.
+fn seconds(fields: &Value, key: &str) -> Result<Value, String> {
+    let Some(text) = fields[key].as_str() else { return Ok(Value::Null) };
+    let numbers = text.split(char::is_alphabetic).filter(|part| !part.is_empty());
+    let units = text.split(|letter: char| !letter.is_alphabetic()).filter(|part| !part.is_empty());
+    let part = |(number, unit): (&str, &str)| {
+        let factor = [("h", 3600.0), ("m", 60.0), ("s", 1.0), ("ms", 1e-3)].iter().find(|(known, _)| *known == unit)?.1;
+        Some(number.parse::<f64>().ok()? * factor)
+    };
+    let sum: Option<f64> = numbers.zip(units.chain(std::iter::repeat("s"))).map(part).sum();
+    sum.and_then(whole).map(|seconds| json!(seconds.max(1))).ok_or_else(|| format!("{key}: {text:?} is not like 1m30s"))
+}
+
+/// Rounds up.
+fn whole(number: f64) -> Option<u64> {
+    format!("{}", number.ceil()).parse().ok()
+}
+
+/// Parses a size like `512m` or `1.5GB`, whose units are powers of 1,024. Rounds it up to whole MiB.
+pub(super) fn bytes(text: &str) -> Result<u64, String> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let power = ["", "k", "m", "g", "t"]
+        .iter()
+        .zip(0..)
+        .find(|(known, _)| **known == unit.to_lowercase().trim_end_matches(['b', 'i']));
+    let size = power.and_then(|(_unit, power)| whole(number.trim().parse::<f64>().ok()? * 1024_f64.powi(power)));
+    let size = size.and_then(|size| size.checked_next_multiple_of(ByteSize::mib(1).bytes()));
+    size.ok_or_else(|| format!("{text:?} is not a size like 512m"))
+}
+
+fn resources(service: &Value, spec: &mut Value) -> Result<(), String> {
+    let (deploy, all) = (&service["deploy"], &service["deploy"]["resources"]);
+    if deploy["replicas"].as_str().is_some_and(|count| count != "1") {
+        return Err("deploy.replicas: write one service for each instance".to_owned());
+    }
+    if !all["reservations"]["devices"].is_null() {
+        return Err("deploy.resources: containers cannot use devices".to_owned());
+    }
+    let limit = service["mem_limit"].as_str().or(all["limits"]["memory"].as_str()).map(bytes).transpose()?;
+    let reserved =
+        service["mem_reservation"].as_str().or(all["reservations"]["memory"].as_str()).map(bytes).transpose()?;
+    let limit = limit.filter(|limit| *limit > 0);
+    spec["memory_bytes"] = json!(limit.or(reserved).unwrap_or(MEMORY_RESERVED).max(MEMORY_MIN));
+    spec["burst_memory"] = json!(limit.is_none());
+    let cpus = service["cpus"]
+        .as_str()
+        .or(all["limits"]["cpus"].as_str())
+        .map(|text| text.parse().ok().and_then(whole).ok_or_else(|| format!("cpus: {text:?} is not a number")));
+    match cpus.transpose()?.filter(|cpus| *cpus > 0) {
+        Some(cpus) => spec["cpus"] = json!(cpus),
+        None => spec["burst_cpus"] = json!(true),
+    }
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! Tests of the translation. The end-to-end tests run whole stacks.
+
+use std::fs;
+
+use acp_base::Uid;
+
+use super::*;
+use crate::args::Prune;
+
+/// Translates the project `shop` with these files, of which the first is the compose file.
+fn translated(texts: &[(&str, &str)], existing: &[(Kind, &str, Value)]) -> Result<Stack, String> {
+    translated_with(texts, existing, None)
+}
+
+fn translated_with(
+    texts: &[(&str, &str)],
+    existing: &[(Kind, &str, Value)],
+    prune: Option<Prune>,
+) -> Result<Stack, String> {
+    let temporary = tempfile::tempdir().expect("a directory");
+    for (name, text) in texts {
+        let path = temporary.path().join("shop").join(name);
+        fs::create_dir_all(path.parent().expect("it has one")).and_then(|()| fs::write(path, text)).expect("written");
+    }
+    let files = vec![temporary.path().join("shop")];
+    let args = ApplyArgs { files, manifest: None, prune, plan: false, data: false, profile: Vec::new() };
+    let object = |(kind, name, spec): &(Kind, &str, Value)| Object {
+        kind: *kind,
+        name: (*name).to_owned(),
+        uid: Uid::from_u128(1),
+        version: 1,
+        spec: spec.clone(),
+        slots: Vec::new(),
+    };
+    let cluster = Cluster { node: "n1".parse().expect("a name"), objects: existing.iter().map(object).collect() };
+    let found = files::find(&args.files).expect("readable").expect("a compose file");
+    let project = files::read(&found, None, files::Variables::new()).map_err(|failure| failure.message)?;
+    translate(&project, &cluster, &args).map_err(|failure| failure.message)
+}
+
+fn spec(stack: &Stack, kind: Kind, name: &str) -> Value {
+    stack.objects[&(kind, name.parse().expect("a name"))].clone()
+}
+
+#[test]
+fn a_service_becomes_a_system() {
+    let compose = r#"
+name: shop
+services:
+  web:
+    image: nginx:${TAG:-1}
+    command: [sh, -c, "echo a"]
+    environment: [A=1, FROM_FILE, UNSET]
+    ports: ["8080:80", "127.0.0.1:9:9", {target: 53, published: 53, protocol: udp}]
+    volumes: ["./conf:/etc/app/:ro", "files:/files:ro"]
+    depends_on: [db]
+    healthcheck: {test: "true", interval: 1m30s, retries: 5}
+    mem_limit: 1.5g
+  db:
+    image: postgres
+    restart: unless-stopped
+    volumes: ["data:/data", "files:/files"]
+    secrets: [password]
+  debug: {image: busybox, profiles: [debug]}
+volumes: {data: , files: }
+secrets: {password: {environment: FROM_FILE}}
+"#;
+    let files = [
+        ("compose.yaml", compose),
+        ("compose.override.yaml", "services: {web: {environment: {A: 2}}}"),
+        (".env", "TAG=1.27\nFROM_FILE=@x"),
+        ("conf/sub/a.ini", "x\n"),
+    ];
+    let stack =
+        translated(&files, &[(Kind::Network, "other", json!({"address": "10.78.0.1/23"}))]).expect("translated");
+    let web = json!({
+        "node": "n1", "type": "container", "start_order": 51, "restart": "never", "autostart": false, "read_only": false,
+        "arguments": "sh -c 'echo a'", "env": {"A": "2", "FROM_FILE": "@x"},
+        "check": "/bin/sh -c true", "check_every_s": 90, "check_timeout_s": 30, "check_failures": 5,
+        "memory_bytes": 3 << 29, "burst_memory": false, "burst_cpus": true,
+        "disks": {"root": {"image": "nginx-1.27"}, "own": {"mount": "/", "size_bytes": 10_u64 << 30}},
+        "shares": {"shop-files": {"mount": "/files", "read_only": true}},
+        "files": {"etc-app-sub-a.ini": {"path": "/etc/app/sub/a.ini", "content": "x\n", "mode": "644"}},
+        "nics": {"default": {"network": "shop", "aliases": ["web"], "forwards": {"tcp8080": "8080:80", "udp53": "53:53/udp"}}},
+        "notes": {"tags": {"stack": "shop"}},
+    });
+    assert_eq!(spec(&stack, Kind::System, "shop-web"), web);
+    let db = spec(&stack, Kind::System, "shop-db");
+    assert_eq!(db["disks"]["data"], json!({"mount": "/data", "volume": "shop-data", "size_bytes": 10_u64 << 30}));
+    assert_eq!(db["files"]["run-secrets-password"]["content"], "@x");
+    assert_eq!(spec(&stack, Kind::Network, "shop")["address"], "10.78.2.1/24");
+    assert_eq!((stack.services.len(), stack.images.len()), (2, 2));
+    assert!(matches!(stack.notes.as_slice(), [note] if note.contains("port 9 is not forwarded")), "{:?}", stack.notes);
+}
+
+#[test]
+fn local_data_is_copied_only_to_new_disks() {
+    let files =
+        [("compose.yaml", "{name: shop, services: {db: {image: a, volumes: ['./data:/data']}}}"), ("data/file", "old")];
+    let copies =
+        |existing: &[(Kind, &str, Value)]| translated(&files, existing).expect("translated").services[0].content.len();
+    let mut system = spec(&translated(&files, &[]).expect("translated"), Kind::System, "shop-db");
+    assert_eq!((copies(&[]), &system["hold"]), (1, &json!(true)));
+    assert_eq!(copies(&[(Kind::System, "shop-db", system.clone())]), 1, "the copy was interrupted");
+    system["notes"] = json!({"tags": {"stack": "shop"}});
+    assert_eq!(copies(&[(Kind::System, "shop-db", system)]), 0);
+    assert_eq!(copies(&[(Kind::Volume, "default/shop-data", json!({}))]), 0, "the volume was detached");
+}
+
+#[test]
+fn what_cannot_work_is_refused_with_the_alternative() {
+    let holder = json!({"node": "n1", "disks": {"v": {"volume": "shop-v"}}, "notes": {"tags": {"stack": "shop"}}});
+    let existing = [(Kind::System, "shop-old", holder), (Kind::System, "shop-mine", json!({"node": "n1"}))];
+    for (services, why) in [
+        ("a: {build: .}", "docker save -o image.tar shop-a"),
+        ("a: {image: x, privileged: true}", "service a: privileged: containers have no access"),
+        ("a: {image: x, imgae: y}", "imgae: this key is unknown"),
+        ("a: {image: x, volumes: ['/var/run/docker.sock:/s']}", "no Docker socket"),
+        ("a: {image: x, volumes: ['./missing.conf:/a.conf:ro']}", "missing.conf does not exist"),
+        ("a: {image: x, network_mode: host}", "use ports"),
+        ("a: {image: x, depends_on: [b]}, b: {image: x, depends_on: [a]}", "in a cycle"),
+        ("old: {image: x, volumes: ['v:/v']}, b: {image: x, volumes: ['v:/v']}", "it is a disk of shop-old"),
+        ("renamed: {image: x, volumes: ['v:/v']}", "acpctl system rename shop-old shop-SERVICE"),
+        ("mine: {image: x}", "system shop-mine exists and is not part of this stack"),
+    ] {
+        let text = format!("services: {{{services}}}\nvolumes: {{v: }}");
+        let said = translated(&[("compose.yaml", &text)], &existing).expect_err(services);
+        assert!(said.contains(why), "{services}: {said}");
+    }
+}
+
+#[test]
+fn no_other_service_loses_its_data() {
+    let system = |notes: Value| [(Kind::System, "shop-db", json!({"node": "n1", "notes": notes}))];
+    let file = ("compose.yaml", "services: {web: {image: x}, db: {image: x, profiles: [db]}}");
+    let (own, prune) = (system(json!({"tags": {"stack": "shop"}})), Some(Prune::Data));
+    let said = translated_with(&[file], &own, prune).expect_err("the profile is not selected");
+    assert!(said.contains("would delete the service db: add --profile db"), "{said}");
+    let stack = translated_with(&[file, (".env", "COMPOSE_PROFILES=a,db")], &own, prune).expect("it is selected");
+    assert_eq!(stack.services.len(), 2);
+
+    let other = system(spec(&stack, Kind::System, "shop-db")["notes"].clone());
+    let said = translated(&[file], &other).expect_err("this is another directory");
+    assert!(said.contains("if this is the same project, add --manifest shop"), "{said}");
+}

@@ -1,0 +1,138 @@
+//! Health checks. Ports are tested from this process, which shares the container's network, so the image needs no tools.
+
+use std::{
+    fs::File,
+    io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream},
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use acp_wire_model::container::{HealthCheck, Probe};
+use rustix::{
+    fs::{MemfdFlags, memfd_create},
+    process::{Pid, Signal},
+};
+
+use crate::{children, processes, runc, scratch::DIRECTORY};
+
+/// Interval of checks before the first success, so that a start does not wait for a whole interval.
+const FIRST_EVERY: Duration = Duration::from_millis(500);
+
+/// Maximum length of a check's output in a reason, in bytes.
+const OUTPUT_BYTES_MAX: u64 = 200;
+
+/// Exit statuses of `timeout` if the time is over, and if it had to kill the command.
+const TIMED_OUT: u8 = 124;
+const KILLED: u8 = 137;
+
+/// Result of the checks so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Starting,
+    Healthy,
+    Unhealthy,
+}
+
+/// Results of the checks during one run of the program.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    has_passed: bool,
+    failures: u32,
+}
+
+impl History {
+    /// Records the result of a check. `age` is the time since the start of the program.
+    pub(crate) fn record(&mut self, check: &HealthCheck, age: Duration, is_passed: bool) -> Verdict {
+        self.has_passed |= is_passed;
+        let counts = self.has_passed || age >= check.grace;
+        self.failures = if is_passed || !counts { 0 } else { self.failures.saturating_add(1) };
+        match (self.failures >= check.failures, self.has_passed) {
+            (true, _) => Verdict::Unhealthy,
+            (false, true) => Verdict::Healthy,
+            (false, false) => Verdict::Starting,
+        }
+    }
+
+    /// Returns the time until the next check.
+    pub(crate) fn pause(&self, check: &HealthCheck) -> Duration {
+        if self.has_passed || self.failures > 0 { check.every } else { FIRST_EVERY }
+    }
+}
+
+/// Runs a check once.
+pub(crate) fn run(HealthCheck { probe, timeout, .. }: &HealthCheck) -> io::Result<()> {
+    match probe {
+        Probe::Tcp(port) => connect(*port, *timeout).map(drop),
+        Probe::Http(port, path) => get(connect(*port, *timeout)?, path, *timeout),
+        Probe::Command(command) => execute(command, *timeout),
+    }
+}
+
+fn connect(port: u16, timeout: Duration) -> io::Result<TcpStream> {
+    let connect = |address: IpAddr| TcpStream::connect_timeout(&SocketAddr::new(address, port), timeout);
+    let connected = connect(Ipv4Addr::LOCALHOST.into());
+    let connected = connected.or_else(|first| connect(Ipv6Addr::LOCALHOST.into()).map_err(|_second| first));
+    connected.map_err(|error| io::Error::other(format!("port {port}: {}", error.kind())))
+}
+
+fn get(mut stream: TcpStream, path: &str, timeout: Duration) -> io::Result<()> {
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes())?;
+    let mut line = String::new();
+    let read = BufReader::new(stream.take(OUTPUT_BYTES_MAX)).read_line(&mut line);
+    match read.ok().and_then(|_count| line.split_whitespace().nth(1)?.parse::<u16>().ok()) {
+        Some(200..400) => Ok(()),
+        Some(status) => Err(io::Error::other(format!("{path} returns status {status}"))),
+        None => Err(io::Error::other(format!("{path} does not answer within {} s", timeout.as_secs()))),
+    }
+}
+
+fn execute(words: &[String], timeout: Duration) -> io::Result<()> {
+    // A pipe would stay open if the command leaves a process behind.
+    let mut output = File::from(memfd_create("check", MemfdFlags::CLOEXEC)?);
+    let (mut command, pid_file) = (Command::new("timeout"), runc::PidFile::new());
+    command.args(["--kill-after=1", &timeout.as_secs().to_string(), "runc"]).args(runc::command().get_args());
+    command.args(["exec", "--pid-file", pid_file.name(), runc::NAME]).args(words).current_dir(DIRECTORY);
+    command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?);
+    let status = children::wait(Pid::from_child(&children::spawn(&mut command)?));
+    if let Some(left) = pid_file.take().filter(|_| status == KILLED) {
+        processes::signal(left, Signal::KILL);
+    }
+    let mut said = Vec::new();
+    output.seek(SeekFrom::Start(output.metadata()?.len().saturating_sub(OUTPUT_BYTES_MAX)))?;
+    output.take(OUTPUT_BYTES_MAX).read_to_end(&mut said)?;
+    let said = String::from_utf8_lossy(&said).replace(char::is_control, " ");
+    match status {
+        0 => Ok(()),
+        TIMED_OUT | KILLED => Err(io::Error::other(format!("no result within {} s", timeout.as_secs()))),
+        _ if said.trim().is_empty() => Err(io::Error::other(format!("status {status}"))),
+        _ => Err(io::Error::other(format!("status {status}: {}", said.trim()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Verdict::*, *};
+
+    #[test]
+    fn only_failures_in_a_row_after_the_start_count() {
+        let seconds = Duration::from_secs;
+        let check = HealthCheck {
+            probe: Probe::Tcp(1),
+            every: seconds(30),
+            timeout: seconds(5),
+            failures: 2,
+            grace: seconds(60),
+        };
+        let verdicts = |results: &[(u64, bool)]| {
+            let mut history = History::default();
+            results.iter().map(|(age, is_passed)| history.record(&check, seconds(*age), *is_passed)).collect::<Vec<_>>()
+        };
+        let never = verdicts(&[(1, false), (59, false), (60, false), (90, false)]);
+        assert_eq!(never, [Starting, Starting, Starting, Unhealthy]);
+        let later = verdicts(&[(1, true), (2, false), (3, true), (4, false), (5, false), (6, true)]);
+        assert_eq!(later, [Healthy, Healthy, Healthy, Healthy, Unhealthy, Healthy]);
+    }
+}

@@ -1,0 +1,159 @@
+//! Copies files into the container and out of it, as a tar archive. The image needs no program for this.
+//!
+//! **Invariant**: the files are accessed by a thread whose root directory is the container's. So neither links nor paths
+//! in the archive can lead outside.
+
+use std::{
+    env,
+    io::{self, BufWriter, Read, Write},
+    os::unix::{
+        fs::{chroot, lchown},
+        net::UnixStream,
+    },
+    path::{Component, Path, PathBuf},
+    thread,
+    time::Duration,
+};
+
+use acp_wire_model::program::{FileCopy, Frame};
+use nix::sched::{CloneFlags, unshare};
+use rustix::process::Pid;
+use tar::{Archive, Builder};
+
+use crate::{
+    disks,
+    exec::{CHUNK_BYTES, RunningContainer},
+};
+
+/// Limits for a client that does not close the connection after the result.
+const CLOSE_LIMIT: Duration = Duration::from_secs(10);
+const REST_BYTES_MAX: u64 = 1 << 30;
+
+/// Copies files for the client at the other end of `way`. Uploaded files are on the disks when this returns.
+pub(crate) fn run(container: &RunningContainer, copy: &FileCopy, way: &UnixStream) -> io::Result<()> {
+    let inside = || {
+        enter(container.first)?;
+        let path = Path::new("/").join(&copy.path);
+        match copy.is_upload {
+            true => {
+                let input = Input { way, frames: Vec::new(), data: io::Cursor::default() };
+                unpack(input, &path, (!copy.keeps_owners).then_some(container.owner))
+            }
+            false => pack(&path, way),
+        }
+    };
+    let copied = thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, inside).map(|thread| thread.join()))?;
+    let copied = copied.map_err(|_panic| io::Error::other("the copy has crashed"))?;
+    copied.map_err(|error| io::Error::other(format!("{}: {}", copy.path, with_causes(&error))))?;
+    disks::sync()
+}
+
+/// Reads until the client closes the connection, which it does when it has the result. Closing a socket with unread data
+/// would reset the connection, and the result could be lost.
+pub(crate) fn discard_rest(way: &UnixStream) {
+    let rest = way.set_read_timeout(Some(CLOSE_LIMIT));
+    drop(rest.and_then(|()| io::copy(&mut way.take(REST_BYTES_MAX), &mut io::sink())));
+}
+
+fn with_causes(error: &io::Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+/// Makes the root directory of a process that of this thread.
+fn enter(process: Pid) -> io::Result<()> {
+    unshare(CloneFlags::CLONE_FS)?;
+    chroot(format!("/proc/{}/root", process.as_raw_nonzero()))?;
+    env::set_current_dir("/")
+}
+
+fn pack(path: &Path, way: &UnixStream) -> io::Result<()> {
+    let is_directory = path.metadata()?.is_dir();
+    let mut archive = Builder::new(BufWriter::with_capacity(CHUNK_BYTES, Output(way)));
+    let name = path.file_name().unwrap_or(".".as_ref());
+    archive.follow_symlinks(!is_directory);
+    if is_directory {
+        archive.append_dir_all(name, path)?;
+    } else {
+        archive.append_path_with_name(path, name)?;
+    }
+    archive.into_inner()?.flush()
+}
+
+/// Unpacks an archive in the directory `path`. If there is no such directory, the top entry gets this path.
+fn unpack(input: impl Read, path: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
+    let is_directory = path.is_dir();
+    if !is_directory && path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+        return Err(io::Error::other("there is no such directory"));
+    }
+    // The targets of hard links are relative to it.
+    env::set_current_dir(if is_directory { path } else { path.parent().unwrap_or(path) })?;
+    let mut archive = Archive::new(input);
+    archive.set_preserve_permissions(true);
+    archive.set_preserve_ownerships(owner.is_none());
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        let below: PathBuf = entry.path()?.components().skip(usize::from(!is_directory)).collect();
+        let is_top = below.components().all(|part| part == Component::CurDir);
+        let target = if is_top { path.to_owned() } else { path.join(below) };
+        let is_existing = entry.header().entry_type().is_dir() && target.is_dir();
+        // An existing directory only changes if the owners are copied too, and if it belongs to the container: the top
+        // directory of a share does not.
+        if is_existing && (owner.is_some() || check_own(&target).is_err()) {
+            continue;
+        }
+        entry.unpack(&target)?;
+        if let Some((uid, gid)) = owner {
+            lchown(&target, Some(uid), Some(gid))?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails if this thread cannot change the permissions of a file.
+fn check_own(path: &Path) -> io::Result<()> {
+    std::fs::set_permissions(path, path.metadata()?.permissions())
+}
+
+/// Reads the data of the client's frames.
+struct Input<'a> {
+    way: &'a UnixStream,
+    frames: Vec<u8>,
+    data: io::Cursor<Vec<u8>>,
+}
+
+impl Read for Input<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            if let count @ 1.. = self.data.read(buffer)? {
+                return Ok(count);
+            }
+            match Frame::take(&mut self.frames).map_err(io::Error::other)? {
+                Some(Frame::Bytes(bytes)) => self.data = io::Cursor::new(bytes),
+                // A complete archive ends with blocks of zeros, after which nothing is read.
+                Some(_) => return Err(io::Error::other("the archive is incomplete")),
+                None => {
+                    let mut chunk = [0; CHUNK_BYTES];
+                    match self.way.read(&mut chunk)? {
+                        0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                        count => self.frames.extend_from_slice(&chunk[..count]),
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Writes data as frames.
+struct Output<'a>(&'a UnixStream);
+
+impl Write for Output<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let part = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        self.0.write_all(&Frame::Bytes(part.to_vec()).encode()).map(|()| part.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

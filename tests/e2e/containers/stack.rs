@@ -1,0 +1,193 @@
+//! Tests of a compose stack, from a registry with a login.
+
+use std::{
+    fs,
+    os::unix::fs::{chown, symlink},
+    path::PathBuf,
+};
+
+use acp_dev_testkit::wait_for;
+use anyhow::{Result, ensure};
+
+use super::{REGISTRY, Registry};
+use crate::{
+    backups::Repository,
+    world::{BOOT_LIMIT, World},
+};
+
+/// The stack `shop`.
+struct Shop<'a> {
+    world: &'a World,
+    registry: Registry,
+    dir: PathBuf,
+}
+
+impl<'a> Shop<'a> {
+    fn prepare(world: &'a World, case: &str) -> Result<Self> {
+        let dir = world.scratch(case)?;
+        fs::create_dir(dir.join("data"))?;
+        for (file, text) in [
+            ("compose.yaml", include_str!("compose.yaml")),
+            (".env", &format!("REGISTRY={REGISTRY}\nPASSWORD=hunter2")),
+            ("index.html", "welcome"),
+            ("data/rows", "old rows"),
+            ("login", "s3cret\n"),
+        ] {
+            fs::write(dir.join(file), text)?;
+        }
+        ["data", "data/rows"].iter().try_for_each(|file| chown(dir.join(file), Some(70), Some(71)))?;
+        Ok(Self { world, registry: Registry::with_login(world)?, dir })
+    }
+
+    /// Runs acpctl, and checks its exit status and its output. `DIR` stands for the directory of the stack.
+    fn run(&self, line: &str, status: i32, expected: &[&str]) -> Result<String> {
+        let line = format!("--yes {}", line.replace("DIR", &self.dir.display().to_string()));
+        let said = self.world.node.acpctl(&line.split(' ').collect::<Vec<_>>())?;
+        let text = format!("{}{}", said.stdout, said.stderr);
+        let is_expected = said.status == status && expected.iter().all(|part| text.contains(part));
+        ensure!(is_expected, "{line} ended with {}, and should say {expected:?}: {text}", said.status);
+        Ok(text)
+    }
+
+    fn inside(&self, system: &str, script: &str, expected: &str) -> Result<()> {
+        let said = self.world.node.run(&["system", "exec", system, "--", "sh", "-c", script])?;
+        ensure!(said == expected, "{script} in {system} printed {said:?} instead of {expected:?}");
+        Ok(())
+    }
+
+    fn log_in(&self) -> Result<()> {
+        self.run(&format!("registry create own --host {REGISTRY} --user ci --password @DIR/login"), 0, &[]).map(drop)
+    }
+
+    fn delete(&self) -> Result<()> {
+        self.run("system delete --force shop-web shop-migrate shop-db", 0, &[])?;
+        let images = self.world.node.json(&["image", "list", "--where", "name=box-1*"])?;
+        for image in images.as_array().into_iter().flatten().filter_map(|image| image["name"].as_str()) {
+            self.run(&format!("image delete {image}"), 0, &[])?;
+        }
+        ["network delete shop shop-back", "share delete shop-uploads", "manifest delete shop", "registry delete own"]
+            .iter()
+            .try_for_each(|line| self.run(line, 0, &[]).map(drop))
+    }
+}
+
+pub(crate) fn whole_life(world: &World) -> Result<()> {
+    let (shop, before) = (Shop::prepare(world, "stack")?, world.specs()?);
+    let plan = shop.run("apply -f DIR --plan", 0, &["+ system shop-db", "6 to create", "box-1 will be fetched"])?;
+    ensure!(world.specs()? == before && !plan.contains("hunter2"), "{plan}");
+    shop.run(&format!("registry create own --host {REGISTRY}"), 0, &[])?;
+    shop.run("apply -f DIR", 75, &["requires a login"])?;
+    shop.run("registry delete own", 0, &[])?;
+    shop.log_in()?;
+    shop.run(
+        "apply -f DIR",
+        0,
+        &["shop-db is running and healthy", "shop-migrate has finished", "shop-web is running"],
+    )?;
+
+    // The migration has found the database by its short name, after that was healthy and had its old data.
+    shop.inside(
+        "shop-web",
+        "busybox wget -q -O - http://web/uploads/copy http://web/ http://db:5432/rows",
+        "old rowswelcomeold rows",
+    )?;
+    shop.inside("shop-web", "echo -n \"$_OPTIONS\"; busybox cat /run/secrets/password", "two\nlines\nhunter2")?;
+    shop.inside(
+        "shop-web",
+        "for dir in /srv /srv/uploads /tmp; do busybox touch $dir/x 2>&- && echo $dir; done",
+        "/tmp\n",
+    )?;
+    shop.inside("shop-db", "busybox id -u; busybox stat -c %u:%g /data; echo new rows > /data/rows", "70\n70:71\n")?;
+    shop.run("system exec shop-db --user 0 --workdir /data -- busybox chown 0 rows", 0, &[])?;
+    secrets_need_the_scope_write(&shop)?;
+    files_are_copied(&shop)?;
+
+    // Only the changed service is restarted, and local data is not copied again.
+    fs::write(shop.dir.join("index.html"), "changed")?;
+    shop.run("apply -f DIR/compose.yaml", 0, &["0 to create, 1 to change", "needs a restart: files"])?;
+    shop.inside(
+        "shop-web",
+        "busybox wget -q -O - http://web/ http://db:5432/rows http://db:5432/starts",
+        "changednew rows\n\n",
+    )?;
+    shop.run("apply -f DIR --plan", 0, &["no changes"])?;
+    shop.delete()
+}
+
+fn secrets_need_the_scope_write(shop: &Shop<'_>) -> Result<()> {
+    for (scope, is_shown) in [("operate", false), ("write", true)] {
+        fs::write(shop.dir.join("key"), shop.world.node.run(&["key", "create", "shop", "--scope", scope])?)?;
+        fs::set_permissions(shop.dir.join("key"), std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
+        let shown = shop.run("--key-file DIR/key -o json system show shop-web", 0, &["/run/secrets/password"])?;
+        ensure!([shown.contains("hunter2"), shown.contains("lines")] == [is_shown; 2], "{scope}: {shown}");
+        shop.run("key revoke shop", 0, &[])?;
+    }
+    let events = shop.run("event list", 0, &["shop-web"])?;
+    ensure!(!events.contains("hunter2"), "{events}");
+    Ok(())
+}
+
+fn files_are_copied(shop: &Shop<'_>) -> Result<()> {
+    let (tree, large) = (shop.dir.join("tree"), vec![7; 3 << 20]);
+    fs::create_dir_all(tree.join("empty"))?;
+    fs::write(tree.join("large"), &large)?;
+    symlink("/", tree.join("root"))?;
+    shop.run("system copy DIR/tree shop-db:/data/renamed", 0, &[])?;
+    // The link leads to the root directory of the container.
+    shop.run("system copy DIR/index.html shop-db:/data/renamed/root/srv/", 0, &[])?;
+    shop.inside("shop-db", "busybox stat -c %u:%s /srv/index.html /data/renamed/large", "70:7\n70:3145728\n")?;
+    shop.run("system copy shop-db:/data/renamed/root/etc/debian_version DIR/stolen", 4, &["No such file"])?;
+    shop.run("system copy DIR/tree shop-web:/srv/", 4, &["Read-only"])?;
+    shop.run("system copy shop-db:/data/renamed DIR/back", 0, &[])?;
+    ensure!(
+        fs::read(shop.dir.join("back/large"))? == large && shop.dir.join("back/empty").is_dir(),
+        "the copy differs"
+    );
+    Ok(())
+}
+
+pub(crate) fn updates(world: &World) -> Result<()> {
+    let shop = Shop::prepare(world, "updates")?;
+    shop.log_in()?;
+    shop.run("apply -f DIR", 0, &[])?;
+    shop.run("system update --where stack=shop", 0, &["shop-db is up to date", "shop-web is up to date"])?;
+    shop.registry.publish(world, "VERSION=2")?;
+    shop.run("system update shop-db", 0, &["runs image box-1_2"])?;
+    shop.run("apply -f DIR --plan", 0, &["no changes"])?;
+    shop.run("system update shop-db --back", 0, &["uses image box-1 again"])?;
+    shop.inside("shop-db", "echo $VERSION; busybox cat /data/starts", "\n\n\n")?;
+
+    // What a version that never becomes healthy has written is undone.
+    shop.registry.publish(world, "VERSION=broken")?;
+    shop.run("system update shop-db", 4, &["was undone, and image box-1 runs again", "health check fails"])?;
+    shop.inside("shop-db", "echo $VERSION; busybox cat /data/starts", "\n\n\n\n")?;
+
+    // A backup contains the variables and files, which a container cannot do without.
+    Repository::create(world, "stacks", &world.scratch("stacks")?)?;
+    shop.run("backup create stacks/shop-web", 0, &[])?;
+    shop.run("system delete --force shop-web", 0, &[])?;
+    shop.run("backup restore stacks/shop-web", 0, &[])?;
+    shop.run("system clone shop-web twin", 0, &[])?;
+    shop.run("system start twin", 0, &[])?;
+    shop.inside("twin", "busybox cat /run/secrets/password", "hunter2")?;
+    shop.run("system delete --force twin", 0, &[])?;
+    shop.run("repository delete stacks", 0, &[])?;
+    shop.delete()
+}
+
+pub(crate) fn reboots(world: &World) -> Result<()> {
+    let shop = Shop::prepare(world, "reboots")?;
+    shop.log_in()?;
+    shop.run("apply -f DIR", 0, &[])?;
+    shop.run("system set shop-migrate --autostart", 0, &[])?;
+    shop.inside("shop-db", "echo -n later > /data/rows; busybox sync /data/rows", "")?;
+    world.node.kill_everything()?;
+    // Without this file, the hypervisor concludes that the host has booted.
+    fs::remove_file(world.node.layout().state().join("hypervisor/boot"))?;
+    world.node.boot()?;
+    // The migration runs once, and fails if the database does not answer yet.
+    wait_for("the migration to have copied the rows", BOOT_LIMIT, || {
+        shop.inside("shop-web", "busybox cat /srv/uploads/copy", "later").map_err(|error| format!("{error:#}"))
+    })?;
+    shop.delete()
+}
