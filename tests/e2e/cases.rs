@@ -176,6 +176,8 @@ pub(crate) fn all() -> Cases {
         quorum: domain::CASES.iter().chain(soak::OF_A_CLUSTER).copied().chain(quorum::all()).collect(),
     };
     all.cluster.extend(has_tools.then_some(tools::OF_A_CLUSTER));
+    // This one leaves n1 on a small disk.
+    all.cluster.extend(nodes::FULL_DISK);
     let names = all.names();
     for start in GATE {
         assert!(names.iter().any(|name| name.starts_with(start)), "the gate has a case {start} that there is not");

@@ -26,6 +26,7 @@ mod traffic;
 mod view;
 mod ways;
 
+pub(crate) use full_disk::CASES as FULL_DISK;
 pub(crate) use s7_moves::{last_tick, settled, volume};
 
 use crate::{cluster::Cluster, harness::Case};
@@ -53,7 +54,6 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         members::CASES,
         succession::CASES,
         members::POWER,
-        full_disk::CASES,
     ];
     lines.into_iter().flatten().copied()
 }

@@ -74,5 +74,8 @@ with browsers(node["net"]) as (chromium,), Tab(chromium, run=node["run"], viewpo
     expect(page.get_by_text("Migration to n2 completed")).to_be_visible(timeout=MOVED_MS)
     assert shown("system", "page-1")["node"] == "n2"
 
-    for words in (["system", "delete", "page-1", "--force"], ["firewall", "delete", "page"], ["rule", "delete", "paused"], ["image", "delete", "small"], ["volume", "delete", "default/small"]):
+    # The pool that the page lists first can be on any node.
+    volumes = json.loads(acpctl("-o", "json", "volume", "list", run=node["run"]))
+    home = next(volume["status"]["node"] for volume in volumes if volume["name"].endswith("/small"))
+    for words in (["system", "delete", "page-1", "--force"], ["firewall", "delete", "page"], ["rule", "delete", "paused"], ["image", "delete", "small"], ["--node", home, "volume", "delete", "default/small"]):
         acpctl("--yes", *words, run=node["run"])

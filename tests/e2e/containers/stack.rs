@@ -12,7 +12,8 @@ use anyhow::{Result, ensure};
 use super::{REGISTRY, Registry};
 use crate::{
     backups::Repository,
-    world::{BOOT_LIMIT, World},
+    harness::Stage as _,
+    world::{LIMIT, World},
 };
 
 /// The stack `shop`.
@@ -175,19 +176,24 @@ pub(crate) fn updates(world: &World) -> Result<()> {
     shop.delete()
 }
 
-pub(crate) fn reboots(world: &World) -> Result<()> {
-    let shop = Shop::prepare(world, "reboots")?;
-    shop.log_in()?;
-    shop.run("apply -f DIR", 0, &[])?;
-    shop.run("system set shop-migrate --autostart", 0, &[])?;
-    shop.inside("shop-db", "echo -n later > /data/rows; busybox sync /data/rows", "")?;
-    world.node.kill_everything()?;
+/// Uses a node of its own, because other cases expect theirs to keep its network namespace.
+pub(crate) fn reboots(_shared: &World) -> Result<()> {
+    let world = World::start()?;
+    {
+        let shop = Shop::prepare(&world, "reboots")?;
+        shop.log_in()?;
+        shop.run("apply -f DIR", 0, &[])?;
+        shop.run("system set shop-migrate --autostart", 0, &[])?;
+        shop.inside("shop-db", "echo -n later > /data/rows", "")?;
+    }
+    world.node.shut_down()?;
     // Without this file, the hypervisor concludes that the host has booted.
     fs::remove_file(world.node.layout().state().join("hypervisor/boot"))?;
     world.node.boot()?;
     // The migration runs once, and fails if the database does not answer yet.
-    wait_for("the migration to have copied the rows", BOOT_LIMIT, || {
-        shop.inside("shop-web", "busybox cat /srv/uploads/copy", "later").map_err(|error| format!("{error:#}"))
+    wait_for("the migration to have copied the rows", LIMIT, || {
+        let read = world.node.run(&["system", "exec", "shop-web", "--", "busybox", "cat", "/srv/uploads/copy"]);
+        read.map_err(|error| format!("{error:#}")).and_then(|read| if read == "later" { Ok(()) } else { Err(read) })
     })?;
-    shop.delete()
+    world.end()
 }

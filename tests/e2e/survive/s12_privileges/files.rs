@@ -132,7 +132,10 @@ const RULES: &[Rule] = &[
     Rule("state/dns", 'd', Is(DNS), Is(DNS), &[0o711]),
     Rule("state/dns/*", 'f', Is(DNS), Is(DNS), &[0o600, 0o644]),
     Rule("state/ingress", 'd', Is(INGRESS), Is(INGRESS), &[0o711]),
-    // nginx reads this file as a member of the group.
+    // nginx reads these files as a member of the group.
+    Rule("state/ingress/certificates", 'd', Is(INGRESS), Is(INGRESS), &[0o750]),
+    Rule("state/ingress/certificates/*", 'd', Is(INGRESS), Is(INGRESS), &[0o750]),
+    Rule("state/ingress/certificates/*/*", 'f', Is(INGRESS), Is(INGRESS), &[0o640]),
     Rule("state/ingress/peer.key", 'f', Is(INGRESS), Is(INGRESS), &[0o640]),
     Rule("state/ingress/*", 'f', Is(INGRESS), Is(INGRESS), &[0o600, 0o644]),
     Rule("state/nginx", 'd', Is(NGINX), Is(NGINX), &[0o700]),
