@@ -64,11 +64,13 @@ pub(super) async fn restart(session: &mut Session) -> Result<u8, Failure> {
         replaced(session).await?.into_iter().filter(|process| !process.is_kept).map(|process| process.unit).collect();
     names.dedup();
     for name in names {
-        match super::act::<RestartUnit>(session, &[name], UnitState::Ready).await {
-            // The unit has ended in the meantime: the service that started it was restarted itself, and has replaced or
-            // removed it.
+        let request = super::request(session, &name).await;
+        match session.call_patiently::<RestartUnit>(FRAMEWORK, request).await {
+            // The service that started the unit was restarted itself, and has replaced or removed the unit in the
+            // meantime. A unit whose program fails has another state.
             Err(failure) if failure.code == Code::NotFound => {}
-            restarted => drop(restarted?),
+            Ok(reply) if reply.unit.status.state == UnitState::Stopped => {}
+            reply => drop(super::concluded(session, reply?, UnitState::Ready).await?),
         }
     }
     let kept = processes.into_iter().filter(|process| process.is_kept && process.role == Role::Main).collect();
