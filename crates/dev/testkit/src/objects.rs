@@ -64,10 +64,12 @@ pub fn ensure(layout: &Layout, kind: &str, name: &str, create: &[&str]) -> Resul
     })
 }
 
-/// Returns the directory of a pool on this node.
+/// Returns the directory of a pool on this node. After a restart, waits until the pool has a status again.
 pub fn pool_dir(layout: &Layout, name: &str) -> Result<PathBuf> {
-    let pool = find(layout, "pool", name)?.with_context(|| format!("there is no pool {name}"))?;
-    Ok(pool["status"]["path"].as_str().with_context(|| format!("{pool} has no path"))?.into())
+    wait_for(&format!("the directory of pool {name}"), LIMIT, || {
+        let pool = find(layout, "pool", name).map_err(|error| format!("{error:#}"))?.unwrap_or_default();
+        pool["status"]["path"].as_str().map(PathBuf::from).ok_or_else(|| pool.to_string())
+    })
 }
 
 /// Creates all missing objects. Returns whether any was missing.
