@@ -30,11 +30,9 @@ pub(crate) struct Contents {
 impl Contents {
     /// Looks up all data of a backup in the index.
     pub(crate) fn find(repository: &Repository<IndexedFullStatus>, root: TreeId) -> Result<Self, MissingData> {
-        let (mut found, mut trees, mut seen) = (Self::default(), vec![root], BTreeSet::new());
+        let (mut found, mut trees) = (Self::default(), vec![root]);
+        // Disks with the same content have the same directories. Their files count each time.
         while let Some(id) = trees.pop() {
-            if !seen.insert(id) {
-                continue;
-            }
             let entry = repository.get_index_entry(&id).map_err(|_missing| MissingData::Directories)?;
             found.packs.insert(entry.pack);
             let tree = repository.get_tree(&id).map_err(|_unreadable| MissingData::Directories)?;

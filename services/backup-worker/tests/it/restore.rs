@@ -166,3 +166,13 @@ async fn damage_is_found_and_the_next_backup_repairs_what_is_missing() {
         "its directories are lost"
     );
 }
+
+#[tokio::test]
+async fn disks_with_the_same_content_are_backed_up() {
+    let mut rig = Rig::new().await;
+    let (changes, disk) = ([rig.write(0, 512)], rig.disk());
+    let options = ["--format", "raw", disk.to_str().expect("a path")];
+    let disks = ["data", "root"].map(|name| (name, rig.serve(&options)));
+    let backup = rig.back_up_disks(disks.into(), None, &changes).await.expect("backed up");
+    rig.compare_with_restic(&backup);
+}

@@ -237,9 +237,25 @@ impl Rig {
         parent: Option<&api::StoredBackup>,
         changes: &[Extent],
     ) -> Result<api::StoredBackup, Failure> {
+        self.back_up_disks(vec![("root", socket)], parent, changes).await
+    }
+
+    /// Backs up several disks with the same changes, given by name and connection.
+    pub(crate) async fn back_up_disks(
+        &mut self,
+        served: Vec<(&str, OwnedFd)>,
+        parent: Option<&api::StoredBackup>,
+        changes: &[Extent],
+    ) -> Result<api::StoredBackup, Failure> {
         self.taken += 1;
-        let mut list = tempfile::tempfile().expect("a file");
-        list.write_all(&serde_json::to_vec(changes).expect("JSON")).expect("written");
+        let (mut disks, mut fds) = (Vec::new(), Vec::new());
+        for (name, socket) in served {
+            let mut list = tempfile::tempfile().expect("a file");
+            list.write_all(&serde_json::to_vec(changes).expect("JSON")).expect("written");
+            let (name, parent) = (name.parse().expect("a name"), parent.map(|parent| parent.id.clone()));
+            disks.push(api::BackupDisk { name, parent });
+            fds.extend([socket, list.into()]);
+        }
         let state = BackedUpState {
             cluster: Uid::from_u128(self.cluster),
             system: Uid::from_u128(2),
@@ -249,12 +265,10 @@ impl Rig {
             until_ms: None,
             schedule: None,
         };
-        let name = "root".parse().expect("a name");
-        let disks = vec![api::BackupDisk { name, parent: parent.map(|parent| parent.id.clone()) }];
         let mut file = tempfile::tempfile().expect("a file");
         file.write_all(b"{}").expect("written");
         let request = api::BackupRequest { state, disks, files: vec!["system.json".parse().expect("a name")] };
-        let fds = vec![socket, list.into(), file.into()];
+        fds.push(file.into());
         let mut replies = self.client().stream_fds::<api::Backup>(request, fds).await?;
         while let Some(reply) = replies.next().await {
             let reply = reply?;
