@@ -58,13 +58,16 @@ async fn new_voters_that_do_not_know_it_yet_let_their_leader_continue() {
 async fn the_only_voter_is_replaced_over_a_slow_network() {
     let mut group = Group::of(30, 1, plain).await;
     group.start(2).await;
-    group.node(1).add_learner(uid(2)).await.expect("a learner");
     group.weather().lag_ms = 40;
-    let leader = group.node(1);
-    let replaced = tokio::time::timeout(LIMIT / 3, leader.set_voters([uid(2)].into(), Former::Learner)).await;
-    replaced.expect("the change ends").expect("replaced");
-    group.leader(&[2]).await;
-    group.node(2).propose(b"by the successor".to_vec()).await.expect("written");
+    // Only about every second replacement has the critical timing.
+    for (old, new) in [(1, 2), (2, 1)].repeat(4) {
+        let leader = group.node(old);
+        leader.add_learner(uid(new)).await.expect("a learner");
+        let replaced = tokio::time::timeout(LIMIT / 3, leader.set_voters([uid(new)].into(), Former::Learner)).await;
+        replaced.expect("the change ends").expect("replaced");
+        group.leader(&[new]).await;
+        group.node(new).propose(b"by the successor".to_vec()).await.expect("written");
+    }
     group.end().await;
 }
 
