@@ -1,4 +1,4 @@
-//! Backups of a writing guest that is migrated, while its node loses power or is cut off.
+//! Backups of a writing guest that is migrated, while its node loses power or is cut off, or the repository is away.
 
 use std::{collections::BTreeMap, fs, process::Command, thread, time::Duration};
 
@@ -23,7 +23,21 @@ pub(crate) const CASES: &[Case<Cluster>] =
     &[Case { name: "nodes::long_backups_survive_lost_nodes_and_migrations", run: at_random }];
 
 const NAME: &str = "rover";
-const ROUNDS: u64 = 8;
+
+/// Event during a backup.
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Migration,
+    Partition,
+    RepositoryAway,
+    PowerLoss,
+}
+
+/// Faults of the first rounds. The guest writes only until its first restart. Further rounds choose among them at random.
+const FAULTS: [Fault; 8] = {
+    use Fault::{Migration, Partition, PowerLoss, RepositoryAway};
+    [Migration, Partition, Migration, RepositoryAway, Migration, PowerLoss, PowerLoss, Migration]
+};
 
 /// Maximum time from the beginning of a backup to the fault, in milliseconds.
 const FAULT_MS_MAX: u64 = 1_500;
@@ -33,32 +47,40 @@ fn at_random(cluster: &Cluster) -> Result<()> {
     let patiently = |at: NodeId, arguments: &[&str]| {
         wait_for(&arguments.join(" "), BOOT_LIMIT, || cluster.run(at, arguments).map_err(|error| format!("{error:#}")))
     };
+    let rounds = std::env::var("ACP_BACKUP_ROUNDS").map_or(Ok(FAULTS.len()), |rounds| rounds.parse())?;
     let directory = cluster.scratch("repository")?;
     std::os::unix::fs::chown(&directory, Some(USER), None)?;
     patiently(NodeId::N1, &["repository", "create", "far", "--location", directory.to_str().context("UTF-8")?])?;
     begin_to_count(cluster, NAME)?;
     let (mut home, mut other, mut known) = (NodeId::N1, NodeId::N2, BTreeMap::new());
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
+        let fault = *FAULTS.get(round).or_else(|| random.pick(&FAULTS)).context("there are faults")?;
         thread::scope(|scope| {
             let at = home;
             let backup = scope.spawn(move || cluster.acpctl(at, &["backup", "create", "far/rover"]));
             let pause = Duration::from_millis(random.below(FAULT_MS_MAX));
             drop(wait_for("the backup", pause, || backup.is_finished().then_some(()).ok_or("it runs")));
-            match round {
-                // The guest writes only until its first restart.
-                0 | 2 | 4 | 7 => {
+            match fault {
+                Fault::Migration => {
                     patiently(home, &["system", "move", NAME, other.name()])?;
                     (home, other) = (other, home);
                 }
-                1 | 3 => {
+                Fault::Partition => {
                     cluster.cut(&format!("{}|{},n3", home.name(), other.name()))?;
                     drop(backup.join());
                     cluster.heal()?;
                 }
-                _ => cluster.kill(home).and_then(|()| cluster.start_again(home))?,
+                Fault::RepositoryAway => {
+                    let away = directory.with_extension("away");
+                    fs::rename(&directory, &away)?;
+                    drop(backup.join());
+                    fs::rename(&away, &directory)?;
+                }
+                Fault::PowerLoss => cluster.kill(home).and_then(|()| cluster.start_again(home))?,
             }
             cluster.wait_united()
-        })?;
+        })
+        .with_context(|| format!("round {round}: {fault:?}"))?;
         patiently(home, &["system", "start", NAME])?;
         patiently(home, &["backup", "create", "far/rover"])?;
         let all = cluster.json(home, &["backup", "list", "far/rover"])?;
