@@ -45,8 +45,8 @@ pub(crate) struct Shared {
     pub(crate) converting: Arc<tokio::sync::Mutex<()>>,
     /// Held while a part of an upload is compared and stored.
     pub(crate) storing_parts: Mutex<()>,
-    /// Ids of the backups from which systems are running, by the systems.
-    pub(crate) running_from: Mutex<BTreeMap<Uid, String>>,
+    /// Repositories and ids of the backups from which systems are running, by the systems.
+    pub(crate) running_from: Mutex<BTreeMap<Uid, (Uid, String)>>,
 }
 
 impl Api {
@@ -135,7 +135,7 @@ impl Api {
 
     /// Returns whether a system on this node still reads from a backup.
     pub(crate) fn is_running_from(&self, backup: &str) -> bool {
-        self.shared.running_from.lock().values().any(|used| used == backup)
+        self.shared.running_from.lock().values().any(|(_repository, used)| used == backup)
     }
 
     /// Returns the id of the cluster.

@@ -3,6 +3,7 @@
 //! **Invariant**: the host never mounts or parses the disks of a guest. `guestfish` does that in a virtual machine, as a user of
 //! its own, and can connect only to the disks that were requested.
 
+mod container;
 mod guestfish;
 mod mounting;
 
@@ -14,11 +15,13 @@ use acp_wire_api::{
     backup::{FilesRequest, ListFilesReply, ReadFilesReply},
     storage::{ListLayers, ListLayersRequest},
 };
+use acp_wire_model::system::SystemSpec;
 use tokio::time::timeout;
 
 use crate::{
     api::Api,
     disk_socket::Source,
+    new_system::backed_up,
     selection::{backups, find},
 };
 use guestfish::{Guestfish, quoted};
@@ -37,14 +40,18 @@ struct OpenPath {
 
 /// Lists a directory.
 pub(crate) async fn list(api: Api, request: FilesRequest) -> Result<ListFilesReply, Failure> {
-    let OpenPath { mut fish, path, mut notes, .. } = open(&api, &request).await?;
+    let OpenPath { mut fish, path, mut notes, is_directory } = open(&api, &request).await?;
     let mut lines = fish.ask(&format!("ll {path}")).await?;
     lines.retain(|line| !line.is_empty());
     if fish.has_cut() {
         notes.push("the directory has more files than are listed".to_owned());
     }
-    // libguestfs shows the path of a single file with its own mount point.
-    let lines = lines.into_iter().map(|line| line.replacen(" /sysroot/", " /", 1)).collect();
+    // libguestfs shows a single file with its path in the appliance.
+    let shown = |line: String| match line.split_once(" /sysroot/").filter(|_| !is_directory) {
+        Some((properties, _path)) => format!("{properties} {}", request.path),
+        None => line,
+    };
+    let lines = lines.into_iter().map(shown).collect();
     Ok(ListFilesReply { lines, notes })
 }
 
@@ -76,11 +83,26 @@ async fn open(api: &Api, request: &FilesRequest) -> Result<OpenPath, Failure> {
             "path: give an absolute path, like /etc/nginx; no value may contain control characters",
         ));
     }
-    let disks = sources(api, request).await?;
+    let (spec, mut disks) = sources(api, request).await?;
+    // With `--filesystem`, the user looks at a disk as it is.
+    let is_mapped = spec.is_container() && request.filesystem.is_none();
+    let location = is_mapped.then(|| container::locate(&spec, &request.path)).transpose()?;
+    if let Some(container::Location { disk: (name, disk), .. }) = &location {
+        // A backup names its disks, and a snapshot their volumes.
+        disks.retain(
+            |(its, _source)| if request.snapshot.is_some() { disk.volume.as_ref() == Some(its) } else { its == *name },
+        );
+        if disks.is_empty() {
+            return Err(Failure::not_found(format!("{} is on disk {name}, which did not exist then", request.path)));
+        }
+    }
     let found = async {
         let mut fish = Guestfish::start(api, disks).await?;
-        let (notes, choices) = mounting::mount(&mut fish, request).await?;
-        let Some(path) = fish.ask(&format!("realpath {}", quoted(&request.path))).await?.pop() else {
+        let (mut notes, choices) = mounting::mount(&mut fish, request).await?;
+        let wanted = location.as_ref().map_or(&request.path, |location| &location.path);
+        notes.extend(location.as_ref().map(|location| location.note.clone()));
+        let choices = if is_mapped { "use a path without symbolic links" } else { &choices };
+        let Some(path) = fish.ask(&format!("realpath {}", quoted(wanted))).await?.pop() else {
             let hints: String = notes.iter().map(|note| format!("; {note}")).collect();
             return Err(Failure::not_found(format!("{} does not exist; {choices}{hints}", request.path)));
         };
@@ -92,9 +114,10 @@ async fn open(api: &Api, request: &FilesRequest) -> Result<OpenPath, Failure> {
     timeout(OPEN_LIMIT, found).await.map_err(late)?
 }
 
-/// Returns the disks of the backup or the snapshot, the root disk first.
-async fn sources(api: &Api, request: &FilesRequest) -> Result<Vec<(Name, Source)>, Failure> {
-    let mut disks: Vec<(Name, Source)> = match (&request.repository, &request.snapshot) {
+/// Returns the spec of the system, and the disks of the backup or the snapshot, the root disk first. A snapshot has no spec of
+/// its own.
+async fn sources(api: &Api, request: &FilesRequest) -> Result<(SystemSpec, Vec<(Name, Source)>), Failure> {
+    let (spec, mut disks): (_, Vec<(Name, Source)>) = match (&request.repository, &request.snapshot) {
         (Some(repository), None) => {
             let repository = api.repository(repository).await?;
             let (_system, all) = backups(api, &repository, &request.system).await?;
@@ -104,10 +127,14 @@ async fn sources(api: &Api, request: &FilesRequest) -> Result<Vec<(Name, Source)
                 backup: backup.id.clone(),
                 disk: disk.clone(),
             };
-            backup.disks.0.keys().map(|disk| (disk.clone(), source(disk))).collect()
+            let disks = backup.disks.0.keys().map(|disk| (disk.clone(), source(disk))).collect();
+            (backed_up(&repository, backup).await?.1, disks)
         }
         (None, Some(snapshot)) if request.at.is_none() => {
-            let system = api.system(request.system.as_str()).await?.uid;
+            let object = api.system(request.system.as_str()).await?;
+            let spec =
+                object.spec_as().map_err(|error| Failure::internal(format!("system {}: {error}", object.name)))?;
+            let system = object.uid;
             let layers = api.service("storage").call::<ListLayers>(ListLayersRequest { system }).await?.layers;
             let own = layers.into_iter().filter(|layer| layer.label.snapshot.as_ref() == Some(snapshot));
             let sources = own.filter_map(|layer| {
@@ -115,10 +142,10 @@ async fn sources(api: &Api, request: &FilesRequest) -> Result<Vec<(Name, Source)
                 Some((layer.volume.clone(), Source::Layer { pool, volume: layer.volume, restore_point }))
             });
             let missing = || Failure::not_found(format!("there is no snapshot {}/{snapshot}", request.system));
-            Some(sources.collect::<Vec<_>>()).filter(|sources| !sources.is_empty()).ok_or_else(missing)?
+            (spec, Some(sources.collect::<Vec<_>>()).filter(|sources| !sources.is_empty()).ok_or_else(missing)?)
         }
         _ => return Err(Failure::invalid("give either a repository, optionally with a time, or a snapshot")),
     };
     disks.sort_by_key(|(name, _source)| (!name.as_str().ends_with("root"), name.clone()));
-    Ok(disks)
+    Ok((spec, disks))
 }

@@ -36,7 +36,7 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<DeleteBackup, _>(|api, call| delete(api, call.request));
     routes.once::<ListFiles, _>(|api, call| guest_files::list(api, call.request));
     routes.upgrade::<ReadFiles, _, _, _>(|api, call| guest_files::read(api, call.request));
-    routes.once::<FindDiskSocket, _>(|api, call| std::future::ready(instant::find_socket(&api, &call.request)));
+    routes.once::<FindDiskSocket, _>(|api, call| instant::find_socket(api, call.request));
     routes.once::<SyncReplica, _>(|api, call| replication::sync(api, call.request));
     routes.once::<DeleteReplica, _>(|api, call| replication::delete(api, call.request));
     routes.upgrade::<ReceiveVariables, _, _, _>(replication::variables::receive);

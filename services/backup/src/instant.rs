@@ -4,7 +4,10 @@
 //! **Invariants**: a disk keeps the mark `restoring` in the spec until all its data is on disk. Until then, the job ends only if
 //! the system is deleted, because the system cannot run without it.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::Connection;
@@ -21,6 +24,7 @@ use acp_wire_model::{
     system::{SystemSpec, SystemState, SystemStatus},
 };
 use serde_json::{Map, json};
+use tokio::time::sleep;
 
 use crate::{
     api::Api,
@@ -70,15 +74,22 @@ pub(crate) async fn is_restoring(api: &Api, system: Uid) -> bool {
     look(api, system).await.is_some_and(|(spec, _state)| spec.is_restoring())
 }
 
-/// Returns the socket of a disk that is being restored.
-pub(crate) fn find_socket(api: &Api, request: &DiskSocketRequest) -> Result<DiskSocketReply, Failure> {
-    if !api.shared.running_from.lock().contains_key(&request.system) {
-        return Err(Failure::unavailable(format!(
-            "disk {} is incomplete, and no restore is running for it",
-            request.disk
-        )));
-    }
-    Ok(DiskSocketReply { path: disk_socket::path(api, request.system, &request.disk).display().to_string() })
+/// Returns the socket of a disk that is being restored. Fails if its repository cannot be read.
+pub(crate) async fn find_socket(api: Api, request: DiskSocketRequest) -> Result<DiskSocketReply, Failure> {
+    let DiskSocketRequest { system, disk } = request;
+    let repository = api.shared.running_from.lock().get(&system).map(|(repository, _backup)| *repository);
+    let idle = || Failure::unavailable(format!("disk {disk} is incomplete, and no restore is running for it"));
+    check_repository(&api, repository.ok_or_else(idle)?).await?;
+    Ok(DiskSocketReply { path: disk_socket::path(&api, system, &disk).display().to_string() })
+}
+
+/// Fails with the reason if a repository cannot be read. QEMU only reports that its connection was closed.
+async fn check_repository(api: &Api, repository: Uid) -> Result<(), Failure> {
+    let repository = api.repository_by_id(repository).await?;
+    let away = |failure: Failure| {
+        Failure::unavailable(format!("the restore needs repository {}: {}", repository.name, failure.message))
+    };
+    repository.open().await.map(drop).map_err(away)
 }
 
 /// Serves the backup to a declared system until its disks are complete. With `starts`, starts the system first.
@@ -100,8 +111,8 @@ pub(crate) async fn run(
     };
     let sockets = || std::future::ready(disks.iter().map(open).collect::<Result<Vec<_>, _>>());
     let _sockets = persistently(RETRY[1], "the sockets of a restore", sockets).await;
-    api.shared.running_from.lock().insert(new.uid, order.backup.clone());
-    let restore = Restore { api, job, system: new.uid, disks: &disks };
+    api.shared.running_from.lock().insert(new.uid, (order.repository, order.backup.clone()));
+    let restore = Restore { api, job, repository: order.repository, system: new.uid, disks: &disks };
     let mut reason = "it has not been started".to_owned();
     if starts {
         job.step("starting the system", None);
@@ -116,6 +127,7 @@ pub(crate) async fn run(
 struct Restore<'a> {
     api: &'a Api,
     job: &'a JobHandle,
+    repository: Uid,
     system: Uid,
     /// Names and slots of the disks.
     disks: &'a [(Name, u32)],
@@ -152,14 +164,34 @@ impl Restore<'_> {
     async fn fetch(&self) -> Result<(), Failure> {
         let request = FetchDisksRequest { system: self.system, slots: self.disks.iter().map(|disk| disk.1).collect() };
         let mut replies = self.api.service("hypervisor").stream::<FetchDisks>(request).await?;
-        while let Some(reply) = replies.next().await {
-            let reply = reply?;
-            if reply.is_done {
-                return Ok(());
+        let is_away = AtomicBool::new(false);
+        let follow = async {
+            while let Some(reply) = replies.next().await {
+                let reply = reply?;
+                if reply.is_done {
+                    return Ok(());
+                }
+                if !is_away.load(Ordering::Relaxed) {
+                    self.job.step(STEP_RUNNING, Some(reply.percent));
+                }
             }
-            self.job.step(STEP_RUNNING, Some(reply.percent));
+            Err(Failure::unavailable("the hypervisor has ended the call"))
+        };
+        // QEMU waits for a repository that is away, and does not say so.
+        let explain = async {
+            loop {
+                sleep(RETRY[1]).await;
+                let checked = check_repository(self.api, self.repository).await;
+                is_away.store(checked.is_err(), Ordering::Relaxed);
+                if let Err(failure) = checked {
+                    self.job.step(&format!("waiting: {}", failure.message), None);
+                }
+            }
+        };
+        tokio::select! {
+            followed = follow => followed,
+            never = explain => never,
         }
-        Err(Failure::unavailable("the hypervisor has ended the call"))
     }
 
     async fn fetch_and_unmark(&self, by: &str) -> Result<(), Failure> {

@@ -37,7 +37,15 @@ pub(crate) fn survives(world: &World) -> Result<()> {
     ensure!(deleted.status != 0 && deleted.stderr.contains("lost"), "the system lost its repository: {deleted:?}");
     world.node.unit_process("backup-worker@quick")?.signal(Signal::KILL)?;
     points.arm("backup.instant.fetched", Mode::Kill, 1)?;
+    let away = nas.directory.with_extension("away");
+    std::fs::rename(&nas.directory, &away)?;
     world.node.unit_process("backup")?.signal(Signal::KILL)?;
+    let explained = wait_for("the job to name the repository", BOOT_LIMIT, || {
+        let jobs = run(&["-o", "json", "job", "list"]).map_err(|error| format!("{error:#}"))?;
+        if jobs.contains("the restore needs repository quick") { Ok(()) } else { Err(jobs) }
+    });
+    std::fs::rename(&away, &nas.directory)?;
+    explained?;
     world.wait_greeting("lost", 1)?;
     let mut inside = world.terminal("lost")?;
     inside.write(b"\recho after | dd of=/dev/vdb seek=10 conv=notrunc,fsync 2>&-; echo wrote-$((1+1))\r")?;

@@ -1,0 +1,56 @@
+//! Finds a path of a container on its disks.
+
+use std::path::Path;
+
+use acp_base::{Failure, Name};
+use acp_wire_model::system::{DiskSpec, SystemSpec};
+
+/// Location of a container's path.
+#[derive(Debug)]
+pub(super) struct Location<'a> {
+    /// Name and spec of the disk that contains it.
+    pub(super) disk: (&'a Name, &'a DiskSpec),
+    /// Its path in the file system of that disk.
+    pub(super) path: String,
+    /// Sentence about the files that the disk has.
+    pub(super) note: String,
+}
+
+/// Finds the disk with the longest mount point above the path.
+pub(super) fn locate<'a>(spec: &'a SystemSpec, path: &str) -> Result<Location<'a>, Failure> {
+    let mounted = || spec.disks.0.iter().filter_map(|disk| Some((disk, disk.1.mount.as_deref()?)));
+    let above = mounted().filter_map(|(disk, mount)| Some((disk, mount, Path::new(path).strip_prefix(mount).ok()?)));
+    let all = mounted().map(|(_disk, mount)| mount).collect::<Vec<_>>().join(", ");
+    let Some((disk, mount, rest)) = above.max_by_key(|(_disk, mount, _rest)| mount.len()) else {
+        return Err(Failure::not_found(format!("{path} is on none of the container's disks, which are at {all}")));
+    };
+    // These are the directories in which `acp-container` keeps the files.
+    let (top, note) = match mount {
+        "/" => (
+            "written",
+            format!("only files that the container has written to disk {} are here; its disks are at {all}", disk.0),
+        ),
+        _ => ("files", format!("the files below {mount} are from disk {}", disk.0)),
+    };
+    Ok(Location { disk, path: format!("/{top}/{}", rest.display()).trim_end_matches('/').to_owned(), note })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_path_is_on_the_disk_with_the_longest_mount_point() {
+        let disks = json!({ "root": { "image": "box" }, "own": { "mount": "/" }, "data": { "mount": "/srv/data" } });
+        let mut spec: SystemSpec = serde_json::from_value(json!({ "node": "n1", "disks": disks })).expect("a spec");
+        let place =
+            |spec: &SystemSpec, path| locate(spec, path).map(|found| format!("{}:{}", found.disk.0, found.path)).ok();
+        assert_eq!(place(&spec, "/srv/data/a b").as_deref(), Some("data:/files/a b"));
+        assert_eq!(place(&spec, "/srv/data/").as_deref(), Some("data:/files"));
+        assert_eq!(place(&spec, "/srv/database").as_deref(), Some("own:/written/srv/database"));
+        spec.disks.0.retain(|name, _disk| name.as_str() != "own");
+        assert_eq!(place(&spec, "/etc"), None);
+    }
+}
