@@ -22,6 +22,7 @@ use rustix::process::Signal;
 use crate::{
     backups::Repository,
     failpoints::{Failpoints, Mode},
+    quick_start::{Directory, xtask},
     world::{LIMIT, World},
 };
 
@@ -82,6 +83,20 @@ pub(crate) fn protected(world: &World) -> Result<()> {
     run(&["--yes", "system", "delete", "--force", "twin", "scribe", "copy"])?;
     run(&["--yes", "image", "delete", "writer"])?;
     run(&["--yes", "repository", "delete", "boxes"]).map(drop)
+}
+
+/// Runs `containers/layers.sh` in a virtual machine, because the host's kernel may lack `nbd`.
+#[expect(clippy::print_stdout, reason = "the output contains measurements")]
+pub(crate) fn layered(world: &World) -> Result<()> {
+    let (dir, files) = (Directory::closed("layers")?, Path::new(env!("CARGO_TARGET_TMPDIR")).join("layers"));
+    fs::create_dir_all(&files)?;
+    make_image(&files)?;
+    tool(&files, "tar", &["-C", "image", "-cf", "box.tar", "."])?;
+    let (lab, programs) = (dir.0.join("acp"), world.bin.to_string_lossy());
+    xtask(&["lab", "up", "--vm", "--nodes", "1", "--bin-dir", &programs], &lab)?;
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/containers/layers.sh");
+    println!("{}", xtask(&["lab", "exec", "n1", "--", "sh", script, &files.join("box.tar").to_string_lossy()], &lab)?);
+    xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }
 
 pub(crate) fn whole_life(world: &World) -> Result<()> {

@@ -9,7 +9,7 @@ use acp_wire_api::{
     cluster::{Get, GetRequest, ListRequest, Selector, SelectorOp},
     framework::Unit,
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, unit::DISK_SERVER_SUFFIX};
 
 /// Time limit for looking up names. It is so short that users do not notice the delay.
 const NAMES_LIMIT: Duration = Duration::from_secs(1);
@@ -45,16 +45,18 @@ pub async fn in_words(cluster: ServiceClient, text: &str) -> String {
 
 /// Returns the framework's name of a unit that a user has named.
 pub async fn identify(cluster: ServiceClient, unit: &str) -> String {
-    let served = unit.split_once('@').filter(|(_template, served)| !is_identity(served));
-    let found = served.and_then(|(template, served)| {
-        let (_template, kind) = SERVED.iter().find(|(known, _kind)| *known == template)?;
-        Some((template, GetRequest::named(*kind, served)))
-    });
-    let Some((template, request)) = found else { return unit.to_owned() };
-    match cluster.deadline(NAMES_LIMIT).call::<Get>(request).await {
-        Ok(reply) => format!("{template}@{}", reply.object.uid.simple()),
-        Err(_unknown) => unit.to_owned(),
+    let cluster = cluster.deadline(NAMES_LIMIT);
+    let Some((template, served)) = unit.split_once('@') else { return unit.to_owned() };
+    let kind = SERVED.iter().find(|(known, _kind)| *known == template).map(|(_template, kind)| *kind);
+    for suffix in ["", DISK_SERVER_SUFFIX] {
+        let Some((kind, name)) = kind.zip(served.strip_suffix(suffix).filter(|name| !is_identity(name))) else {
+            continue;
+        };
+        if let Ok(reply) = cluster.call::<Get>(GetRequest::named(kind, name)).await {
+            return format!("{template}@{}{suffix}", reply.object.uid.simple());
+        }
     }
+    unit.to_owned()
 }
 
 /// Looks up the names of the objects whose IDs occur in unit names in this text.

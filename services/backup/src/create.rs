@@ -103,8 +103,8 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     let done = attempt.run().await;
     // The new restore point replaces the last one as the base of the next backup. If the backup has failed, the last one stays.
     let base = if done.is_ok() { Some(attempt.restore_point) } else { attempt.last_base() };
-    // The layer of a container is a full copy, and does not tell what has changed since.
-    let base = base.filter(|_base| !attempt.system.is_container);
+    // A full copy does not tell what has changed since.
+    let base = base.filter(|_base| !attempt.system.is_copied);
     let request = SetBaseRequest { system: order.system, base_for: repository.uid, restore_point: base };
     if let Err(failure) = api.service("storage").call::<SetBase>(request).await {
         tracing::warn!(system = %attempt.system.name, %failure, "cannot release the base of earlier backups; the next backup does it");
@@ -127,7 +127,8 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
 /// A system on this node.
 struct System {
     name: Name,
-    is_container: bool,
+    /// Whether its restore points are full copies.
+    is_copied: bool,
     disks: Vec<Disk>,
     /// Its object with names instead of ids. It includes the secrets, because a restored container needs them.
     shown: Object,
@@ -143,7 +144,7 @@ impl System {
         let unreadable = |error: &dyn std::fmt::Display| Failure::internal(format!("system {}: {error}", object.name));
         let name: Name = object.name.parse().map_err(|error| unreadable(&error))?;
         let mut spec: SystemSpec = shown.spec_as().map_err(|error| unreadable(&error))?;
-        let is_container = spec.is_container();
+        let is_copied = spec.copies_disks();
         shown.slots.clear();
         let mut names = Vec::new();
         spec.names(&mut |kind, name| names.push((kind, name.clone())));
@@ -154,7 +155,7 @@ impl System {
             references.extend(api.find(kind, name.as_str()).await?);
         }
         references.iter_mut().for_each(hide_secrets);
-        Ok(Self { name, is_container, disks, shown, references })
+        Ok(Self { name, is_copied, disks, shown, references })
     }
 }
 

@@ -24,7 +24,6 @@ use acp_wire_model::{
     system::{SystemSpec, SystemState, SystemStatus},
 };
 use serde_json::{Map, json};
-use tokio::time::sleep;
 
 use crate::{
     api::Api,
@@ -179,8 +178,9 @@ impl Restore<'_> {
         };
         // QEMU waits for a repository that is away, and does not say so.
         let explain = async {
+            let mut pause = Backoff::new(RETRY[1], RETRY[1]);
             loop {
-                sleep(RETRY[1]).await;
+                pause.wait().await;
                 let checked = check_repository(self.api, self.repository).await;
                 is_away.store(checked.is_err(), Ordering::Relaxed);
                 if let Err(failure) = checked {

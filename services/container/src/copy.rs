@@ -92,7 +92,11 @@ fn unpack(input: impl Read, path: &Path, owner: Option<(u32, u32)>) -> io::Resul
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(owner.is_none());
     for entry in archive.entries()? {
-        let mut entry = entry?;
+        // The library quotes the bytes that it cannot parse.
+        let mut entry = entry.map_err(|error| match error.kind() {
+            io::ErrorKind::Other => io::Error::other("the input is not a tar archive, or is incomplete"),
+            _ => error,
+        })?;
         let below: PathBuf = entry.path()?.components().skip(usize::from(!is_directory)).collect();
         let is_top = below.components().all(|part| part == Component::CurDir);
         let target = if is_top { path.to_owned() } else { path.join(below) };

@@ -90,5 +90,9 @@ fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Container
     let prepared = Bundle::prepare(instance, &image, &container, &disks, &terminal);
     let bundle = prepared.inspect_err(|trouble| terminal.say(&trouble.to_string()))?;
     machine.keep(&bundle, &terminal);
+    if container.spec.layered_disks {
+        // Their server ends next, even if somebody on the host still has a directory open and so delays the unmount.
+        disks::sync().trying("write its files to its disks")?;
+    }
     Ok(())
 }

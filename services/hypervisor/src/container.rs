@@ -6,7 +6,7 @@ use std::{
     os::fd::OwnedFd,
 };
 
-use acp_base::{Failure, Name, Uid};
+use acp_base::{Failure, Uid};
 use acp_core_system::{
     command_line::{Accelerator, disk_fd},
     limits,
@@ -22,7 +22,7 @@ use acp_wire_model::{container::Container, image::DiskFormat, system::SystemSpec
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::{
-    effects::{CONTAINER, VMM},
+    effects::{CONTAINER, Subject, VMM},
     opening::OpenDisk,
 };
 
@@ -33,24 +33,22 @@ const FDS: [&str; 2] = ["image", "container"];
 /// Builds the request that spawns the unit of a container.
 pub(crate) async fn request(
     client: &Client,
-    uid: Uid,
-    name: &Name,
-    spec: &SystemSpec,
+    Subject { uid, name, spec, .. }: &Subject,
     disks: Vec<OpenDisk>,
 ) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
     let (mut files, mut names, mut arguments, mut mounts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let mut image = None;
     for OpenDisk { disk, fds, .. } in disks {
-        // Images and volumes with files have one layer.
+        // The descriptor is the only layer, or a connection to the server of the layers.
         let file = fds.into_iter().next();
         match spec.disks.0.get(&disk.name).and_then(|disk| disk.mount.clone()) {
             None => image = file,
             Some(mount) => {
-                if disk.layers.first().is_none_or(|layer| layer.format != DiskFormat::Raw) {
-                    let name = &disk.name;
+                if !spec.layered_disks && disk.layers.first().is_none_or(|layer| layer.format != DiskFormat::Raw) {
+                    let disk = &disk.name;
                     return Err(Failure::precondition(format!(
-                        "disk {name}: its volume belongs to a virtual machine, but a container needs a volume with \
-                         files: use another volume"
+                        "disk {disk}: its volume has layers; if a container has written it: acpctl system set {name} \
+                         --layered-disks; the disk of a virtual machine cannot be used"
                     )));
                 }
                 let name = disk_fd(disk.slot, 0);

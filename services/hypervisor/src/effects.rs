@@ -37,7 +37,7 @@ use tokio::sync::watch;
 
 use crate::{
     accelerator::Verdict,
-    container, disks,
+    container, disk_server, disks,
     entry::LeaseState,
     firmware, images, lease, memory,
     opening::{OpenDisk, OpenNic, incomplete, open_disc, open_disk, open_nic},
@@ -48,7 +48,7 @@ use crate::{
 const REMOVE_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Time limit for a simple command to the machine monitor, such as a powerdown.
-const BUTTON_DEADLINE: Duration = Duration::from_secs(10);
+pub(crate) const BUTTON_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Time limit for the agent to confirm that no copy of this node runs elsewhere. At its own start, the agent looks for
 /// copies for 2 s.
@@ -154,6 +154,8 @@ pub(crate) enum Purpose {
 pub(crate) struct StepContext {
     pub(crate) purpose: Purpose,
     pub(crate) client: Client,
+    /// State directory of the hypervisor.
+    pub(crate) state: PathBuf,
     pub(crate) system: Subject,
     /// Only set for [`Step::SpawnQemu`].
     pub(crate) parts: Option<Parts>,
@@ -175,6 +177,7 @@ impl StepContext {
         Self {
             purpose,
             client: context.client.clone(),
+            state: context.paths.state.clone(),
             system: system.clone(),
             parts: None,
             lease: None,
@@ -264,6 +267,9 @@ impl StepContext {
         if let Some(lease) = &mut self.lease {
             lease::extend_when_granted(&self.client, self.system.uid, lease).await?;
         }
+        if self.system.spec.layered_disks && disk_server::has_ended(&self.client, self.system.uid).await? {
+            return Err(Failure::unavailable("the server of its disks has ended"));
+        }
         if self.system.spec.is_container() {
             container::link(&self.client, self.system.uid, &self.system.spec).await?;
         }
@@ -317,10 +323,7 @@ impl StepContext {
     async fn spawn_qemu(&mut self) -> Result<Outcome, Failure> {
         let parts = self.parts.take().ok_or_else(|| Failure::internal("QEMU is missing its disks or interfaces"))?;
         let (mut request, mut fds) = match self.system.spec.is_container() {
-            true => {
-                container::request(&self.client, self.system.uid, &self.system.name, &self.system.spec, parts.disks)
-                    .await?
-            }
+            true => container::request(&self.client, &self.system, self.mountable(parts.disks).await?).await?,
             false => self.qemu_request(parts),
         };
         // Copying disks needs no firmware, drives or shares.
@@ -372,7 +375,7 @@ impl StepContext {
         Ok([code, opened.into_iter().next().ok_or_else(missing)?])
     }
 
-    fn qemu_request(&self, parts: Parts) -> (SpawnUnitRequest, Vec<OwnedFd>) {
+    pub(crate) fn qemu_request(&self, parts: Parts) -> (SpawnUnitRequest, Vec<OwnedFd>) {
         let disks: Vec<Disk> = parts.disks.iter().map(|open| open.disk.clone()).collect();
         let nics: Vec<Nic> = parts.nics.iter().map(|open| open.nic.clone()).collect();
         let machine = Machine {
@@ -384,8 +387,8 @@ impl StepContext {
             nics: &nics,
         };
         let mut arguments = match self.purpose {
-            Purpose::Run | Purpose::Receive => command_line::arguments(&machine),
-            Purpose::Copy => command_line::disks_alone(&machine),
+            Purpose::Run | Purpose::Receive if !self.system.spec.is_container() => command_line::arguments(&machine),
+            Purpose::Run | Purpose::Receive | Purpose::Copy => command_line::disks_alone(&machine),
         };
         if self.purpose == Purpose::Receive {
             arguments.extend(command_line::INCOMING.map(str::to_owned));
@@ -433,6 +436,10 @@ impl StepContext {
     async fn remove_units(&self) -> Result<Outcome, Failure> {
         let (machine, vmm) = join(self.remove_unit(machine_template(&self.system.spec)), self.remove_unit(VMM)).await;
         machine.and(vmm)?;
+        // The spec may have changed since the start, so it does not tell whether there is a server.
+        if self.system.spec.is_container() {
+            disk_server::remove(&self.client, self.system.uid).await?;
+        }
         shares::remove_all(&self.client, self.system.uid, &self.system.spec).await?;
         point("hypervisor.remove.units-removed")?;
         Ok(Outcome::Nothing)
@@ -452,6 +459,11 @@ impl StepContext {
             disks::delete(&self.client, &self.system.made).await?;
         }
         delete_output(&self.client, self.system.uid, &[machine_template(&self.system.spec), VMM]).await;
+        if self.system.spec.is_container()
+            && let Err(failure) = disk_server::erase(&self.client, self.system.uid).await
+        {
+            tracing::warn!(system = %self.system.name, %failure, "cannot delete the output of the server of its disks");
+        }
         Ok(Outcome::Nothing)
     }
 

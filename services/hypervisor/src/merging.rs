@@ -16,7 +16,7 @@ use acp_wire_api::{
 
 use tokio::time::sleep;
 
-use crate::{effects::VMM, snapshots::DiskChains};
+use crate::snapshots::DiskChains;
 
 /// Time limit for merging two layers: all that a guest has written between two snapshots, on a slow disk.
 const MERGE_DEADLINE: Duration = Duration::from_secs(3_600);
@@ -28,7 +28,7 @@ impl DiskChains {
     /// Merges all layers that can be merged, until it is cancelled. Returns the number of removed layers.
     pub(crate) async fn merge(&self) -> Result<u32, Failure> {
         let mut merged = 0;
-        for (slot, pool, volume) in self.disks.iter().filter(|_| self.is_running && !self.system.spec.is_container()) {
+        for (slot, pool, volume) in self.disks.iter().filter(|_| self.is_running && !self.system.spec.copies_disks()) {
             while !self.cancelled.is_cancelled() {
                 match self.while_guest_runs(self.merge_one(*slot, pool, volume)).await {
                     Ok(true) => merged += 1,
@@ -52,7 +52,7 @@ impl DiskChains {
         let request = VolumeRequest { pool: pool.clone(), volume: volume.clone() };
         let (found, fds) = self.storage().call_fds::<FindMerge>(request, Vec::new()).await?;
         let Some(found) = found.merge else { return Ok(false) };
-        let vmm = self.client.instance(VMM, &self.uid.simple()).deadline(MERGE_DEADLINE);
+        let vmm = self.monitor().await?.deadline(MERGE_DEADLINE);
         let Some(steps) = merge::commit(slot, &found, &vmm.call::<Inspect>(Empty {}).await?) else {
             tracing::info!(system = %self.name, %volume, "cannot merge layers while the system runs; they are merged when it is off");
             return Ok(false);
@@ -70,7 +70,7 @@ impl DiskChains {
     ///
     /// The merge stays recorded in QEMU until storage knows its result, so an interrupted call can be repeated.
     async fn complete_merge(&self, slot: u32, pool: &Name) -> Result<bool, Failure> {
-        let vmm = self.client.instance(VMM, &self.uid.simple()).deadline(MERGE_DEADLINE);
+        let vmm = self.monitor().await?.deadline(MERGE_DEADLINE);
         let apply = |steps| vmm.call_fds::<Apply>(ApplyRequest { steps }, Vec::new());
         let before = vmm.call::<Inspect>(Empty {}).await?;
         let merges = merge::pending(slot, &before);
@@ -104,9 +104,9 @@ impl DiskChains {
             () = self.cancelled.cancelled() => {}
         }
         loop {
-            let vmm = self.client.instance(VMM, &self.uid.simple());
+            let cancel = async { self.monitor().await?.call::<Apply>(ApplyRequest { steps: merge::cancel() }).await };
             // The merge ends in any case, so a failure here must not abandon it while QEMU still writes.
-            if let Err(failure) = vmm.call::<Apply>(ApplyRequest { steps: merge::cancel() }).await {
+            if let Err(failure) = cancel.await {
                 tracing::info!(system = %self.uid, reason = %failure, "cannot cancel a merge; trying again");
             }
             tokio::select! {

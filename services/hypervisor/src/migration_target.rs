@@ -50,9 +50,6 @@ const ARRIVALS_MAX: usize = 4;
 /// Name of the operation in `busy_with` of the failure of a node that cannot receive more systems at the moment.
 pub(crate) const BUSY_RECEIVING: &str = Work::Come.name();
 
-/// Number of digits of a system's ID in the name of its socket. The path of a socket must be short.
-const SOCKET_DIGITS: usize = 12;
-
 /// Pause before a failed action is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -274,7 +271,7 @@ impl IncomingMigrations {
 
     /// Path of the socket at which the system's QEMU accepts connections for disks.
     fn socket(&self, system: Uid) -> PathBuf {
-        self.shared.context.paths.state.join(format!("{}.sock", system.tail(SOCKET_DIGITS)))
+        crate::disk_server::socket(&self.shared.context.paths.state, system)
     }
 
     fn aside(&self, record: &Record) -> Subject {

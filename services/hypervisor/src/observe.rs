@@ -10,7 +10,7 @@ use acp_wire_api::{
     framework::{GetUnit, ListUnits, Unit, UnitRequest, WatchUnits, WatchUnitsReply, WatchUnitsRequest},
     vmm::{MachineState, MachineStatus, Watch},
 };
-use acp_wire_model::unit::{UnitExit, UnitState};
+use acp_wire_model::unit::{UnitExit, UnitState, UnitStatus};
 use tokio::sync::mpsc;
 
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Pause before a lost watch is opened again. A daemon that restarts is back after one or a few of them.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Watches the units of all systems until the owner task ends.
 pub(crate) async fn units(client: Client, owner: mpsc::Sender<Message>) {
@@ -110,17 +110,19 @@ fn guest(status: &MachineStatus) -> Guest {
 
 /// Converts the state of a unit for the core.
 pub(crate) fn sight(unit: Option<&Unit>) -> UnitObservation {
-    let Some(unit) = unit else { return UnitObservation::Absent };
-    match unit.status.state {
+    unit.map_or(UnitObservation::Absent, |unit| sight_of(&unit.status))
+}
+
+/// The same for a unit that exists.
+pub(crate) fn sight_of(status: &UnitStatus) -> UnitObservation {
+    match status.state {
         UnitState::Waiting | UnitState::Starting | UnitState::Ready | UnitState::Backoff => UnitObservation::Alive,
         UnitState::Stopping => UnitObservation::Leaving,
-        UnitState::Stopped | UnitState::Failed => {
-            UnitObservation::Ended(unit.status.exit.clone().unwrap_or(UnitExit {
-                status: None,
-                signal: None,
-                out_of_memory: false,
-                lost: true,
-            }))
-        }
+        UnitState::Stopped | UnitState::Failed => UnitObservation::Ended(status.exit.clone().unwrap_or(UnitExit {
+            status: None,
+            signal: None,
+            out_of_memory: false,
+            lost: true,
+        })),
     }
 }

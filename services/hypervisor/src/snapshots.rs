@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, os::fd::OwnedFd, path::Path, sync::Arc, time::D
 use acp_base::{BootInstant, Change, Code, Failure, Name, Uid};
 use acp_core_lease::Timing;
 use acp_core_system::{freeze, migrate, schedule};
-use acp_io_client::Client;
+use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::{boot_now, new_uid, wall_now};
 use acp_io_failpoint::point;
 use acp_wire_api::{
@@ -34,7 +34,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    accelerator, disks,
+    accelerator, disk_server, disks,
     effects::{Subject, VMM},
     entry::LeaseState,
     firmware,
@@ -114,7 +114,7 @@ impl DiskChains {
                     return Err(Failure::new(Code::AlreadyExists, text));
                 }
                 let label = Label { schedule, ..self.label(Some(snapshot), keep) };
-                if self.system.spec.is_container() {
+                if self.system.spec.copies_disks() {
                     return self.freeze_files(label).await.map(|()| LayerOutcome::default());
                 }
                 if !self.is_running {
@@ -133,7 +133,7 @@ impl DiskChains {
             LayerOperation::TakeBase { restore_point, base_for, .. } => {
                 let label = Label { restore_point, base_for: [base_for].into(), ..self.label(None, None) };
                 let taken = match self.is_running {
-                    _ if self.system.spec.is_container() => self.freeze_files(label).await,
+                    _ if self.system.spec.copies_disks() => self.freeze_files(label).await,
                     true => self.freeze_or_merge(&label, None).await,
                     false => self.freeze(&label, None).await,
                 };
@@ -318,7 +318,7 @@ impl DiskChains {
             label: label.cloned(),
             layers_free: label.map(layers_free).unwrap_or_default(),
             is_running: false,
-            has_files: self.system.spec.is_container(),
+            has_files: self.system.spec.copies_disks(),
             memory_bytes: None,
             until_ms: None,
         };
@@ -424,7 +424,7 @@ impl DiskChains {
 
     /// Writes the guest's memory if there is a file for it, then switches the guest to new layers above the frozen ones.
     async fn switch(&self, memory: Vec<OwnedFd>, fds: Vec<OwnedFd>) -> Result<Consistency, Failure> {
-        let vmm = self.client.instance(VMM, &self.uid.simple());
+        let vmm = self.monitor().await?;
         let has = vmm.clone().deadline(FREEZE_DEADLINE).call::<Inspect>(Empty {}).await?;
         let disks: Vec<_> = self.disks.iter().map(|(slot, pool, volume)| (*slot, format!("{pool}/{volume}"))).collect();
         let disks = freeze::steps(&disks, &has).ok_or_else(|| {
@@ -439,8 +439,20 @@ impl DiskChains {
             }
         };
         let (request, fds) = (SwitchDisksRequest { memory: steps, disks }, memory.into_iter().chain(fds).collect());
-        let (reply, _none) = vmm.deadline(deadline).call_fds::<SwitchDisks>(request, fds).await?;
-        Ok(reply.consistency)
+        let vmm = vmm.deadline(deadline);
+        let switch = vmm.call_fds::<SwitchDisks>(request, fds);
+        if self.system.spec.is_container() {
+            return self.while_paused(switch).await.map(|_reply| Consistency::Files);
+        }
+        Ok(switch.await?.0.consistency)
+    }
+
+    /// Returns a client for the monitor of the QEMU that has the disks open.
+    pub(crate) async fn monitor(&self) -> Result<ServiceClient, Failure> {
+        match self.system.spec.is_container() {
+            true => disk_server::monitor(&self.client, self.uid).await,
+            false => Ok(self.client.instance(VMM, &self.uid.simple())),
+        }
     }
 
     async fn keep(&self, (_, pool, volume): &Disk, layer: u32, label: Option<Label>) -> Result<(), Failure> {
@@ -448,7 +460,7 @@ impl DiskChains {
         self.storage().call::<KeepLayer>(request).await.map(drop)
     }
 
-    pub(crate) fn storage(&self) -> acp_io_client::ServiceClient {
+    pub(crate) fn storage(&self) -> ServiceClient {
         self.client.service("storage").deadline(FREEZE_DEADLINE)
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use acp_io_unit::{capability::Capability, launch::Launch};
 use rustix::{
-    fs::{Mode, OFlags, open},
+    fs::{FileType, Mode, OFlags, open},
     io::{Errno, fcntl_dupfd_cloexec},
     process::{Gid, Resource, Rlimit, Uid, setrlimit},
     stdio::{dup2_stdin, dup2_stdout, stderr, stdout},
@@ -85,14 +85,7 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<Infallible, Exec
     }
     match launch.namespaced_ids {
         Some(first) => {
-            // Directories come first. Mounting a file leaves the mount namespace in which they can be copied.
-            let mut disks = launch.disks.clone();
-            disks.sort_by_key(|number| received.get(*number).is_some_and(namespaces::is_file));
-            for number in &disks {
-                let file = received.get_mut(*number).ok_or(Errno::BADF).trying("find a disk")?;
-                let mount = namespaces::copy_mount(file, first).trying("mount a disk")?;
-                rustix::io::dup2(mount, file).trying("pass a disk on")?;
-            }
+            mount_disks(&launch.disks, received, first)?;
             let directory = launch.mount.and_then(|number| received.get_mut(number));
             let mount = directory.map(|directory| namespaces::copy_mount(directory, first)).transpose();
             let mount = mount.trying("mount the directory it was given")?;
@@ -105,6 +98,28 @@ fn execute(launch: &Launch, received: &mut [OwnedFd]) -> Result<Infallible, Exec
     dup2_stdin(&null).trying("redirect the input")?;
     dup2_stdout(stderr()).trying("redirect the output")?;
     Err(command.exec()).trying(format!("run {}", launch.program))
+}
+
+/// Replaces the descriptors with these numbers by mounts. Each is a directory, a file with a file system, or a connection to an
+/// NBD server. The server names its disks after the order of their connections: `0`, `1` and so on.
+fn mount_disks(numbers: &[usize], received: &mut [OwnedFd], first: u32) -> Result<(), ExecError> {
+    let (mut disks, mut served) = (Vec::new(), 0..);
+    for (_number, disk) in received.iter_mut().enumerate().filter(|(number, _disk)| numbers.contains(number)) {
+        // All disks are attached before one is mounted, because the server waits only some seconds for a handshake.
+        let number = namespaces::has_type(disk, FileType::Socket).then(|| served.next()).flatten();
+        let device = number.map(|number| namespaces::attach_served(disk, number)).transpose();
+        disks.push((disk, device.trying("attach a disk")?));
+    }
+    // Directories come first. Mounting a file system leaves the mount namespace in which they can be copied.
+    disks.sort_by_key(|(disk, _device)| !namespaces::has_type(disk, FileType::Directory));
+    for (disk, device) in disks {
+        let mount = match &device {
+            Some((path, _device)) => namespaces::mount_served(path, first),
+            None => namespaces::copy_mount(disk, first),
+        };
+        rustix::io::dup2(mount.trying("mount a disk")?, disk).trying("pass a disk on")?;
+    }
+    Ok(())
 }
 
 fn enter_cgroups(launch: &Launch) -> Result<(), ExecError> {

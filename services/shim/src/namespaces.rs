@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{self, Read as _},
     os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
+    path::Path,
     process::{Command, Stdio},
 };
 
@@ -37,7 +38,7 @@ const OWN: CloneFlags = CloneFlags::CLONE_NEWUSER
 /// Returns a directory as a detached mount, which can be moved to another namespace. If it is a file with a file
 /// system, that file system is mounted instead.
 pub(crate) fn copy_mount(directory: &mut OwnedFd, first: u32) -> io::Result<OwnedFd> {
-    if is_file(directory) {
+    if has_type(directory, FileType::RegularFile) {
         mount_disk(directory, first)?;
         return directory.try_clone();
     }
@@ -45,8 +46,26 @@ pub(crate) fn copy_mount(directory: &mut OwnedFd, first: u32) -> io::Result<Owne
     Ok(open_tree(&*directory, "", flags)?)
 }
 
-pub(crate) fn is_file(descriptor: &OwnedFd) -> bool {
-    fstat(descriptor).is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::RegularFile)
+pub(crate) fn has_type(descriptor: &OwnedFd, kind: FileType) -> bool {
+    fstat(descriptor).is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == kind)
+}
+
+/// Attaches the disk that an NBD server provides under this number. Returns the path of its device, and a descriptor that keeps
+/// the device attached.
+pub(crate) fn attach_served(connection: &OwnedFd, number: usize) -> io::Result<(String, fs::File)> {
+    if !Path::new("/sys/module/nbd").exists() {
+        run("modprobe", &["nbd"]).map_err(|error| {
+            io::Error::other(format!(
+                "layered disks need the kernel module nbd ({error}); use a kernel that has it, or unset layered_disks"
+            ))
+        })?;
+    }
+    acp_io_nbd::attach(&connection.try_clone()?.into(), &number.to_string()).map_err(io::Error::other)
+}
+
+/// Mounts the file system of a device from [`attach_served`].
+pub(crate) fn mount_served(device: &str, first: u32) -> io::Result<OwnedFd> {
+    mount_detached(device, DISK_OPTIONS, first)
 }
 
 /// Mount options for disks. A damaged file system is remounted read-only, whatever its own settings are, because these
@@ -68,30 +87,33 @@ fn mount_disk(file: &mut OwnedFd, first: u32) -> io::Result<()> {
     fcntl(&*file, FcntlArg::F_OFD_SETLKW(&byte(MOUNTING, libc::F_WRLCK)?))?;
     let mut other = byte(WRITE_USED, libc::F_WRLCK)?;
     fcntl(&*file, FcntlArg::F_OFD_GETLK(&mut other))?;
+    let mounted = if libc::c_int::from(other.l_type) == libc::F_UNLCK {
+        fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(WRITE_USED, libc::F_RDLCK)?))?;
+        let (path, _device) = loop_device::attach(file.as_fd())?;
+        mount_detached(&path, DISK_OPTIONS, first)?
+    } else {
+        // Several systems of one node use a share. `mount` finds the loop device of the first one.
+        mount_detached(&format!("/proc/self/fd/{}", file.as_raw_fd()), &format!("loop,{DISK_OPTIONS}"), first)?
+    };
+    fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(MOUNTING, libc::F_UNLCK)?))?;
+    Ok(dup2(&mounted, file)?)
+}
+
+/// Mounts a file system where nobody else sees it, and gives its top directory to the user `first`.
+fn mount_detached(source: &str, options: &str, first: u32) -> io::Result<OwnedFd> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     // Unmounts on the host have to reach this namespace. Otherwise the program would keep all file systems that the
     // host had at its start.
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
-    let mount = |source: &str, options: &str| {
-        run("mount", &["--no-canonicalize", "--types", "ext4", "--options", options, source, MOUNT])
-    };
-    if libc::c_int::from(other.l_type) == libc::F_UNLCK {
-        fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(WRITE_USED, libc::F_RDLCK)?))?;
-        let (path, _device) = loop_device::attach(file.as_fd())?;
-        mount(&path, DISK_OPTIONS)?;
-    } else {
-        // Several systems of one node use a share. `mount` finds the loop device of the first one.
-        mount(&format!("/proc/self/fd/{}", file.as_raw_fd()), &format!("loop,{DISK_OPTIONS}"))?;
-    }
+    run("mount", &["--no-canonicalize", "--types", "ext4", "--options", options, source, MOUNT])?;
     if let Err(error) = grow() {
         crate::say(&format!("cannot grow the file system of a disk: {error}"));
     }
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let mounted = open_tree(CWD, MOUNT, flags)?;
     unmount(MOUNT, UnmountFlags::DETACH)?;
-    fcntl(&*file, FcntlArg::F_OFD_SETLK(&byte(MOUNTING, libc::F_UNLCK)?))?;
     chownat(&mounted, "", Some(Uid::from_raw(first)), Some(Gid::from_raw(first)), AtFlags::EMPTY_PATH)?;
-    Ok(dup2(&mounted, file)?)
+    Ok(mounted)
 }
 
 /// Describes a lock of one byte.
@@ -100,10 +122,12 @@ fn byte(l_start: libc::off_t, kind: libc::c_int) -> io::Result<libc::flock> {
     Ok(libc::flock { l_type: short(kind)?, l_whence: short(libc::SEEK_SET)?, l_start, l_len: 1, l_pid: 0 })
 }
 
-/// Extends the mounted file system to the size of its file, which may have grown.
+/// Extends the mounted file system to the size of its volume, which may have grown.
 fn grow() -> io::Result<()> {
     let device = run("findmnt", &["--noheadings", "--output", "SOURCE", "--mountpoint", MOUNT])?;
-    run("losetup", &["--set-capacity", device.trim()])?;
+    if device.starts_with("/dev/loop") {
+        run("losetup", &["--set-capacity", device.trim()])?;
+    }
     run("resize2fs", &[device.trim()]).map(drop)
 }
 

@@ -90,7 +90,7 @@ impl Step {
             Self::CheckLimits => "the host cannot run it",
             Self::OpenVolumes => "its disks cannot be opened",
             Self::OpenTaps => "its network interfaces cannot be opened",
-            Self::SpawnQemu => "QEMU cannot be started",
+            Self::SpawnQemu => "its process cannot be started",
             Self::SpawnVmm => "its machine monitor cannot be started",
             Self::Resume => "its processors cannot be started",
             Self::Powerdown => "its power button cannot be pressed",

@@ -38,16 +38,28 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Starts an NBD server in the receiving QEMU that exports these disks, by slot. Takes a listening socket.
 pub fn open_disks(slots: &[u32]) -> Vec<Step> {
+    serve_disks(slots.iter().map(|slot| (*slot, format!("disk{slot}"))))
+}
+
+/// The same for the disks of a container. The shim expects them under their numbers in this list.
+pub fn open_container_disks(slots: &[u32]) -> Vec<Step> {
+    let mut steps = serve_disks(slots.iter().enumerate().map(|(number, slot)| (*slot, number.to_string())));
+    // QEMU closes removed descriptors only while it counts as running. Until then, frozen layers would keep their write locks.
+    steps.push(plain("cont", json!({})));
+    steps
+}
+
+fn serve_disks(names: impl Iterator<Item = (u32, String)>) -> Vec<Step> {
     let address = json!({ "type": "fd", "data": { "str": "disks" } });
     let begin = [
         Step { takes_fd: true, ..plain("getfd", json!({ "fdname": "disks" })) },
         plain("nbd-server-start", json!({ "addr": address, "max-connections": 0 })),
     ];
-    let export = |slot: &u32| {
-        let (id, node, name) = (format!("{PREFIX}{slot}"), format!("disk{slot}.0"), format!("disk{slot}"));
+    let export = |(slot, name): (u32, String)| {
+        let (id, node) = (format!("{PREFIX}{slot}"), format!("disk{slot}.0"));
         plain("block-export-add", json!({ "type": "nbd", "id": id, "node-name": node, "name": name, "writable": true }))
     };
-    begin.into_iter().chain(slots.iter().map(export)).collect()
+    begin.into_iter().chain(names.map(export)).collect()
 }
 
 /// Stops the server of [`open_disks`]. This is necessary before the guest runs, because it needs exclusive access to

@@ -238,6 +238,11 @@ impl System {
         self.is_lease_lost = self.holds_memory();
     }
 
+    /// Returns whether it still waits for the first list of units since the hypervisor has started.
+    pub const fn is_settling(&self) -> bool {
+        matches!(self.phase, Phase::Settling)
+    }
+
     /// Returns whether QEMU's unit should exist, so that its absence is an event.
     pub fn expects_units(&self) -> bool {
         match self.phase {

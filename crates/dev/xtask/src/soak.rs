@@ -56,6 +56,8 @@ enum SoakKind {
     Nets,
     /// Tests a repository and a pool on an NFS server that stops responding, in a virtual machine, once.
     Pools,
+    /// Tests and measures the layered disks of a container, in a virtual machine, once.
+    Layers,
     /// Runs a Debian guest with cloud-init and SSH, and Debian's installer, once.
     Systems,
     /// Tests the web interface in a browser: joins, lost connections, every page, dialog and menu, daily tasks, 20,000
@@ -63,7 +65,8 @@ enum SoakKind {
     Web,
     /// Tests the package on Debian 12 and 13, from installation to removal.
     Package,
-    /// Backs up and restores a guest while processes are killed and the repository is full, in rounds.
+    /// Backs up and restores a guest while processes are killed and the repository is full, in rounds. Then does the same in
+    /// a cluster, with migrations, lost nodes, network partitions and a repository that is away.
     Backup,
     /// Restores single files from LVM, btrfs, XFS and LUKS, once.
     Files,
@@ -83,7 +86,7 @@ enum Programs {
 }
 
 /// Options of `soak`.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct Soak {
     /// The test to run
     #[arg(value_enum)]
@@ -140,6 +143,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             | SoakKind::Move
             | SoakKind::Ha
             | SoakKind::Backup
+            | SoakKind::Layers
             | SoakKind::Files
             | SoakKind::Import
             | SoakKind::Tools,
@@ -172,7 +176,13 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         SoakKind::Messages => drop(command.args(["--", "soak::messages_"])),
         SoakKind::Seeds => return seeds(options.rounds),
         SoakKind::Package => return package::soak(options.release.as_deref()),
-        SoakKind::Backup => at_random(&mut command, "backup", rounds(options), options),
+        SoakKind::Backup => {
+            let seed = options.seed.unwrap_or_else(drawn);
+            at_random(&mut command, "backup", rounds(options), &Soak { seed: Some(seed), ..options.clone() });
+            run(&mut command)?;
+            command.env_remove("ACP_SOAK").env("ACP_SEED", seed.to_string());
+            command.env("ACP_BACKUP_ROUNDS", options.rounds.to_string()).args(["--", "nodes::long_backups_"]);
+        }
         SoakKind::Files => {
             packages::install(packages::GUEST_FILES)?;
             command.env("ACP_GUESTFS", "1").args(["--", "files::"]);
@@ -195,6 +205,10 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             packages::install(packages::SERVER_OF_FILES)?;
             backup_worker::build_for(build)?;
             command.env("ACP_MACHINES", "1").args(["--", "pools::machines_"]);
+        }
+        SoakKind::Layers => {
+            packages::install(packages::TESTS)?;
+            command.env("ACP_MACHINES", "1").args(["--", "containers::machines_"]);
         }
         SoakKind::Systems => {
             let disk = out::step("disk of Debian with cloud-init", |note| systems::disk(&systems::CLOUD, note))?;

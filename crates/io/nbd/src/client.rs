@@ -56,7 +56,7 @@ impl Client {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(silence))?;
         stream.set_write_timeout(Some(silence))?;
-        let export = handshake::select(&stream)?;
+        let export = handshake::select(&stream, "")?;
         Ok(Self { export, connection: Mutex::new(Connection { stream: Some(stream), number: 0 }) })
     }
 

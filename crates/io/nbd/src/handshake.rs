@@ -1,4 +1,4 @@
-//! Handshake: the client selects the server's default disk and learns its size.
+//! Handshake: the client selects a disk of the server and learns its size.
 
 use std::io::{Read, Write};
 
@@ -38,8 +38,8 @@ pub(crate) struct Export {
     pub(crate) flags: u16,
 }
 
-/// Selects the default disk of the server.
-pub(crate) fn select(mut stream: impl Read + Write) -> Result<Export, NbdError> {
+/// Selects a disk of the server. The default disk has an empty name.
+pub(crate) fn select(mut stream: impl Read + Write, name: &str) -> Result<Export, NbdError> {
     if &take::<16>(&mut stream)? != INITIAL_MAGIC {
         return Err(NbdError::Protocol("it does not speak NBD"));
     }
@@ -49,9 +49,12 @@ pub(crate) fn select(mut stream: impl Read + Write) -> Result<Export, NbdError> 
     let mut request = u32::from(FIXED_NEWSTYLE).to_be_bytes().to_vec();
     request.extend(OPTION_MAGIC);
     request.extend(GO.to_be_bytes());
-    // The data: the length of the disk's name, which is empty, and the number of requested properties.
-    request.extend(6_u32.to_be_bytes());
-    request.extend([0; 6]);
+    // The data: the length of the disk's name, the name, and the number of requested properties.
+    let length = u32::try_from(name.len()).map_err(std::io::Error::other)?;
+    request.extend((length + 6).to_be_bytes());
+    request.extend(length.to_be_bytes());
+    request.extend(name.as_bytes());
+    request.extend([0; 2]);
     stream.write_all(&request)?;
     let mut export = None;
     for _ in 0..REPLIES_MAX {

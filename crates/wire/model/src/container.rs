@@ -125,6 +125,16 @@ fn seconds(given: Option<Seconds>, default: u32) -> Duration {
 }
 
 impl SystemSpec {
+    /// Whether the snapshots of its disks are copies: it is a container whose disks have no layers.
+    pub fn copies_disks(&self) -> bool {
+        self.is_container() && !self.layered_disks
+    }
+
+    /// Whether a container has a disk at `/`, which keeps everything that it writes.
+    pub fn has_own_disk(&self) -> bool {
+        self.disks.0.values().any(|disk| disk.mount.as_deref() == Some("/"))
+    }
+
     /// Returns the health check of a container.
     pub fn health_check(&self) -> Option<HealthCheck> {
         Some(HealthCheck {

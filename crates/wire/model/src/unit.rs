@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
+/// End of the names of the units that serve the layered disks of a container, as in `qemu@web-disks`.
+pub const DISK_SERVER_SUFFIX: &str = "-disks";
+
 /// State of a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -1,11 +1,6 @@
 //! Driver of an incoming migration: performs the actions of [`acp_core_system::migration_target::MigrationTarget`].
 
-use std::{
-    os::{fd::OwnedFd, unix::net::UnixListener},
-    path::Path,
-    pin::pin,
-    time::Duration,
-};
+use std::{pin::pin, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_core_system::{
@@ -156,7 +151,7 @@ impl IncomingMigrations {
         purpose: Purpose,
     ) -> Result<(), Failure> {
         StepContext::spawn_for_migration(&self.shared.context, &self.aside(record), purpose).await?;
-        let listener = listen(&self.socket(arrival.uid))?;
+        let listener = crate::disk_server::listen(&self.socket(arrival.uid))?;
         let steps = migrate::open_disks(&slots(&record.spec));
         self.vmm(arrival).call_fds::<Apply>(ApplyRequest { steps }, vec![listener]).await?;
         Ok(())
@@ -349,13 +344,4 @@ fn answer(asked: &mut Option<Reply>, action: Option<Action>, input: &Input) {
         // The caller may have ended the call.
         drop(reply.send(result.clone()));
     }
-}
-
-/// Listens for connections to the disks. Only this service can access the directory of the socket.
-fn listen(path: &Path) -> Result<OwnedFd, Failure> {
-    if path.exists() {
-        std::fs::remove_file(path).map_err(|error| Failure::unavailable(format!("{}: {error}", path.display())))?;
-    }
-    let bound = UnixListener::bind(path);
-    bound.map(Into::into).map_err(|error| Failure::unavailable(format!("cannot listen at {}: {error}", path.display())))
 }

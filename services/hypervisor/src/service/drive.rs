@@ -132,6 +132,7 @@ impl Owner {
         let act = StepContext {
             purpose: Purpose::Run,
             client: self.client.clone(),
+            state: self.context.paths.state.clone(),
             system,
             parts,
             lease: entry.leased.then(|| entry.lease.subscribe()),

@@ -101,6 +101,10 @@ impl Owner {
             {
                 entry.said.clone()
             }
+            // The state machine calls the main process of every system QEMU.
+            false if entry.spec.is_container() => {
+                reason(report, &entry.lease.borrow().reason).replacen("QEMU", "the container", 1)
+            }
             false => reason(report, &entry.lease.borrow().reason),
         };
         let trouble = match entry.disks.trouble() {

@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 
 use acp_base::{Uid, WallTime};
-use acp_core_system::{Input, UnitObservation, command_line::Accelerator, limits};
+use acp_core_system::{Input, UnitObservation, command_line::Accelerator, exit::describe, limits};
+use acp_io_client::persistently;
 use acp_wire_api::framework::Unit;
 use tokio_util::sync::CancellationToken;
 
 use super::Owner;
 use crate::{
+    disk_server,
     effects::{CONTAINER, QEMU, VMM, machine_template, unit_name},
-    observe::{self, sight},
+    observe::{self, RETRY_PAUSE, sight},
 };
 
 /// All unit templates of a system.
@@ -22,6 +24,7 @@ const TEMPLATES: [&str; 3] = [QEMU, CONTAINER, VMM];
 impl Owner {
     /// Processes the complete list of units, which the framework sends at the beginning of each watch.
     pub(super) fn all_units(&mut self, units: Vec<Unit>) {
+        units.iter().for_each(|unit| self.check_disk_server(unit));
         self.units = Some(units.into_iter().map(|unit| (unit.name.clone(), unit)).collect());
         self.report_health();
         let uids: Vec<Uid> = self.entries.keys().copied().collect();
@@ -33,12 +36,16 @@ impl Owner {
 
     pub(super) fn some_units(&mut self, units: Vec<Unit>, gone: Vec<String>) {
         for unit in units {
+            self.check_disk_server(&unit);
             if let Some(uid) = self.accepts(&unit) {
                 self.known().insert(unit.name.clone(), unit);
                 self.feed_units(uid);
             }
         }
         for name in gone {
+            if disk_server::system_of(&name).is_some() {
+                self.known().remove(&name);
+            }
             if let Some((_template, uid)) = split(&name) {
                 self.known().remove(&name);
                 self.feed_or_verify(uid);
@@ -77,6 +84,24 @@ impl Owner {
         }
     }
 
+    /// Ends a container if this unit is the server of its disks, and has ended.
+    fn check_disk_server(&self, unit: &Unit) {
+        let (Some(uid), UnitObservation::Ended(exit)) = (disk_server::system_of(&unit.name), sight(Some(unit))) else {
+            return;
+        };
+        let (client, notes) = (self.client.clone(), self.notes.clone());
+        self.context.spawn("container without disks", async move {
+            let end = async || disk_server::end_container(&client, uid).await;
+            if persistently(RETRY_PAUSE, "the end of a container without disks", end).await {
+                notes.tell(
+                    uid,
+                    "",
+                    &format!("killed, because the server of its disks has failed: {}", describe(&exit)),
+                );
+            }
+        });
+    }
+
     /// Passes the state of its units to a system's state machine.
     pub(super) fn feed_units(&mut self, uid: Uid) {
         self.handle_due();
@@ -87,7 +112,12 @@ impl Owner {
         }
         let Some(units) = &self.units else { return };
         let qemu = sight(units.get(&self.machine_unit(uid)));
-        let vmm = sight(units.get(&unit_name(VMM, uid)));
+        let mut vmm = units.get(&unit_name(VMM, uid));
+        // A start that was interrupted can leave only the server of the disks. It is removed like a monitor without a guest.
+        if qemu == UnitObservation::Absent && self.entries.get(&uid).is_some_and(|entry| entry.system.is_settling()) {
+            vmm = vmm.or_else(|| units.get(&format!("{QEMU}@{}", disk_server::instance(uid))));
+        }
+        let vmm = sight(vmm);
         self.remember_limit(uid, &qemu);
         self.drive(uid, Input::Units { qemu, vmm });
         self.publish_system(uid);

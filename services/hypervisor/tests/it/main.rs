@@ -77,7 +77,7 @@ async fn a_failed_step_undoes_the_previous_ones_and_is_reported() {
     let steps = [
         ("OpenVolume", "its disks cannot be opened: ordered"),
         ("OpenTap", "its network interfaces cannot be opened: ordered"),
-        ("SpawnUnit qemu", "QEMU cannot be started: ordered"),
+        ("SpawnUnit qemu", "its process cannot be started: ordered"),
         ("SpawnUnit vmm", "its machine monitor cannot be started: ordered"),
         ("Resume", "its processors cannot be started: ordered"),
     ];

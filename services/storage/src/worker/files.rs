@@ -1,4 +1,4 @@
-//! Frozen layers of the volumes of containers. The kernel mounts such a volume through a loop device, so it must remain a single
+//! Frozen layers of containers without layered disks. The kernel mounts such a volume through a loop device, so it must remain a single
 //! raw file. Its layers are therefore copies, which share their data with the volume if the pool's file system can do that.
 //!
 //! **Invariant**: a copy counts only if nobody wrote to the volume while it was made.
@@ -35,7 +35,7 @@ impl Worker {
         let directory = self.directory().await?;
         let inventory = self.inventory(&directory).await?;
         if inventory.files.check_write(&top)?.0 != [(top.clone(), DiskFormat::Raw)] {
-            return Err(WorkerError::Invalid(format!("{top} belongs to a virtual machine")));
+            return Err(WorkerError::Invalid(format!("{top} has layers, so its container needs --layered-disks")));
         }
         let mut older = None;
         if let Some(onto) = request.onto {

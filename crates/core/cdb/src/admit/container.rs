@@ -223,6 +223,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         ("check", spec.check_every_s.or(spec.check_timeout_s).or(spec.check_grace_s).is_some()),
         ("stop", spec.stop_signal.is_some() || spec.stop_s.is_some()),
         ("burst", spec.burst_memory || spec.burst_cpus),
+        ("layered_disks", spec.layered_disks),
         ("hold", spec.hold),
         ("previous_image", spec.previous_image.is_some()),
         ("mount", spec.shares.0.values().any(|share| share.mount.is_some())),

@@ -54,7 +54,7 @@ fn admit_container(state: &State, subject: Subject<'_>, spec: &SystemSpec) -> Re
     let refuse = |why: String| {
         Err(Refusal::precondition(format!("{} cannot be floating: {why} ({})", subject.name, shared(state))))
     };
-    if !spec.disks.0.values().any(|disk| disk.mount.as_deref() == Some("/")) {
+    if !spec.has_own_disk() {
         return refuse("its files would stay on its node: add `--disk own,size=10GiB,mount=/,pool=NAME`".to_owned());
     }
     let image = spec.disks.0.values().find_map(|disk| disk.image.as_ref().zip(disk.pool.as_ref()));

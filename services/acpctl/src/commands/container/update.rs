@@ -111,7 +111,7 @@ async fn update(
     if old == image {
         return Ok(format!("is up to date with image {image}"));
     }
-    if !spec.disks.0.values().any(|disk| disk.mount.as_deref() == Some("/")) || !spec.shares.is_empty() {
+    if !spec.has_own_disk() || !spec.shares.is_empty() {
         error::say(&format!("note: going back restores only the disks of {name}, not its shares or its other files"));
     }
     if let Err(failure) = replace_image(session, name, spec, image).await {

@@ -68,7 +68,7 @@ export function Parts({ system, open, edit }: PartsProps) {
   const next = [cpus !== spec.cpus && some(spec.cpus, "CPU"), memory !== spec.memory_bytes && size(spec.memory_bytes)].filter(Boolean).join(", ");
   return (
     <ul onKeyDown={onKey}>
-      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.autostart && "starts with its node", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("cpus", "memory", "clock"))}
+      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("cpus", "memory", "clock", "burst", "layered-disks"))}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
         const room = [size(disk.size_bytes ?? written?.size_bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
@@ -208,8 +208,10 @@ function Size({ system, close }: FormProps) {
   const [autostart, setAutostart] = useState(!!from.autostart);
   const [order, setOrder] = useState(String(from.start_order ?? ""));
   const [firmware, setFirmware] = useState<string>(from.firmware ?? "");
-  const [count, bytes] = [Number(cpus), readSize(memory)];
+  const [isLayered, setLayered] = useState(!!from.layered_disks);
+  const [count, bytes, isContainer] = [Number(cpus), readSize(memory), from.type === "container"];
   const patch: Json = {};
+  if (isLayered !== !!from.layered_disks) patch.layered_disks = isLayered;
   if (count !== from.cpus) patch.cpus = count;
   if (memory !== size(from.memory_bytes)) patch.memory_bytes = bytes;
   if (firmware !== (from.firmware ?? "")) patch.firmware = firmware || null;
@@ -221,8 +223,13 @@ function Size({ system, close }: FormProps) {
       <div className="pair">
         <TextInput label="CPUs" value={cpus} onChange={(event) => setCpus(event.target.value)} inputMode="numeric" />
         <TextInput label="Memory" value={memory} onChange={(event) => setMemory(event.target.value)} />
-        <NativeSelect label="Firmware" value={firmware} onChange={(event) => setFirmware(event.target.value)} data={[{ value: "", label: "as the image requires" }, { value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />
+        {!isContainer && <NativeSelect label="Firmware" value={firmware} onChange={(event) => setFirmware(event.target.value)} data={[{ value: "", label: "as the image requires" }, { value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />}
       </div>
+      {isContainer && (
+        <label className="row">
+          <Tick checked={isLayered} change={() => setLayered(!isLayered)} /> Layered disks: snapshots copy nothing, and backups read only changes
+        </label>
+      )}
       <label className="row">
         <Tick checked={autostart} change={() => setAutostart(!autostart)} /> Start with the node
       </label>
