@@ -108,12 +108,20 @@ impl<'a> Repository<'a> {
 
     fn read(&self, file: &Path) -> Result<Vec<u8>> {
         let raw = self.scratch.join("disk.raw");
-        let out = Command::new("qemu-img").args(["convert", "-U", "-O", "raw"]).arg(file).arg(&raw).output()?;
-        ensure!(out.status.success(), "{}: {}", file.display(), String::from_utf8_lossy(&out.stderr));
+        convert(file, &raw)?;
         let content = fs::read(&raw)?;
         fs::remove_file(raw)?;
         Ok(content)
     }
+}
+
+/// Converts a disk with its layers to a raw file. Repeats this if storage merges a layer while they are being opened.
+pub(crate) fn convert(file: &Path, raw: &Path) -> Result<()> {
+    wait_for(&format!("{} to be readable", file.display()), LIMIT, || {
+        let out = Command::new("qemu-img").args(["convert", "-U", "-O", "raw"]).arg(file).arg(raw).output();
+        let out = out.map_err(|error| error.to_string())?;
+        if out.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&out.stderr).into_owned()) }
+    })
 }
 
 /// Has the guest write a word to a sector of each disk.

@@ -1,11 +1,6 @@
 //! Replicas: planned and unplanned failover, the way back, and transfers that are interrupted at every step.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
 
 use acp_dev_testkit::{objects, wait_for};
 use anyhow::{Context as _, Result, ensure};
@@ -279,13 +274,8 @@ fn newest(cluster: &Cluster, at: NodeId) -> Result<Vec<Vec<u8>>> {
 /// Reads disks. A merge may rename their layers meanwhile.
 pub(super) fn contents(cluster: &Cluster, files: impl IntoIterator<Item = PathBuf>) -> Result<Vec<Vec<u8>>> {
     let raw = cluster.scratch("replicas")?.join("disk.raw");
-    let read = |file: &Path| {
-        output(Command::new("qemu-img").args(["convert", "-U", "-O", "raw"]).arg(file).arg(&raw))?;
-        Ok::<_, anyhow::Error>(fs::read(&raw)?)
-    };
-    let patiently =
-        |file: PathBuf| wait_for("a disk to be readable", LIMIT, || read(&file).map_err(|error| format!("{error:#}")));
-    files.into_iter().map(patiently).collect()
+    let read = |file: PathBuf| crate::backups::convert(&file, &raw).and_then(|()| Ok(fs::read(&raw)?));
+    files.into_iter().map(read).collect()
 }
 
 fn output(command: &mut Command) -> Result<String> {
