@@ -210,7 +210,9 @@ impl Owner {
     pub(super) fn ended(&mut self, uid: Uid, work: Work) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let was_cancelled = entry.end_work(work);
-        if was_cancelled && work == Work::Merge {
+        // Each backup and each transfer to a replica leaves a layer. If they piled up and the system were reverted, they would be
+        // below two chains, where they cannot be merged while it runs.
+        if (was_cancelled && work == Work::Merge) || work == Work::Read {
             entry.due.insert(Work::Merge, false);
         }
         self.make_disks(uid);
