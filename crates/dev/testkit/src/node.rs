@@ -19,9 +19,9 @@ use crate::{
     wait_for,
 };
 
-/// Time limit for a node to become ready. All daemons start within a second on an idle machine. Debug programs need three
-/// minutes and more on an emulated machine.
-const READY_LIMIT: Duration = Duration::from_secs(360);
+/// Time limit for a node to become ready. All daemons start within a second on an idle machine, and within one or two
+/// minutes on an emulated machine next to a build.
+const READY_LIMIT: Duration = Duration::from_secs(180);
 
 /// Configuration of the monitor that shortens the time until a problem becomes an alarm.
 const MONITOR: &str = "haste = 10\n";
