@@ -153,14 +153,15 @@ impl LeaseEnforcer {
     /// Enforces the lease. Never returns.
     pub(crate) async fn run(mut self) {
         loop {
-            let due = self.timer.due(boot_now());
+            let checked = boot_now();
+            let due = self.timer.due(checked);
             self.due.send_replace(due);
             let is_done = match due {
                 DeadManAction::Run => self.let_run().await,
                 DeadManAction::Pause => self.pause().await,
                 DeadManAction::Kill => self.kill().await,
             };
-            self.set_alarm(is_done);
+            self.set_alarm(checked, is_done);
             tokio::select! {
                 Some(extension) = self.extensions.recv() => self.take(extension),
                 rung = self.alarm.rings() => if let Err(error) = rung {
@@ -173,10 +174,10 @@ impl LeaseEnforcer {
         }
     }
 
-    fn set_alarm(&self, is_done: bool) {
-        let now = boot_now();
-        let next = self.timer.next_deadline(now).map(|after| now + after);
-        let again = (!is_done).then(|| now + AGAIN);
+    /// Sets the alarm to the first deadline after the last check. If that deadline has passed meanwhile, the alarm rings at once.
+    fn set_alarm(&self, checked: BootInstant, is_done: bool) {
+        let next = self.timer.next_deadline(checked).map(|after| checked + after);
+        let again = (!is_done).then(|| boot_now() + AGAIN);
         if let Err(error) = self.alarm.set(next.into_iter().chain(again).min()) {
             error!(%error, "cannot set the timer of the lease");
         }
