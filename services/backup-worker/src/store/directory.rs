@@ -155,7 +155,9 @@ impl Directory {
     pub(crate) fn space(&self) -> io::Result<Space> {
         let space = rustix::fs::statvfs(&self.path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
-        Ok(Space { free_bytes: bytes(space.f_bavail), all_bytes: bytes(space.f_blocks) })
+        // As in `df`, blocks that are reserved for others are neither used nor free.
+        let all = space.f_blocks.saturating_sub(space.f_bfree).saturating_add(space.f_bavail);
+        Ok(Space { free_bytes: bytes(space.f_bavail), all_bytes: bytes(all) })
     }
 
     fn folders(&self, kind: Kind) -> io::Result<Vec<PathBuf>> {

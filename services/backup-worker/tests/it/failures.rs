@@ -3,19 +3,14 @@
 use std::{
     fs::{self, File},
     io::Write as _,
-    path::Path,
     process::Command,
 };
 
 use acp_base::Code;
 use acp_wire_api::{Empty, backup::worker as api};
 use acp_wire_model::volume::Extent;
-use nix::{
-    mount::{MsFlags, mount},
-    sched::{CloneFlags, unshare},
-};
 
-use crate::rig::{CHUNK, Rig};
+use crate::rig::{CHUNK, Rig, mount_in_memory};
 
 /// Status of a process that may succeed when it is started again.
 const TEMPORARY: Option<i32> = Some(75);
@@ -77,18 +72,10 @@ async fn an_unreadable_disk_ends_the_worker_and_the_backup_does_not_count() {
     rig.check_with_restic();
 }
 
-/// Mounts a small file system in this thread's own mount namespace, which the worker inherits.
-fn small_file_system(directory: &Path) -> Result<(), nix::Error> {
-    unshare(CloneFlags::CLONE_NEWNS)?;
-    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
-    fs::create_dir_all(directory).expect("created");
-    mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), Some("size=24m"))
-}
-
 #[tokio::test]
 async fn a_full_repository_keeps_earlier_backups_and_has_space_as_soon_as_one_is_deleted() {
     let mut rig = Rig::closed();
-    if let Err(error) = small_file_system(&rig.repository) {
+    if let Err(error) = mount_in_memory(&rig.repository, "size=24m") {
         println!("skipped: a file system cannot be mounted here: {error}");
         return;
     }

@@ -7,7 +7,7 @@ use std::{
         fd::OwnedFd,
         unix::{fs::FileExt as _, net::UnixStream, process::ExitStatusExt as _},
     },
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command, ExitStatus},
     time::Duration,
 };
@@ -17,6 +17,10 @@ use acp_dev_wait::{wait_for, wait_for_async};
 use acp_io_client::{Client, ServiceClient};
 use acp_wire_api::backup::{BackedUpState, worker as api};
 use acp_wire_model::volume::Extent;
+use nix::{
+    mount::{MntFlags, MsFlags, mount, umount2},
+    sched::{CloneFlags, unshare},
+};
 use tempfile::TempDir;
 
 /// Time limit for all waits.
@@ -33,6 +37,14 @@ const KEY: &str = "the key of a test";
 /// Library that changes the clock of a process.
 const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 
+/// Mounts a file system in this thread's own mount namespace, which the worker inherits.
+pub(crate) fn mount_in_memory(directory: &Path, options: &str) -> Result<(), nix::Error> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
+    fs::create_dir_all(directory).expect("created");
+    mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), Some(options))
+}
+
 /// A worker, its repository, and a disk.
 pub(crate) struct Rig {
     pub(crate) directory: TempDir,
@@ -47,6 +59,8 @@ pub(crate) struct Rig {
     cluster: u128,
     /// Difference of its clock, for libfaketime.
     clock: &'static str,
+    /// Whether the directory is a file system of its own.
+    is_mounted: bool,
 }
 
 impl Drop for Rig {
@@ -55,6 +69,9 @@ impl Drop for Rig {
             drop(child.kill());
             child.wait().expect("its own child");
         }
+        if self.is_mounted {
+            umount2(self.directory.path(), MntFlags::MNT_DETACH).expect("its own mount");
+        }
     }
 }
 
@@ -62,8 +79,12 @@ impl Rig {
     /// Starts a worker without opening the repository.
     pub(crate) fn closed() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
+        // Pruning depends on the free space, so the host's file system is only used if nothing can be mounted.
+        let is_mounted = mount_in_memory(directory.path(), "size=2g,mode=700").is_ok();
         let repository = directory.path().join("repository");
-        Self::at(directory, repository, 1, "+0d")
+        let mut rig = Self::at(directory, repository, 1, "+0d");
+        rig.is_mounted = is_mounted;
+        rig
     }
 
     /// Starts a worker of another cluster that shares the repository. Its node has the same name, and another time.
@@ -80,8 +101,17 @@ impl Rig {
         }
         let disk = File::create(directory.path().join("disk")).expect("a disk");
         disk.set_len(DISK).expect("long");
-        let mut rig =
-            Self { directory, repository, server: None, worker: None, nbd: Vec::new(), taken: 0, cluster, clock };
+        let mut rig = Self {
+            directory,
+            repository,
+            server: None,
+            worker: None,
+            nbd: Vec::new(),
+            taken: 0,
+            cluster,
+            clock,
+            is_mounted: false,
+        };
         rig.start();
         rig
     }
