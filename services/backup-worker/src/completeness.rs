@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustic_core::{
     IndexedFullStatus, Repository, TreeId,
-    repofile::{IndexFile, NodeType, PackId, SnapshotFile},
+    repofile::{IndexFile, Node, NodeType, PackId, SnapshotFile},
 };
 
 use crate::{error::WorkerError, repository::Access, store::Kind};
@@ -30,29 +30,45 @@ pub(crate) struct Contents {
 impl Contents {
     /// Looks up all data of a backup in the index.
     pub(crate) fn find(repository: &Repository<IndexedFullStatus>, root: TreeId) -> Result<Self, MissingData> {
-        let (mut found, mut trees) = (Self::default(), vec![root]);
-        // Disks with the same content have the same directories. Their files count each time.
-        while let Some(id) = trees.pop() {
-            let entry = repository.get_index_entry(&id).map_err(|_missing| MissingData::Directories)?;
-            found.packs.insert(entry.pack);
-            let tree = repository.get_tree(&id).map_err(|_unreadable| MissingData::Directories)?;
-            for node in tree.nodes {
-                trees.extend(node.subtree);
-                let mut bytes = 0;
-                for blob in node.content.iter().flatten() {
-                    let entry = repository.get_index_entry(blob).map_err(|_missing| MissingData::Content)?;
-                    found.packs.insert(entry.pack);
-                    bytes += u64::from(entry.data_length());
-                }
-                if node.node_type == NodeType::File {
-                    found.files += 1;
-                    if bytes != node.meta.size {
-                        return Err(MissingData::Content);
+        let (mut found, mut level) = (Self::default(), BTreeMap::from([(root, 1_usize)]));
+        // Disks with the same content have the same directories. Each is read once per level, and its files count each time.
+        while !level.is_empty() {
+            for (id, copies) in std::mem::take(&mut level) {
+                let entry = repository.get_index_entry(&id).map_err(|_missing| MissingData::Directories)?;
+                found.packs.insert(entry.pack);
+                let tree = repository.get_tree(&id).map_err(|_unreadable| MissingData::Directories)?;
+                for node in tree.nodes {
+                    if let Some(subtree) = node.subtree {
+                        let count = level.entry(subtree).or_default();
+                        *count = count.saturating_add(copies);
                     }
+                    found.add(repository, &node, copies)?;
                 }
             }
         }
         Ok(found)
+    }
+
+    /// Adds the content of a directory entry that occurs this many times.
+    fn add(
+        &mut self,
+        repository: &Repository<IndexedFullStatus>,
+        node: &Node,
+        copies: usize,
+    ) -> Result<(), MissingData> {
+        let mut bytes = 0;
+        for blob in node.content.iter().flatten() {
+            let entry = repository.get_index_entry(blob).map_err(|_missing| MissingData::Content)?;
+            self.packs.insert(entry.pack);
+            bytes += u64::from(entry.data_length());
+        }
+        if node.node_type == NodeType::File {
+            self.files = self.files.saturating_add(copies);
+            if bytes != node.meta.size {
+                return Err(MissingData::Content);
+            }
+        }
+        Ok(())
     }
 }
 
