@@ -47,8 +47,8 @@ pub(crate) async fn request(
                 if !spec.layered_disks && disk.layers.first().is_none_or(|layer| layer.format != DiskFormat::Raw) {
                     let disk = &disk.name;
                     return Err(Failure::precondition(format!(
-                        "disk {disk}: its volume has layers; if a container has written it: acpctl system set {name} \
-                         --layered-disks; the disk of a virtual machine cannot be used"
+                        "disk {disk} has layers, which this container does not use: acpctl system set {name} \
+                         --layered-disks"
                     )));
                 }
                 let name = disk_fd(disk.slot, 0);

@@ -2,7 +2,7 @@
 //! them over NBD to the kernel, which mounts them for the container.
 //!
 //! **Invariants**: the server starts before its container and ends after it, so it holds the locks of the volumes for as long as
-//! the kernel can write. A container never continues without its server.
+//! the kernel can write. If the server dies, the writes of the container fail until the hypervisor ends the container.
 
 use std::{
     os::{
@@ -19,7 +19,6 @@ use acp_core_system::{
     migrate,
 };
 use acp_io_client::{Client, ServiceClient, Unit};
-use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
     framework::SpawnUnitRequest,
@@ -75,7 +74,6 @@ impl StepContext {
         let slots: Vec<u32> = described.iter().map(|disk| disk.slot).collect();
         let server = self.qemu_request(Parts { accelerator: Accelerator::Tcg, disks: served, nics: Vec::new() });
         let connections = start(&self.client, &self.state, self.system.uid, server, &slots).await?;
-        point("hypervisor.start.disks-served")?;
         let connected = |(disk, connection)| OpenDisk { disk, fds: vec![connection], bases: Vec::new() };
         disks.extend(described.into_iter().zip(connections).map(connected));
         Ok(disks)

@@ -183,7 +183,7 @@ pub enum WorkerError {
     Late(PoolFile),
     /// The chain has too many layers for another one.
     #[error("volume {:?} has {layers} layers, the limit is {CHAIN_LAYERS_MAX}{}: delete snapshots or clones of its \
-             system", volume.as_str(), reserved(*.free))]
+             system; after a revert or clone, also stop the system once so that unused layers are merged", volume.as_str(), reserved(*.free))]
     Layers {
         /// The volume.
         volume: Name,
