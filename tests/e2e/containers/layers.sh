@@ -110,11 +110,12 @@ inside scribe 'echo stopped > /b/word'
 a system stop scribe
 wait_for nothing_is_left
 
-step "it starts although the hypervisor dies between the server and the container"
-install -d -m 777 "$ACP_RUN_DIR/failpoints"
-echo kill >"$ACP_RUN_DIR/failpoints/hypervisor.start.disks-served"
+step "it starts although the hypervisor dies while the server starts"
+hypervisor=$(pid_of hypervisor)
+a system start scribe --no-wait
+timeout 300 sh -c 'until pgrep -f "^[^ ]*qemu-system" >/dev/null; do :; done' || fail "no server has started"
+kill -9 "$hypervisor"
 start scribe
-[ -e "$ACP_RUN_DIR/failpoints/hypervisor.start.disks-served.fired" ] || fail "the hypervisor was not killed"
 expect "$(word scribe)" stopped "word after a stop"
 
 step "revert to a layer and to a copy, restore, and clone"

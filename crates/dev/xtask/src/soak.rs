@@ -143,7 +143,6 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             | SoakKind::Move
             | SoakKind::Ha
             | SoakKind::Backup
-            | SoakKind::Layers
             | SoakKind::Files
             | SoakKind::Import
             | SoakKind::Tools,
@@ -208,6 +207,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         }
         SoakKind::Layers => {
             packages::install(packages::TESTS)?;
+            backup_worker::build_for(build)?;
             command.env("ACP_MACHINES", "1").args(["--", "containers::machines_"]);
         }
         SoakKind::Systems => {
