@@ -128,6 +128,9 @@ fn declared(kind: Kind) -> Option<KindExample> {
         Kind::Registry => {
             (&["--host", "alike"], &["--insecure"], || (json!({"host": "alike"}), json!({"insecure": true})))
         }
+        Kind::Element => {
+            (&["--type", "ups"], &["--serves", "n1"], || (json!({"type": "ups"}), json!({"serves": ["n1"]})))
+        }
         Kind::Issuer => (&[], &["--url", "https://alike/"], || (json!({}), json!({"url": "https://alike/"}))),
         Kind::User => (&["--may", "read"], &["--disabled"], || (json!({"may": "read"}), json!({"disabled": true}))),
         Kind::Grant => (&["--groups", "none", "--may", "read"], &["--may", "write"], || {

@@ -50,6 +50,22 @@ pub(crate) fn messages_arrive(world: &World) -> Result<()> {
         let is_there = shows("miner/7", json!({"celsius": 45})) && shows("blocks@n1", json!({"height": 7}));
         if is_there { Ok(()) } else { Err(list.to_string()) }
     })?;
+    wait_for("the runs of both programs to end", LIMIT, || {
+        let runs = |name| world.node.json(&["pipeline", "runs", name]).map_err(|error| error.to_string());
+        let results = [runs("sink")?[0]["result"].clone(), runs("broken")?[0]["result"].clone()];
+        if results == ["exit status: 0", "exit status: 127"] { Ok(()) } else { Err(format!("{results:?}")) }
+    })?;
+    let last = run(&["pipeline", "log", "sink", "--run", "last"])?;
+    ensure!(last.lines().count() == 1 && last.contains("\"celsius\":45"), "{last}");
+    let other = ask("POST", "/v1/messages", &json!({"type": "blocks", "source": "blocks@n1", "body": {"bye": true}}))?;
+    ensure!(other.0 == 403, "a sender has signed off another source: {other:?}");
+    run(&["source", "bye", "miner/7"])?;
+    world.refused(&["source", "show", "miner/7"], 2)?;
+    run(&["service", "log-level", "telemetry", "debug", "--for", "1s"])?;
+    wait_for("the log level to return", LIMIT, || {
+        let log = run(&["service", "log", "telemetry"]).map_err(|error| error.to_string())?;
+        if log.contains("the configured log level is restored") { Ok(()) } else { Err(log) }
+    })?;
     run(&["pipeline", "stop", "blocks"])?;
     let stopped = world.node.json(&["pipeline", "show", "blocks"])?;
     ensure!(stopped["status"]["state"] == "off", "{stopped}");

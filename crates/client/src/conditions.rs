@@ -72,7 +72,9 @@ fn condition(kind: Kind, word: &str) -> Result<Selector, Failure> {
 /// Finds the path of a field: accepts a full path, or the name of the field without its unit.
 pub(crate) fn path(kind: Kind, field: &str) -> Result<String, Failure> {
     let is_path = ["spec.", "status.", "stats."].iter().any(|head| field.starts_with(head));
-    if is_path || matches!(field, "name" | "uid") {
+    // The status of a volume has this field itself.
+    let is_reporter = field == "node" && kind.is_per_node() && kind != Kind::Volume;
+    if is_path || is_reporter || matches!(field, "name" | "uid") {
         return Ok(field.to_owned());
     }
     match field.strip_prefix("tag.") {
@@ -94,6 +96,7 @@ pub(crate) fn path(kind: Kind, field: &str) -> Result<String, Failure> {
     let found = found.or_else(|| (is_tag && !is_typo).then(|| format!("{TAGS}.{field}")));
     found.ok_or_else(|| {
         let mut names: Vec<&str> = known.iter().map(|(name, _)| name.as_str()).collect();
+        names.extend(kind.is_per_node().then_some("node"));
         names.sort_unstable();
         names.dedup();
         let tag = if is_tag { format!("; for a tag of this name: tag.{field}") } else { String::new() };

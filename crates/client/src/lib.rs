@@ -32,6 +32,7 @@ pub mod home;
 pub mod import;
 mod jobs;
 mod leave;
+mod log_level;
 mod nodes;
 mod object_view;
 mod objects;

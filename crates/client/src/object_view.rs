@@ -8,25 +8,30 @@ use acp_wire_model::{
 };
 use serde_json::{Map, Value, json};
 
+/// Age in milliseconds from which a report is no longer current.
+const CURRENT_MS: u64 = 30_000;
+
 /// Returns an object with these fields:
 ///
 /// - `kind`, `name`, `uid`, `version` and `spec`
-/// - `status`: from the first node that reports a reason, otherwise the newest
+/// - `status`: from the first node that reports a reason, otherwise of the fullest pool, otherwise the newest
 /// - `stats`: from all reporters on the same node; of each value, the newest
 /// - `reporter`: the reporter of the status
 /// - `age_ms`: the age of the newer of status and stats; null if there are no reports
+/// - `node`, for kinds that each node reports for itself: the node of the reporter
+/// - `nodes`, for pools and networks: `node`, `status`, `stats` and `age_ms` of each node
 pub fn view(object: &Object) -> Value {
     // Ignore the status from other nodes. It is from the time before the system moved to its current node.
     let home = object.spec["node"].as_str();
     let is_troubled = |slot: &&Slot| {
-        let is_at_home = home.is_none_or(|home| node(slot) == Some(home));
+        let is_at_home = home.is_none_or(|home| slot.node() == Some(home));
         slot.facet == Facet::Status
             && is_at_home
             && slot.data["reason"].as_str().is_some_and(|reason| !reason.is_empty())
     };
     let troubled = object.slots.iter().find(is_troubled);
-    let status = troubled.or_else(|| object.status());
-    let place = status.or_else(|| object.stats()).map(node);
+    let status = troubled.or_else(|| fullest(object)).or_else(|| object.status());
+    let place = status.or_else(|| object.stats()).map(Slot::node);
     let mut said = status.map(|slot| slot.data.clone());
     if let Some(said) = said.as_mut().filter(|_| object.kind == Kind::Schedule) {
         // Each node takes the snapshots of its own systems, so use the latest time of all nodes.
@@ -35,11 +40,11 @@ pub fn view(object: &Object) -> Value {
     }
     // The node of its system reports the transfers to a replica.
     let is_anywhere = object.kind == Kind::Replica;
-    let is_there = |slot: &&Slot| slot.facet == Facet::Stats && (is_anywhere || Some(node(slot)) == place);
+    let is_there = |slot: &&Slot| slot.facet == Facet::Stats && (is_anywhere || Some(slot.node()) == place);
     let stats: Vec<&Slot> = object.slots.iter().filter(is_there).collect();
     let newest = stats.iter().copied().min_by_key(|slot| slot.age_ms);
     let age_ms = [status, newest].into_iter().flatten().map(|slot| slot.age_ms).min();
-    json!({
+    let mut view = json!({
         "kind": object.kind,
         "name": object.name,
         "uid": object.uid,
@@ -49,12 +54,38 @@ pub fn view(object: &Object) -> Value {
         "stats": merged(stats),
         "reporter": status.or(newest).map(|slot| slot.reporter.clone()),
         "age_ms": age_ms,
-    })
+    });
+    if object.kind.is_per_node() {
+        // A volume in a shared pool belongs to no node.
+        view["node"] = if object.kind == Kind::Volume { view["status"]["node"].clone() } else { json!(place) };
+    }
+    if matches!(object.kind, Kind::Pool | Kind::Network) {
+        view["nodes"] = nodes(object).into();
+    }
+    view
 }
 
-/// Returns the node of a slot's reporter, which has a name like `storage@n2`.
-fn node(slot: &Slot) -> Option<&str> {
-    slot.reporter.split_once('@').map(|(_service, node)| node)
+/// Returns the slots of a facet from the same node as this slot.
+fn beside<'a>(object: &'a Object, slot: &'a Slot, facet: Facet) -> impl Iterator<Item = &'a Slot> {
+    object.slots.iter().filter(move |other| other.facet == facet && other.node() == slot.node())
+}
+
+/// Returns the status of a pool on the node where it is fullest. Nodes that no longer report are left out.
+fn fullest(object: &Object) -> Option<&Slot> {
+    let current = object.slots.iter().filter(|slot| slot.facet == Facet::Status && slot.age_ms < CURRENT_MS);
+    let used = |status| beside(object, status, Facet::Stats).find_map(|stats| stats.data["used_percent"].as_u64());
+    current.filter(|_| object.kind == Kind::Pool).max_by_key(|status| (used(status), Reverse(status.age_ms)))
+}
+
+/// Returns the report of each node, sorted by node.
+fn nodes(object: &Object) -> Vec<Value> {
+    let mut statuses: Vec<&Slot> = object.slots.iter().filter(|slot| slot.facet == Facet::Status).collect();
+    statuses.sort_by_key(|status| status.node());
+    let report = |status: &Slot| {
+        let stats = merged(beside(object, status, Facet::Stats).collect());
+        json!({ "node": status.node(), "status": status.data, "stats": stats, "age_ms": status.age_ms })
+    };
+    statuses.into_iter().map(report).collect()
 }
 
 /// Merges the stats of several services. For a system, the hypervisor reports processor usage and the network service
@@ -124,6 +155,13 @@ mod tests {
             [&seen["status"]["node"], &seen["stats"]["node"], &seen["reporter"]].map(|value| value.to_string())
         };
         assert_eq!(nodes(&pool), ["\"n1\"", "\"n1\"", "\"storage@n1\""]);
+        let mut filling = pool.clone();
+        (filling.slots[1].data["used_percent"], filling.slots[3].data["used_percent"]) = (json!(10), json!(80));
+        assert_eq!(nodes(&filling)[1], "\"n2\"", "the list shows the fullest node");
+        let each = view(&filling)["nodes"].clone();
+        assert_eq!((&each[0]["stats"]["used_percent"], &each[1]["node"]), (&json!(10), &json!("n2")));
+        filling.slots[2].age_ms = CURRENT_MS;
+        assert_eq!(nodes(&filling)[1], "\"n1\"", "n2 is offline");
         let mut system = Object { kind: Kind::System, spec: json!({ "node": "n1" }), ..pool.clone() };
         system.slots[2].data["reason"] = json!("its disks cannot be opened");
         assert_eq!(nodes(&system)[0], "\"n1\"", "it did not start on n2, and is on n1 since");

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use acp_base::{Code, Failure, Name, Uid};
+use acp_base::{Code, Failure, Name, Uid, listed};
 use acp_io_client::Replies;
 use acp_wire_api::{
     Method,
     cluster::{
         Create, CreateRequest, Delete, DeleteRequest, Get, GetAt, GetAtReply, GetAtRequest, GetRequest, ListAt,
         ListAtReply, ListAtRequest, ListRequest, ObjectPlan, Plan, PlanRequest, PlanStep, Rename, RenameRequest,
-        Replace, ReplaceRequest, Selector, Update, UpdateRequest, Watch, WatchEvent, WatchReply, WatchRequest,
-        WriteReply,
+        Replace, ReplaceRequest, Selector, SelectorOp, Update, UpdateRequest, Watch, WatchEvent, WatchReply,
+        WatchRequest, WriteReply,
     },
 };
 use acp_wire_model::{Kind, Object};
@@ -20,6 +20,12 @@ use crate::{Connection, home::CLUSTER};
 
 /// Delay before a lost watch is opened again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Time limit for finding the node of a job or a unit.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
+
+/// Maximum number of nodes that an error names.
+const NODES_NAMED_MAX: usize = 8;
 
 /// Objects of all kinds.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +57,38 @@ impl<'a> Objects<'a> {
     async fn list_of(self, kind: Kind, selectors: Vec<Selector>, here: Option<bool>) -> Result<Vec<Object>, Failure> {
         let request = ListRequest { kind: Some(kind), selectors, min_index: None, here };
         self.connection.service(CLUSTER)?.list(request).await
+    }
+
+    /// Returns the object with this name of a kind that each node reports for itself. The selected node's own comes first.
+    ///
+    /// # Errors
+    /// `NotFound`, or `InvalidArgument` if several other nodes have such an object.
+    pub async fn find_anywhere(self, kind: Kind, name: &str) -> Result<Object, Failure> {
+        let missing = match self.get(kind, name).await {
+            Err(failure) if failure.code == Code::NotFound => failure,
+            found => return found,
+        };
+        let named = Selector { path: "name".to_owned(), op: SelectorOp::Eq, values: vec![name.to_owned()] };
+        let mut found = self.list_everywhere(kind, vec![named]).await?;
+        // The condition treats a star as a wildcard.
+        found.retain(|object| object.name == name);
+        if found.len() > 1 {
+            let mut nodes: Vec<&str> = found.iter().filter_map(|object| object.status()?.node()).collect();
+            nodes.sort_unstable();
+            let nodes = listed(&nodes, NODES_NAMED_MAX);
+            return Err(Failure::invalid(format!("this {kind} exists on {nodes}: select one with --node")));
+        }
+        found.pop().ok_or(missing)
+    }
+
+    /// Returns the node of an object that [`Self::find_anywhere`] finds; `None` if there is none.
+    pub async fn node_of(self, kind: Kind, name: &str) -> Result<Option<Name>, Failure> {
+        match self.connection.timeout(LOOKUP_LIMIT).objects().find_anywhere(kind, name).await {
+            Ok(object) => Ok(object.status().and_then(|status| status.node()?.parse().ok())),
+            Err(failure) if failure.code == Code::InvalidArgument => Err(failure),
+            // The object may be too new for the database, or the database is down. The own node can still be asked.
+            Err(_unknown) => Ok(None),
+        }
     }
 
     /// Returns one object from the replica of the node.

@@ -1,7 +1,36 @@
-//! Starting and stopping pipelines.
+//! Starts and stops pipelines, and lists their runs.
 
-use acp_wire_model::{Object, object::Facet};
+use acp_base::{Failure, Name};
+use acp_wire_api::framework::{ReadLog, ReadLogRequest};
+use acp_wire_model::{
+    Kind, Object,
+    object::Facet,
+    pipeline_run::{self, PipelineRun},
+};
 use serde_json::{Value, json};
+
+use crate::Connection;
+
+/// Number of lines at the end of a log in which runs are looked for. The framework returns no more.
+const LOG_LINES: u32 = 10_000;
+
+impl Connection {
+    /// Returns the latest runs of a pipeline's program on the selected node, oldest first.
+    pub async fn pipeline_runs(&self, name: &Name) -> Result<Vec<PipelineRun>, Failure> {
+        let pipeline = self.objects().get(Kind::Pipeline, name.as_str()).await?;
+        if pipeline.spec["run"].is_null() {
+            return Err(Failure::precondition(format!("pipeline {name} has no program, so it has no runs")));
+        }
+        let unit = format!("pipeline@{}", pipeline.uid.simple());
+        let request = ReadLogRequest { name: unit, lines: LOG_LINES, follow: false, log: None };
+        let mut replies = self.service("framework")?.stream::<ReadLog>(request).await?.bounded();
+        let mut lines = Vec::new();
+        while let Some(reply) = replies.next().await {
+            lines.extend(reply?.lines);
+        }
+        Ok(pipeline_run::runs(&lines))
+    }
+}
 
 /// Returns the patch that starts or stops a pipeline. It changes nothing if the pipeline already works on all nodes that
 /// report it.

@@ -2,17 +2,23 @@
 //! its object, in 32 digits. Users read and type the name of the object: `qemu@web`. If the cluster service does not
 //! know an object, or does not answer in time, the unit keeps its ID.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use acp_io_client::ServiceClient;
 use acp_wire_api::{
     cluster::{Get, GetRequest, ListRequest, Selector, SelectorOp},
     framework::Unit,
 };
-use acp_wire_model::{Kind, unit::DISK_SERVER_SUFFIX};
+use acp_wire_model::{Kind, Object, unit::DISK_SERVER_SUFFIX};
 
 /// Time limit for looking up names. It is so short that users do not notice the delay.
 const NAMES_LIMIT: Duration = Duration::from_secs(1);
+
+/// Number of IDs above which reading all objects is faster than comparing each of them with each ID.
+const SELECTED_MAX: usize = 50;
 
 /// Number of digits of an ID.
 const DIGITS: usize = 32;
@@ -35,6 +41,18 @@ pub async fn name_units(cluster: ServiceClient, units: &mut [Unit]) {
     for unit in units {
         unit.name = renamed(&unit.name, &names);
         unit.status.reason = renamed(&unit.status.reason, &names);
+    }
+}
+
+/// Does the same for units that are read from the cluster database.
+pub async fn name_objects(cluster: ServiceClient, units: &mut [Object]) {
+    let all = units.iter().map(|unit| unit.name.as_str()).collect::<Vec<_>>().join(" ");
+    let names = names(cluster, &all).await;
+    for unit in units {
+        unit.name = renamed(&unit.name, &names);
+        for reason in unit.slots.iter_mut().filter_map(|slot| slot.data.get_mut("reason")) {
+            *reason = renamed(reason.as_str().unwrap_or_default(), &names).into();
+        }
     }
 }
 
@@ -63,14 +81,15 @@ pub async fn identify(cluster: ServiceClient, unit: &str) -> String {
 async fn names(cluster: ServiceClient, text: &str) -> BTreeMap<String, String> {
     let mut names = BTreeMap::new();
     let digits = text.split('@').skip(1).filter_map(|rest| rest.get(..DIGITS)).filter(|digits| is_identity(digits));
-    let values: Vec<String> =
+    let values: BTreeSet<String> =
         digits.filter_map(|digits| Some(digits.parse::<acp_base::Uid>().ok()?.to_string())).collect();
     if values.is_empty() {
         return names;
     }
     let cluster = cluster.deadline(NAMES_LIMIT);
     for kind in [Kind::System, Kind::Network, Kind::Pipeline, Kind::Pool] {
-        let selectors = vec![Selector { path: "uid".to_owned(), op: SelectorOp::Eq, values: values.clone() }];
+        let wanted = Selector { path: "uid".to_owned(), op: SelectorOp::Eq, values: values.iter().cloned().collect() };
+        let selectors = if values.len() > SELECTED_MAX { Vec::new() } else { vec![wanted] };
         let request = ListRequest { kind: Some(kind), selectors, min_index: None, here: None };
         // Do not wait a second time for a service that has not answered.
         let Ok(objects) = cluster.list(request).await else { return names };
@@ -92,7 +111,7 @@ fn renamed(text: &str, names: &BTreeMap<String, String>) -> String {
     renamed
 }
 
-fn is_identity(instance: &str) -> bool {
+pub(crate) fn is_identity(instance: &str) -> bool {
     instance.len() == DIGITS && instance.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

@@ -48,7 +48,7 @@ pub use self::{
     node::{JoinArgs, NodeListArgs, NodeOrTag, NodeVerb, RejoinArgs, TokenSource},
     object::ObjectVerb,
     people::{AccessVerb, ContextVerb, LoginArgs, UserVerb},
-    pipeline::PipelineVerb,
+    pipeline::{PipelineVerb, SourceVerb},
     storage::{DiskFormatArg, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
     system::{SystemVerb, UpdateArgs},
     verbs::{KindCommand, Verb},
@@ -221,6 +221,9 @@ pub enum Command {
     /// Manage pipelines: programs and webhooks that send or receive messages
     #[command(subcommand)]
     Pipeline(PipelineVerb),
+    /// Show and remove the sources of messages that dashboards show
+    #[command(subcommand)]
+    Source(SourceVerb),
     /// Show and cancel long-running operations
     #[command(subcommand)]
     Job(JobVerb),
@@ -278,8 +281,8 @@ pub enum HaVerb {
 /// Commands for services.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ServiceVerb {
-    /// List all services of a node in start order
-    List,
+    /// List the services of all nodes
+    List(ListFilter),
     /// Show services
     Show(UnitsArg),
     /// Start services that are stopped or have failed
@@ -310,6 +313,17 @@ pub enum ServiceVerb {
         /// Continue with new lines as they are written
         #[arg(short, long)]
         follow: bool,
+    },
+    /// Change the log level of a service for some time, without a restart
+    LogLevel {
+        /// The service, like cluster or vmm@SYSTEM
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// off, error, warn, info, debug, trace, or a filter like info,acp_cluster=debug
+        level: String,
+        /// Time after which the service returns to its configured level [1s to 7d]
+        #[arg(long = "for", default_value = "1h", value_name = "TIME")]
+        time: Span,
     },
 }
 

@@ -10,6 +10,8 @@ type Columns = &'static [(&'static str, &'static str)];
 
 const REASON: (&str, &str) = ("REASON", "/status/reason");
 
+const NODE: (&str, &str) = ("NODE", "/node");
+
 const VOLUME: Columns = &[
     ("NODE", "/status/node"),
     ("SYSTEM", "/status/system"),
@@ -32,6 +34,7 @@ const SNAPSHOT: Columns = &[
 ];
 
 const SERVICE: Columns = &[
+    NODE,
     ("STATE", "/status/state"),
     ("PID", "/status/pid"),
     ("USER", "/status/uid"),
@@ -44,6 +47,7 @@ const SERVICE: Columns = &[
 ];
 
 const JOB: Columns = &[
+    NODE,
     ("VERB", "/status/verb"),
     ("KIND", "/status/object_kind"),
     ("OBJECT", "/status/object_name"),
@@ -54,9 +58,10 @@ const JOB: Columns = &[
     ("ERROR", "/status/error/message"),
 ];
 
-const SOURCE: Columns = &[("TYPE", "/status/type"), ("PIPELINE", "/status/pipeline"), REASON];
+const SOURCE: Columns = &[NODE, ("TYPE", "/status/type"), ("PIPELINE", "/status/pipeline"), REASON];
 
 const DEVICE: Columns = &[
+    NODE,
     ("STATE", "/status/state"),
     ("PATH", "/status/path"),
     ("MODEL", "/status/model"),

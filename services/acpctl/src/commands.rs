@@ -23,11 +23,13 @@ mod method;
 mod node;
 mod object;
 mod password;
+mod per_node;
 mod pipeline;
 mod replica;
 mod service;
 mod short_id;
 mod snapshot;
+mod source;
 mod status;
 mod system;
 mod top;
@@ -85,6 +87,7 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Replica(ReplicaVerb::Promote { name, no_start }) => replica::promote(session, name, no_start).await,
         Command::System(verb) => system::run(session, verb).await,
         Command::Pipeline(verb) => pipeline::run(session, verb).await,
+        Command::Source(verb) => source::run(session, verb).await,
         Command::Job(verb) => job::run(session, verb).await,
         Command::Object(verb) => object::run(session, verb).await,
         Command::Event(verb) => event::run(session, verb).await,
@@ -149,7 +152,10 @@ async fn rows(
     fields: &Fields,
     by: Option<&str>,
 ) -> Result<u8, Failure> {
-    let rows: Vec<_> = objects.iter().map(view).collect();
+    let mut rows: Vec<_> = objects.iter().map(view).collect();
+    if kind.is_per_node() {
+        rows.sort_by_cached_key(|row| ["name", "node"].map(|field| row[field].as_str().map(str::to_owned)));
+    }
     let shown = rows.iter().map(|row| fields.of(row.clone())).collect();
     print_list(session, kind, &rows, shown, &columns::chosen(kind, fields), by)?;
     if let Some(hint) = unknown_states(session, kind, &rows).await {
@@ -189,9 +195,11 @@ fn print_list(
 /// Prints objects by their names.
 async fn show(session: &mut Session, kind: Kind, names: &[String]) -> Result<u8, Failure> {
     let show = async |session: &mut Session, name: &String| {
-        let object = match kind {
-            Kind::Job => session.get(kind, &job::find(session, name).await?.to_string()).await?,
-            _ => session.get(kind, name).await?,
+        let name = if kind == Kind::Job { job::find(session, name).await?.to_string() } else { name.clone() };
+        let object = if kind.is_per_node() && session.acp().node().is_none() {
+            session.acp().objects().find_anywhere(kind, &name).await?
+        } else {
+            session.get(kind, &name).await?
         };
         print(session, &object).await
     };
@@ -200,7 +208,7 @@ async fn show(session: &mut Session, kind: Kind, names: &[String]) -> Result<u8,
 
 async fn print(session: &mut Session, object: &Object) -> Result<u8, Failure> {
     let row = view(object);
-    session.out.object(&row)?;
+    per_node::print(session, object.kind, &row)?;
     if let Some(hint) = unknown_states(session, object.kind, &[row]).await {
         error::say(&hint);
     }

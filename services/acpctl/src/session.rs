@@ -119,6 +119,17 @@ impl Session {
         Ok(())
     }
 
+    /// Switches to the node of a job or a unit, unless `--node` is given.
+    pub(crate) async fn go_to_object(&mut self, kind: Kind, name: &str) -> Result<(), Failure> {
+        if self.acp.node().is_none()
+            && let Some(node) = self.acp.objects().node_of(kind, name).await?
+            && self.acp.here().await.is_ok_and(|here| here != node)
+        {
+            self.go_to(&node).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the address of the node through which a program outside the cluster calls.
     pub(crate) fn server(&self) -> Option<String> {
         self.servers.as_ref()?.address()
@@ -180,9 +191,9 @@ impl Session {
         acp.timeout(self.timeout.unwrap_or(PATIENCE))
     }
 
-    /// Returns all objects of a kind that meet the conditions, sorted by name.
+    /// Returns all objects of a kind that meet the conditions, sorted by name. Without `--node`, those of all nodes.
     pub(crate) async fn list(&self, kind: Kind, selectors: Vec<Selector>) -> Result<Vec<Object>, Failure> {
-        if kind == Kind::Volume && self.acp.node().is_none() {
+        if kind.is_per_node() && self.acp.node().is_none() {
             return self.acp.objects().list_everywhere(kind, selectors).await;
         }
         self.acp.objects().list(kind, selectors).await

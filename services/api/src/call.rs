@@ -111,12 +111,18 @@ impl Call {
     pub(crate) async fn at_system(mut self, name: &Name) -> Self {
         if self.node.is_none()
             && let Ok(node) = home::of_system(&self.service(home::CLUSTER).deadline(limits::HOME_LIMIT), name).await
-            && node != self.app.context.node()
         {
+            self.go_to(node);
+        }
+        self
+    }
+
+    /// Directs further calls to this node, if it is another one.
+    pub(crate) fn go_to(&mut self, node: Name) {
+        if node != self.app.context.node() {
             self.client = self.client.on(Some(&node));
             self.node = Some(node);
         }
-        self
     }
 
     /// Returns the URL of a path on the requested node.

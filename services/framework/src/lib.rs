@@ -18,6 +18,7 @@ mod effects;
 mod error;
 mod exit_reasons;
 mod handlers;
+mod host;
 mod logs;
 mod metrics;
 mod node_assignment;

@@ -118,6 +118,8 @@ impl Service {
         context.tasks.spawn("notifications", listen(socket, site.notify_socket(), sender));
         let (tell, told) = watch::channel(None);
         context.spawn("node", node_assignment::follow(context.client.clone(), Arc::clone(&site), tell));
+        let reporter = context.reporter();
+        context.spawn("host", crate::host::report(reporter.clone(), told.clone()));
         let (events, happened) = mpsc::channel(EVENTS_MAX);
         let (ask, commands) = mpsc::channel(COMMANDS_MAX);
         let (snapshot, seen) = watch::channel(Snapshot::default());
@@ -127,7 +129,7 @@ impl Service {
             users,
             records,
             units: BTreeMap::new(),
-            reporter: context.reporter(),
+            reporter,
             tasks: context.tasks.clone(),
             is_stopping: false,
             generations: 0,

@@ -63,6 +63,12 @@ impl Dashboard {
     pub(crate) fn show(&self, messages: Vec<Message>) {
         let mut sources = self.sources.lock();
         for message in messages {
+            if message.is_bye() {
+                if let Some(source) = sources.remove(&message.source) {
+                    self.reporter.remove(Kind::Source, source.uid);
+                }
+                continue;
+            }
             if message.body == silence() {
                 // A dashboard has sent this message about a silent source, perhaps before a restart of this daemon.
                 if let Some(source) = sources.get_mut(&message.source) {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use acp_base::{Code, Failure};
 use acp_io_daemon::{Call, Caller, Router};
 use acp_wire_api::{
-    Empty,
+    Empty, Scope,
     principal::PrincipalKind,
     telemetry::{Deliver, DeliverReply, Delivery, Replay as ReplayMethod, Send, SendReply},
 };
@@ -70,7 +70,11 @@ impl Handlers {
         check_count(messages.len())?;
         let is_alone = messages.len() == 1;
         let sender = Sender::of(&call.caller);
+        let is_admin = call.caller.principal().is_some_and(|principal| principal.scope == Some(Scope::Admin));
         let admit = |(index, message): (usize, Message)| {
+            // Admins can sign off any source, because a device that is gone cannot do that itself.
+            let is_for_other = is_admin && message.is_bye() && !message.source.is_empty();
+            let sender = if is_for_other { &Sender::Anybody } else { &sender };
             let admitted = check_type(&known, &message.r#type).and_then(|()| sender.admit(message));
             admitted.map_err(|failure| if is_alone { failure } else { failure.context(format!("messages[{index}]")) })
         };

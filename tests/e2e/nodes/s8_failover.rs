@@ -129,7 +129,7 @@ fn count(cluster: &Cluster, at: NodeId) -> Result<u64> {
 fn has_something(cluster: &Cluster, at: NodeId) -> Result<Vec<String>> {
     let shown = objects::find(cluster.layout(at), "system", NAME)?.context("it is declared")?;
     let uid = shown["uid"].as_str().context("a system has a uid")?.to_owned();
-    let units = cluster.json(at, &["service", "list"])?.to_string();
+    let units = cluster.json(at, &["--node", at.name(), "service", "list"])?.to_string();
     let record = cluster.layout(at).state().join("hypervisor/systems").join(format!("{uid}.json"));
     let unit = units.contains(&uid.replace('-', "")).then(|| "a unit".to_owned());
     Ok(unit.into_iter().chain(record.exists().then(|| record.display().to_string())).collect())

@@ -1,6 +1,6 @@
 //! Routes of calls: `--node`, `--trace`, and through the control plane to a node that accepts no connections.
 
-use std::{process::Command, time::Duration};
+use std::{net::TcpListener, process::Command, time::Duration};
 
 use acp_dev_testkit::wait_for;
 use anyhow::{Context as _, Result, ensure};
@@ -16,6 +16,7 @@ use crate::{
 /// Cases of routes.
 pub(crate) const CASES: &[Case<Cluster>] = &[
     Case { name: "nodes::ways_every_verb_goes_to_every_node", run: every_node },
+    Case { name: "nodes::ways_lists_and_jobs_cover_all_nodes", run: one_view },
     Case { name: "nodes::ways_a_trace_names_each_hop_with_its_time", run: trace },
     Case { name: "nodes::ways_an_unreachable_node_is_called_over_its_own_link", run: relayed },
 ];
@@ -25,7 +26,7 @@ fn every_node(cluster: &Cluster) -> Result<()> {
     for from in NodeId::ALL {
         for to in NodeId::ALL {
             let units = cluster.json(from, &["--node", to.name(), "service", "list"])?;
-            let own = cluster.json(to, &["service", "list"])?;
+            let own = cluster.json(to, &["--node", to.name(), "service", "list"])?;
             let pid = |units: &Value| unit_pid(units, "hypervisor");
             ensure!(pid(&units)? == pid(&own)?, "{from:?} lists other units than {to:?} has");
         }
@@ -42,6 +43,43 @@ fn every_node(cluster: &Cluster) -> Result<()> {
     let mut console = cluster.console(NodeId::N3)?;
     console_answers(&mut console, "far", 20)?;
     guest.is_unaffected(cluster)
+}
+
+/// n3 sees a stopped unit of n1, and cancels a job there, without naming the node.
+fn one_view(cluster: &Cluster) -> Result<()> {
+    let on_n3 = |words: &[&str]| cluster.json(NodeId::N3, words);
+    let listed = |words: &[&str], expected: &[&str]| {
+        wait_for(&format!("{words:?} to list {expected:?}"), LIMIT, || {
+            let rows = on_n3(words).map_err(|error| format!("{error:#}"))?;
+            let nodes: Vec<&Value> = rows.as_array().into_iter().flatten().map(|row| &row["node"]).collect();
+            if nodes == expected { Ok(()) } else { Err(rows.to_string()) }
+        })
+    };
+    listed(&["service", "list", "--where", "storage-worker@default"], &["n1", "n2", "n3"])?;
+    let all = on_n3(&["service", "list"])?;
+    let storage = all.as_array().into_iter().flatten().filter(|unit| unit["name"] == "storage-worker@default");
+    ensure!(storage.count() == 3, "{all}");
+    cluster.run(NodeId::N1, &["service", "stop", "ingress"])?;
+    listed(&["service", "list", "--where", "ingress state=stopped"], &["n1"])?;
+    cluster.run(NodeId::N1, &["service", "start", "ingress"])?;
+
+    // This server never answers, so the job lasts.
+    let server = cluster.layout(NodeId::N1).namespace().run(|| Ok(TcpListener::bind("127.0.0.1:0")?))?;
+    let url = format!("http://{}/slow.img", server.local_addr()?);
+    let started = cluster.json(NodeId::N1, &["image", "import", "slow", &url, "--allow-local", "--no-wait"])?;
+    let job = started["job"].as_str().with_context(|| format!("no job in {started}"))?;
+    listed(&["job", "list", "--where", &format!("{job} node=n1 state=running")], &["n1"])?;
+    ensure!(on_n3(&["job", "show", job])?["node"] == "n1", "n3 does not show the job");
+    on_n3(&["job", "cancel", &job[job.len() - 8..]])?;
+    listed(&["job", "list", "--where", &format!("{job} state=cancelled")], &["n1"])?;
+
+    let pool = cluster.run(NodeId::N3, &["pool", "show", "default"])?;
+    let has_row = |name: &str| pool.lines().any(|line| line.starts_with(name));
+    ensure!(["n1 ", "n2 ", "n3 ", "total "].into_iter().all(has_row), "{pool}");
+    wait_for("the measurements of n1's host", LIMIT, || {
+        let node = on_n3(&["node", "show", "n1"]).map_err(|error| format!("{error:#}"))?;
+        if node["stats"]["load_15"].is_number() { Ok(()) } else { Err(node.to_string()) }
+    })
 }
 
 fn unit_pid(units: &Value, name: &str) -> Result<Value> {

@@ -64,8 +64,12 @@ fn wait_state(five: &Five, unit: &str, wanted: &str) -> Result<()> {
     })
 }
 
+fn own_units(five: &Five, node: usize) -> Result<Value> {
+    five.json(node, &["--node", &format!("n{node}"), "service", "list"])
+}
+
 fn state(five: &Five, unit: &str) -> Result<String> {
-    let listed = five.json(NODE, &["service", "list"])?;
+    let listed = own_units(five, NODE)?;
     let found = listed.as_array().into_iter().flatten().find(|one| one["name"] == unit).context("no such unit")?;
     Ok(found["status"]["state"].as_str().unwrap_or_default().to_owned())
 }
@@ -123,7 +127,7 @@ fn bridge(five: &Five) -> Result<String> {
 
 /// Returns how often each unit of the node has ended unexpectedly.
 fn restarts(five: &Five) -> Result<Value> {
-    let listed = five.json(HOST, &["service", "list"])?;
+    let listed = own_units(five, HOST)?;
     let units = listed.as_array().into_iter().flatten();
     Ok(units
         .map(|one| (one["name"].as_str().unwrap_or_default().to_owned(), one["status"]["restarts"].clone()))

@@ -29,6 +29,8 @@ pub struct Selector {
 enum Target {
     Name,
     Uid,
+    /// A node that reports the object.
+    Node,
     Spec(Vec<String>),
     Status(Vec<String>),
     Stats(Vec<String>),
@@ -41,7 +43,7 @@ const EACH: &str = "*";
 const TAGS: &str = "spec.notes.tags.";
 
 impl Selector {
-    /// Creates a condition on `name`, `uid`, or a dotted path below `spec`, `status` or `stats`. A `*` in the path
+    /// Creates a condition on `name`, `uid`, the reporting `node`, or a dotted path below `spec`, `status` or `stats`. A `*` in the path
     /// matches every key.
     ///
     /// # Errors
@@ -57,12 +59,13 @@ impl Selector {
         let target = match head {
             "name" if keys.is_empty() => Target::Name,
             "uid" if keys.is_empty() => Target::Uid,
+            "node" if keys.is_empty() => Target::Node,
             "spec" if is_path => Target::Spec(keys),
             "status" if is_path => Target::Status(keys),
             "stats" if is_path => Target::Stats(keys),
             _ => {
                 let message = format!(
-                    "{path:?} is not a valid field for a selector: use name, uid, or a field of spec, status or \
+                    "{path:?} is not a valid field for a selector: use name, uid, node, or a field of spec, status or \
                      stats, like spec.node"
                 );
                 return Err(Refusal::invalid(message));
@@ -91,7 +94,7 @@ impl Selector {
 
     /// Whether the condition uses reported data, which is not in the log.
     pub const fn is_on_reports(&self) -> bool {
-        matches!(self.target, Target::Status(_) | Target::Stats(_))
+        matches!(self.target, Target::Node | Target::Status(_) | Target::Stats(_))
     }
 
     /// Whether the object meets the condition.
@@ -99,6 +102,10 @@ impl Selector {
         let any = match &self.target {
             Target::Name => self.is_text(&view.name),
             Target::Uid => self.is_text(&view.uid.to_string()) || self.is_text(&view.uid.simple()),
+            Target::Node => {
+                let mut nodes = view.slots.iter().filter_map(|slot| slot.reporter.split_once('@'));
+                nodes.any(|(_service, node)| self.is_text(node))
+            }
             Target::Spec(keys) => view.record.as_ref().is_some_and(|record| self.any(&record.value, keys)),
             Target::Status(keys) => view.status().is_some_and(|slot| self.any(&slot.data.to_value(), keys)),
             Target::Stats(keys) => view.stats().any(|slot| self.any(&slot.data.to_value(), keys)),

@@ -142,7 +142,7 @@ fn kinds(known: &RuleInput<'_>, states: &BTreeMap<Uid, u32>) -> Vec<KindHealth> 
     let online: BTreeSet<_> = known.nodes.iter().filter(|node| is_online(node)).map(|node| &node.node.name).collect();
     let is_out_of_reach = |subject: &Subject| {
         let is_away = subject.home.as_ref().is_some_and(|home| !online.is_empty() && !online.contains(home));
-        is_away || (!subject.is_reported && subject.kind != Kind::Node)
+        is_away || (!subject.is_reported && !matches!(subject.kind, Kind::Node | Kind::Element))
     };
     let mut kinds: BTreeMap<Kind, KindHealth> = BTreeMap::new();
     for subject in known.subjects.values().filter(|subject| !subject.is_part) {

@@ -2,6 +2,7 @@
 
 mod backups;
 mod declared;
+mod elements;
 mod replicas;
 mod roles;
 mod silent;
@@ -203,7 +204,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(unused(known));
     found.extend(declared(known));
     found.extend(backups(wall, known));
-    found
+    elements::with_elements(wall, known, found)
 }
 
 fn of_node(rule: Rule, strength: Strength, (uid, name): (Uid, &Name), text: String) -> Finding {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind, Object,
+    element::ElementSpec,
     object::{Facet, Slot},
     resource::{Claim, Home, Resource},
     system::{ExitReason, PowerIntent, SystemState, SystemStatus},
@@ -41,6 +42,8 @@ pub struct Subject {
     pub(crate) is_on: bool,
     /// Whether any service reports the status of the object.
     pub(crate) is_reported: bool,
+    /// The spec, if the object is an element.
+    pub(crate) element: Option<Box<ElementSpec>>,
     pub(crate) complaints: Vec<Complaint>,
     /// Last unplanned end on each node, if the object runs again.
     pub(crate) accidents: Vec<UnplannedExit>,
@@ -126,6 +129,7 @@ impl Subject {
             is_part: is_made || object.kind == Kind::Rule,
             is_on: said.clone().any(|slot| is_on(object.kind, slot)),
             is_reported: said.clone().next().is_some(),
+            element: (object.kind == Kind::Element).then(|| object.spec_as().ok()).flatten(),
             complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),
             accidents: said.filter_map(|slot| accident(object.kind, slot)).collect(),
         })

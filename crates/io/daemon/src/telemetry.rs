@@ -3,10 +3,12 @@
 use std::{
     io::IsTerminal,
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
-use acp_base::{Failure, Mutex};
+use acp_base::Failure;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use tokio::{sync::watch, time::timeout};
 use tracing_subscriber::{
     Registry,
     filter::{LevelFilter, Targets},
@@ -21,13 +23,15 @@ use crate::{Fatal, arguments::LogFormat, repeated_failures::RepeatedFailures};
 #[derive(Clone, Debug)]
 pub(crate) struct LogControl {
     handle: Option<reload::Handle<Targets, Registry>>,
-    current: Arc<Mutex<String>>,
+    /// The filter with which the daemon has started.
+    configured: Arc<str>,
+    current: watch::Sender<String>,
 }
 
 impl LogControl {
     /// Creates a control for daemons in a test, where the test configures logging.
     pub(crate) fn detached() -> Self {
-        Self { handle: None, current: Arc::default() }
+        Self { handle: None, configured: "info".into(), current: watch::Sender::default() }
     }
 
     /// Sets the log filter, and returns the previous one.
@@ -38,8 +42,20 @@ impl LogControl {
                 .reload(parsed)
                 .map_err(|error| Failure::internal(format!("cannot change the log filter: {error}")))?;
         }
-        let mut current = self.current.lock();
-        Ok(std::mem::replace(&mut *current, filter.to_owned()))
+        Ok(self.current.send_replace(filter.to_owned()))
+    }
+
+    /// Returns a task that restores the configured filter after this time. It ends early if the filter is set again.
+    pub(crate) fn restore_after(&self, time: Duration) -> impl Future<Output = ()> + use<> {
+        let (control, mut changes) = (self.clone(), self.current.subscribe());
+        async move {
+            if timeout(time, changes.changed()).await.is_err() {
+                match control.set(&control.configured) {
+                    Ok(previous) => tracing::info!(previous, "the configured log level is restored"),
+                    Err(failure) => tracing::error!(%failure, "cannot restore the configured log level"),
+                }
+            }
+        }
     }
 }
 
@@ -93,7 +109,7 @@ pub(crate) fn start(format: LogFormat, filter: &str, failures: RepeatedFailures)
         registry.with(json.with_span_list(false).with_writer(std::io::stderr)).try_init()
     };
     started.map_err(|error| Fatal::internal(format!("cannot start logging: {error}")))?;
-    Ok(LogControl { handle: Some(handle), current: Arc::new(Mutex::new(filter.to_owned())) })
+    Ok(LogControl { handle: Some(handle), configured: filter.into(), current: watch::Sender::new(filter.to_owned()) })
 }
 
 /// Returns the metrics of the process in the text format of Prometheus.
@@ -112,6 +128,20 @@ pub(crate) fn metrics() -> &'static PrometheusHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_the_timer_of_the_last_change_restores_the_level() {
+        let control = LogControl::detached();
+        control.set("debug").expect("a level");
+        let first = control.restore_after(Duration::ZERO);
+        control.set("trace").expect("a level");
+        let second = control.restore_after(Duration::ZERO);
+        first.await;
+        assert_eq!(*control.current.borrow(), "trace");
+        control.set("loud").expect_err("no level");
+        second.await;
+        assert_eq!(*control.current.borrow(), "info");
+    }
 
     #[test]
     fn levels_and_filters_are_read_and_the_rest_is_refused() {

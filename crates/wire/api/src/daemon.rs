@@ -1,5 +1,6 @@
 //! `acp.daemon`: identity, health and metrics of every daemon.
 
+use acp_wire_model::resource::BoundedU32;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -12,7 +13,7 @@ interface! {
     Once GetHealth(Empty) -> Health, Read, ["node"], node;
     /// Returns the daemon's metrics in Prometheus' text format.
     Once GetMetrics(Empty) -> Metrics, Read, [], node;
-    /// Changes the log level until the next start: off, error, warn, info, debug or trace, or a filter such as
+    /// Changes the log level for some time, or until the next start: off, error, warn, info, debug or trace, or a filter such as
     /// `info,acp_cluster=debug`.
     Once SetLogLevel(SetLogLevelRequest) -> SetLogLevelReply, Admin, ["framework"], node;
     /// Sets the caller for all further calls on this connection. Possible only once.
@@ -84,14 +85,19 @@ pub struct Metrics {
 
 /// See [`SetLogLevel`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetLogLevelRequest {
     /// Log level or filter.
     pub level: String,
+    /// Time in seconds after which the daemon returns to its configured level; absent: at its next start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub for_s: Option<BoundedU32<1, 604_800>>,
 }
 
 /// See [`SetLogLevel`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SetLogLevelReply {
     /// Previous filter.
     pub previous: String,

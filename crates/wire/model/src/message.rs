@@ -29,6 +29,18 @@ pub struct Message {
     pub body: Value,
 }
 
+impl Message {
+    /// Creates the message with which a source signs off. Dashboards remove the source without an alarm.
+    pub fn bye(r#type: Name, source: String) -> Self {
+        Self { r#type, source, sequence: None, time: None, body: serde_json::json!({ "bye": true }) }
+    }
+
+    /// Returns whether the source signs off with this message.
+    pub fn is_bye(&self) -> bool {
+        self.body["bye"] == true && self.body.as_object().is_some_and(|fields| fields.len() == 1)
+    }
+}
+
 /// Message type of alarms.
 pub const ALARM: &str = "alarm";
 

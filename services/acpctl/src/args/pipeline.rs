@@ -22,6 +22,14 @@ pub enum PipelineVerb {
         /// Continue with new lines as they are written
         #[arg(short, long)]
         follow: bool,
+        /// Print the lines of one run: its ID, a unique end of the ID, or `last`
+        #[arg(long, value_name = "ID", conflicts_with_all = ["follow", "lines"])]
+        run: Option<String>,
+    },
+    /// List the last 50 runs of a pipeline's program on a node
+    Runs {
+        /// The pipeline
+        name: Name,
     },
     /// Send recent messages to pipelines again, from all nodes or from that of --node
     Replay {
@@ -31,5 +39,16 @@ pub enum PipelineVerb {
         /// How far to go back
         #[arg(long, default_value = "1h", value_name = "TIME")]
         since: Span,
+    },
+}
+
+/// Commands for sources.
+#[derive(Clone, Debug, Subcommand)]
+pub enum SourceVerb {
+    /// Remove sources that no longer send, so that they cause no alarm
+    Bye {
+        /// The sources, like miner/7
+        #[arg(value_name = "NAME", required = true)]
+        names: Vec<String>,
     },
 }

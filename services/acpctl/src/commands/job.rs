@@ -25,6 +25,7 @@ pub(super) async fn run(session: &mut Session, verb: JobVerb) -> Result<u8, Fail
 
 async fn watch(session: &mut Session, id: &str) -> Result<u8, Failure> {
     let id = find(session, id).await?;
+    session.go_to_object(Kind::Job, &id.to_string()).await?;
     let owner = owner(session, id).await?;
     let job = wait::follow(session, owner, id).await?;
     session.out.done(&format!("{} {} succeeded", job.verb, job.object_name), &job)?;
@@ -33,6 +34,7 @@ async fn watch(session: &mut Session, id: &str) -> Result<u8, Failure> {
 
 async fn cancel(session: &mut Session, id: &str) -> Result<u8, Failure> {
     let id = find(session, id).await?;
+    session.go_to_object(Kind::Job, &id.to_string()).await?;
     let owner = owner(session, id).await?;
     let job = session.acp().jobs(owner).cancel(id).await?;
     session.out.done(&format!("{} {} is being cancelled", job.verb, job.object_name), &job)?;

@@ -1,28 +1,38 @@
-//! `acpctl pipeline`: starts and stops pipelines, shows their logs, and replays messages.
+//! `acpctl pipeline`: starts and stops pipelines, shows their logs and runs, and replays messages.
 
 use acp_base::{Code, Failure, Name};
 use acp_client::pipeline_patch;
 use acp_wire_api::telemetry::{Replay, ReplayRequest};
-use acp_wire_model::{Kind, pipeline::PipelineSpec};
+use acp_wire_model::{Kind, pipeline::PipelineSpec, pipeline_run::PipelineRun};
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 
-use super::{declare, in_turn, service};
+use super::{declare, in_turn, service, short_id::select};
 use crate::{
     args::{PipelineVerb, Span},
     error,
-    output::{age, now_ms},
+    output::{Column, Style, age, now_ms, to_value},
     session::Session,
 };
 
 /// Number of nodes that are asked at the same time.
 const AT_ONCE: usize = 16;
 
+const RUNS: &[Column] = &[
+    Column("ID", "/id", Style::Plain),
+    Column("STARTED", "/started_ms", Style::Since),
+    Column("TOOK", "/took", Style::Plain),
+    Column("LINES", "/lines", Style::Plain),
+    Column("RESULT", "/result", Style::Plain),
+];
+
 pub(super) async fn run(session: &mut Session, verb: PipelineVerb) -> Result<u8, Failure> {
     match verb {
         PipelineVerb::Start(pipelines) => turn(session, &pipelines.names, true).await,
         PipelineVerb::Stop(pipelines) => turn(session, &pipelines.names, false).await,
-        PipelineVerb::Log { name, lines, follow } => {
+        PipelineVerb::Runs { name } => runs(session, &name).await,
+        PipelineVerb::Log { name, run: Some(id), .. } => log_of_run(session, &name, &id).await,
+        PipelineVerb::Log { name, lines, follow, run: None } => {
             go_to(session, &name).await?;
             service::log(session, &format!("pipeline@{name}"), lines, follow).await
         }
@@ -31,6 +41,37 @@ pub(super) async fn run(session: &mut Session, verb: PipelineVerb) -> Result<u8,
             in_turn(session, Kind::Pipeline, &pipelines.names, replay).await
         }
     }
+}
+
+async fn runs(session: &mut Session, name: &Name) -> Result<u8, Failure> {
+    go_to(session, name).await?;
+    let runs = session.acp().pipeline_runs(name).await?;
+    let row = |run: &PipelineRun| {
+        let took = run.took_ms.map(|ms| format!("{}.{:03}s", ms / 1_000, ms % 1_000));
+        json!({ "id": run.id, "started_ms": run.started_ms, "took": took, "lines": run.log.len(), "result": run.result })
+    };
+    if session.out.is_for_people() {
+        session.out.list(&runs.iter().map(row).collect::<Vec<_>>(), RUNS)?;
+        let node = service::node(session).await?;
+        error::say(&format!("these are the runs on {node}; --node selects another node"));
+    } else {
+        session.out.value(&to_value(&runs)?)?;
+    }
+    Ok(crate::DONE)
+}
+
+async fn log_of_run(session: &mut Session, name: &Name, id: &str) -> Result<u8, Failure> {
+    go_to(session, name).await?;
+    let runs = session.acp().pipeline_runs(name).await?;
+    let ids: Vec<&str> = runs.iter().map(|run| run.id.as_str()).collect();
+    let id = match ids.last() {
+        Some(last) if id == "last" => last,
+        _ => select(&ids, id, "run", &format!("pipeline runs {name}"))?,
+    };
+    for line in runs.iter().filter(|run| run.id == id).flat_map(|run| &run.log) {
+        session.out.item(line, &json!({ "line": line }))?;
+    }
+    Ok(crate::DONE)
 }
 
 /// Sends stored messages through a pipeline again. Messages are stored on the nodes that received them, so all nodes

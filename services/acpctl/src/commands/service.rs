@@ -1,22 +1,26 @@
-//! `acpctl service`. The units are read from the framework itself, so that they are visible even if the cluster service
-//! is down. That service only provides the names of the objects that the units belong to.
+//! `acpctl service`. The units of the selected node are read from its framework, so that they are visible even if the cluster
+//! service is down. That service provides the units of other nodes, and the names of the objects that units belong to.
 
+mod list;
 mod outdated;
 mod reconcilers;
 
-use acp_base::Failure;
+use acp_base::{Code, Failure};
 use acp_client::{home::CLUSTER, units};
 use acp_wire_api::{
     Empty, Method,
-    framework::{
-        GetUnit, ListUnits, ReadLog, ReadLogRequest, RestartUnit, StartUnit, StopUnit, Unit, UnitReply, UnitRequest,
-    },
+    daemon::{GetHealth, SetLogLevelRequest},
+    framework::{GetUnit, ReadLog, ReadLogRequest, RestartUnit, StartUnit, StopUnit, Unit, UnitReply, UnitRequest},
 };
-use acp_wire_model::{Kind, unit::UnitState};
+use acp_wire_model::{Kind, resource::BoundedU32, unit::UnitState};
 use serde_json::{Value, json};
 
 use super::in_turn;
-use crate::{args::ServiceVerb, columns, output::to_value, session::Session};
+use crate::{
+    args::{ServiceVerb, Span},
+    output::{age, to_value},
+    session::Session,
+};
 
 /// Service that manages the units.
 pub(super) const FRAMEWORK: &str = "framework";
@@ -34,13 +38,7 @@ pub(super) async fn run(session: &mut Session, verb: ServiceVerb) -> Result<u8, 
 
 async fn run_verb(session: &mut Session, verb: ServiceVerb) -> Result<u8, Failure> {
     match verb {
-        ServiceVerb::List => {
-            let mut units = session.call::<ListUnits>(FRAMEWORK, Empty {}).await?.units;
-            name_units(session, &mut units).await;
-            let rows = units.iter().map(view).collect::<Result<Vec<_>, _>>()?;
-            session.out.list(&rows, &columns::of(Kind::Service))?;
-            Ok(crate::DONE)
-        }
+        ServiceVerb::List(which) => list::run(session, &which).await,
         ServiceVerb::Show(units) => {
             in_turn(session, "service", &units.names, async |session, one| show(session, one).await).await
         }
@@ -50,14 +48,53 @@ async fn run_verb(session: &mut Session, verb: ServiceVerb) -> Result<u8, Failur
         ServiceVerb::Restart { outdated: true, .. } => outdated::restart(session).await,
         ServiceVerb::Outdated => outdated::list(session).await,
         ServiceVerb::Reconcilers => reconcilers::list(session).await,
-        ServiceVerb::Log { unit, lines, follow } => log(session, &unit.name, lines, follow).await,
+        ServiceVerb::Log { unit, lines, follow } => {
+            go_to_unit(session, &unit.name).await?;
+            log(session, &unit.name, lines, follow).await
+        }
+        ServiceVerb::LogLevel { name, level, time } => log_level(session, &name, level, time).await,
     }
 }
 
+/// Switches to the node of a unit that only another node has. Commands that start or stop units never do this.
+async fn go_to_unit(session: &mut Session, name: &str) -> Result<(), Failure> {
+    let request = request(session, name).await;
+    let name = request.name.clone();
+    match session.call::<GetUnit>(FRAMEWORK, request).await {
+        Err(failure) if failure.code == Code::NotFound => session.go_to_object(Kind::Service, &name).await,
+        Err(failure) if failure.code == Code::DeadlineExceeded => Err(failure),
+        // The command itself reports other errors.
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Returns the name of the selected node. Needs no other service than the framework.
+pub(super) async fn node(session: &Session) -> Result<String, Failure> {
+    match session.acp().node() {
+        Some(node) => Ok(node.to_string()),
+        None => Ok(session.call::<GetHealth>(FRAMEWORK, Empty {}).await?.node),
+    }
+}
+
+async fn log_level(session: &mut Session, name: &str, level: String, time: Span) -> Result<u8, Failure> {
+    let for_s = u32::try_from(time.0.as_secs()).ok().and_then(BoundedU32::new);
+    let for_s = Some(for_s.ok_or_else(|| Failure::invalid("--for: give a time from 1s to 7d"))?);
+    if name.contains('@') {
+        go_to_unit(session, name).await?;
+    }
+    let reply = session.acp().set_log_level(name, SetLogLevelRequest { level: level.clone(), for_s }).await?;
+    let (time, log) = (age(time.millis()), session.advice(&format!("service log {name} -f")));
+    session.out.done(&format!("{name} logs at level {level} for {time}; see: {log}"), &reply)?;
+    Ok(crate::DONE)
+}
+
 async fn show(session: &mut Session, name: &str) -> Result<u8, Failure> {
+    go_to_unit(session, name).await?;
     let mut unit = session.call::<GetUnit>(FRAMEWORK, request(session, name).await).await?.unit;
     name_units(session, std::slice::from_mut(&mut unit)).await;
-    session.out.object(&view(&unit)?)?;
+    let mut shown = view(&unit)?;
+    shown["node"] = node(session).await?.into();
+    session.out.object(&shown)?;
     Ok(crate::DONE)
 }
 

@@ -11,7 +11,7 @@ use super::{
     cell::{plain, tags},
 };
 
-const HEAD: [&str; 6] = ["name", "kind", "uid", "version", "reporter", "age_ms"];
+const HEAD: [&str; 7] = ["name", "kind", "node", "uid", "version", "reporter", "age_ms"];
 const SECTIONS: [(&str, &str); 3] = [("spec", "Spec"), ("status", "Status"), ("stats", "Stats")];
 
 /// Renders an object as returned by [`crate::view`].

@@ -8,7 +8,7 @@ use acp_wire_api::{
     framework::{ReadLog, ReadLogRequest},
     jobs::{Cancel, Get, JobRequest, Watch},
 };
-use acp_wire_model::job::Job;
+use acp_wire_model::{Kind, job::Job};
 use tokio::time::timeout_at;
 
 use super::{
@@ -26,10 +26,15 @@ use crate::{
 
 pub(super) fn operations() -> Vec<Operation> {
     let all = vec![
-        Operation::get("/jobs", "listJobs", "Lists the jobs of a node.", list::<views::Job>)
-            .selected()
-            .takes(&[&parameter::FIELDS])
-            .calls::<cluster::List>(),
+        Operation::get(
+            "/jobs",
+            "listJobs",
+            "Lists the jobs of all nodes, or of the one in the path.",
+            list::<views::Job>,
+        )
+        .selected()
+        .takes(&[&parameter::FIELDS])
+        .calls::<cluster::List>(),
         Operation::of::<Get, _, _, _>(|call, _job| show(call)),
         Operation::get(
             "/jobs/{uid}/log",
@@ -46,20 +51,20 @@ pub(super) fn operations() -> Vec<Operation> {
     all.into_iter().map(Operation::of_node).collect()
 }
 
-async fn show(call: Call) -> Result<OkResponse<Job>, Failure> {
-    Ok(OkResponse(find(&call).await?.1))
+async fn show(mut call: Call) -> Result<OkResponse<Job>, Failure> {
+    Ok(OkResponse(find(&mut call).await?.1))
 }
 
-async fn log(call: Call) -> Result<OkResponse<LogTail>, Failure> {
-    let (owner, job) = find(&call).await?;
+async fn log(mut call: Call) -> Result<OkResponse<LogTail>, Failure> {
+    let (owner, job) = find(&mut call).await?;
     let words = [job.id.to_string(), format!("\"{}\"", job.object_name)];
     let request = ReadLogRequest { name: owner.to_owned(), lines: LINES_OF_JOBS, follow: false, log: None };
     LogTail::read(&call, request, |line| words.iter().any(|word| line.contains(word))).await.map(OkResponse)
 }
 
 /// Returns the job after it has undone its changes, or its state shortly before the timeout of the request.
-async fn cancel(call: Call, request: JobRequest) -> Result<OkResponse<Job>, Failure> {
-    let (owner, _job) = find(&call).await?;
+async fn cancel(mut call: Call, request: JobRequest) -> Result<OkResponse<Job>, Failure> {
+    let (owner, _job) = find(&mut call).await?;
     let job = call.service(owner).call::<Cancel>(request).await?.job;
     if !call.wait()? {
         return Ok(OkResponse(job));
@@ -69,9 +74,9 @@ async fn cancel(call: Call, request: JobRequest) -> Result<OkResponse<Job>, Fail
     ended.unwrap_or(Ok(job)).map(OkResponse)
 }
 
-async fn watch(call: Call) -> Result<Events, Failure> {
+async fn watch(mut call: Call) -> Result<Events, Failure> {
     let permit = call.app.watches.open(call.identity.as_deref())?;
-    let (owner, job) = find(&call).await?;
+    let (owner, job) = find(&mut call).await?;
     let replies = call.service(owner).stream::<Watch>(JobRequest { id: job.id }).await?;
     let render = |reply: &acp_wire_api::jobs::JobReply, out: &mut EventText| {
         out.event("job", None, &reply.job);
@@ -83,9 +88,14 @@ async fn watch(call: Call) -> Result<Events, Failure> {
 }
 
 /// Finds a job and the service that runs it. The services are asked directly, because a new job may not be in the
-/// cluster database yet.
-async fn find(call: &Call) -> Result<(&'static str, Job), Failure> {
+/// cluster database yet. Unless the request names a node, it goes to the node of the job from now on.
+async fn find(call: &mut Call) -> Result<(&'static str, Job), Failure> {
     let id: Uid = call.path("uid")?;
+    if call.node.is_none()
+        && let Some(node) = call.acp().objects().node_of(Kind::Job, &id.to_string()).await?
+    {
+        call.go_to(node);
+    }
     let mut silent = None;
     for owner in with_jobs() {
         match call.service(owner).call::<Get>(JobRequest { id }).await {

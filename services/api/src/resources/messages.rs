@@ -5,9 +5,10 @@ use acp_client::pipeline_patch;
 use acp_io_daemon::wall_now;
 use acp_wire_api::{
     cluster::{Update, UpdateRequest},
+    framework::ReadLog,
     telemetry::{Send, SendReply, SendRequest},
 };
-use acp_wire_model::{Kind, message::Message, pipeline::PipelineSpec};
+use acp_wire_model::{Kind, message::Message, pipeline::PipelineSpec, pipeline_run::PipelineRun};
 use serde_json::Value;
 use utoipa::openapi::schema::{ArrayBuilder, OneOfBuilder};
 
@@ -17,7 +18,7 @@ use crate::{
     json::Strict,
     limits::MESSAGES_BYTES_MAX,
     operation::{BodySpec, Operation},
-    response::{JSON, NoContent, OkResponse, collect, reference},
+    response::{JSON, List, NoContent, OkResponse, collect, reference},
 };
 
 pub(super) fn operations() -> Vec<Operation> {
@@ -25,6 +26,15 @@ pub(super) fn operations() -> Vec<Operation> {
     let stop = "Stops the pipeline; its messages stay in the queue.";
     vec![
         sending(),
+        Operation::get(
+            "/pipelines/{name}/runs",
+            "listPipelineRuns",
+            "Lists the last 50 runs of its program on a node.",
+            runs,
+        )
+        .paged()
+        .calls::<ReadLog>()
+        .of_node(),
         Operation::act("/pipelines/{name}/start", "startPipeline", start, |call| turn(call, true))
             .calls::<Update>()
             .declares(Kind::Pipeline),
@@ -49,6 +59,11 @@ fn sending() -> Operation {
         is_of_any_type: true,
     });
     operation
+}
+
+async fn runs(call: Call) -> Result<OkResponse<List<PipelineRun>>, Failure> {
+    let runs = call.acp().pipeline_runs(&call.path("name")?).await?;
+    Ok(OkResponse(List::part(&call, runs, |run| run.id.clone())?))
 }
 
 async fn send(call: Call) -> Result<OkResponse<SendReply>, Failure> {

@@ -59,7 +59,7 @@ pub(super) fn operations() -> Vec<Operation> {
 
 async fn list(call: Call) -> Result<OkResponse<List<Object>>, Failure> {
     let kind: Kind = call.path("kind")?;
-    Ok(OkResponse(part(&call, Some(kind)).await?))
+    Ok(OkResponse(part(&call, Some(kind), None).await?))
 }
 
 /// Returns an object by ID if the path contains one, otherwise by name. The name of a job is its ID.

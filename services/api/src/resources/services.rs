@@ -4,7 +4,7 @@ use acp_base::Failure;
 use acp_client::{home::CLUSTER, units};
 use acp_wire_api::{
     Empty, Method,
-    daemon::{GetHealth, ReconcilerRun},
+    daemon::{GetHealth, ReconcilerRun, SetLogLevel, SetLogLevelReply, SetLogLevelRequest},
     framework::{
         GetUnit, ListUnits, ReadLog, ReadLogRequest, RestartUnit, StartUnit, StopUnit, Unit, UnitReply, UnitRequest,
     },
@@ -38,6 +38,13 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get("/services/{unit}/log", "getServiceLog", "Returns the last lines of a unit's log.", log)
             .takes(&[&parameter::LINES, &parameter::LOG])
             .calls::<ReadLog>(),
+        Operation::post(
+            "/services/{unit}/log-level",
+            "setServiceLogLevel",
+            "Changes the log level of a daemon without a restart.",
+            log_level,
+        )
+        .calls::<SetLogLevel>(),
     ];
     all.into_iter().map(Operation::of_node).collect()
 }
@@ -84,6 +91,10 @@ async fn log(call: Call) -> Result<OkResponse<LogTail>, Failure> {
     let request =
         ReadLogRequest { name: unit(&call).await?.name, lines: wanted, follow: false, log: call.query("log")? };
     LogTail::read(&call, request, |_line| true).await.map(OkResponse)
+}
+
+async fn log_level(call: Call, request: SetLogLevelRequest) -> Result<OkResponse<SetLogLevelReply>, Failure> {
+    call.acp().set_log_level(&call.path::<String>("unit")?, request).await.map(OkResponse)
 }
 
 async fn unit(call: &Call) -> Result<UnitRequest, Failure> {

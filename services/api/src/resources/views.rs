@@ -18,7 +18,7 @@ use utoipa::{
     PartialSchema, ToSchema,
     openapi::{
         RefOr, Schema,
-        schema::{ObjectBuilder, OneOfBuilder, Type},
+        schema::{ArrayBuilder, ObjectBuilder, OneOfBuilder, Type},
     },
 };
 
@@ -129,6 +129,19 @@ impl<K: DocumentedKind> PartialSchema for ObjectView<K> {
             .property("stats", or_null(reference::<K::Stats>(), "Latest measurements."))
             .property("reporter", or_null(String::schema(), "Reporter of the status: service, `@` and node."))
             .property("age_ms", or_null(u64::schema(), "Age of the status in milliseconds."));
+        let object = match K::KIND {
+            Kind::Pool | Kind::Network => {
+                let report = ObjectBuilder::new()
+                    .property("node", String::schema())
+                    .property("status", reference::<K::Status>())
+                    .property("stats", or_null(reference::<K::Stats>(), "Latest measurements."))
+                    .property("age_ms", u64::schema());
+                object
+                    .property("nodes", ArrayBuilder::new().items(report).description(Some("The report of each node.")))
+            }
+            kind if kind.is_per_node() => object.property("node", or_null(String::schema(), "Node of the reporter.")),
+            _ => object,
+        };
         ["kind", "name", "uid", "version", "spec"].into_iter().fold(object, ObjectBuilder::required).into()
     }
 }
@@ -146,10 +159,11 @@ impl<K: DocumentedKind> ToSchema for ObjectView<K> {
     }
 }
 
-/// Returns the requested page of the objects of a kind.
+/// Returns the requested page of the objects of a kind. Unless the path names a node, those of all nodes.
 pub(crate) async fn list<K: DocumentedKind>(call: Call) -> Result<OkResponse<List<ObjectView<K>>>, Failure> {
     let fields = call.fields(K::KIND)?;
-    let List { items, next } = part(&call, Some(K::KIND)).await?;
+    let is_everywhere = !K::KIND.is_declared() && call.node.is_none();
+    let List { items, next } = part(&call, Some(K::KIND), is_everywhere.then_some(false)).await?;
     Ok(OkResponse(List { items: items.iter().map(|object| ObjectView::of(object, &fields)).collect(), next }))
 }
 
@@ -163,10 +177,12 @@ pub(crate) async fn read<K: DocumentedKind>(
     call.ask::<Get>(request).await.map(|reply| reply.object)
 }
 
-/// Returns the requested page of the objects of a kind. Stops reading once the page is full.
-pub(crate) async fn part(call: &Call, kind: Option<Kind>) -> Result<List<Object>, Failure> {
+/// Returns the requested page of the objects of a kind. Stops reading once the page is full. `here` is the default of that
+/// parameter.
+pub(crate) async fn part(call: &Call, kind: Option<Kind>, here: Option<bool>) -> Result<List<Object>, Failure> {
     let mut part = PageBuilder::new(call, |object: &Object| (object.name.as_str(), object.uid))?;
-    let request = ListRequest { kind, selectors: call.conditions(kind)?, min_index: None, here: call.query("here")? };
+    let request =
+        ListRequest { kind, selectors: call.conditions(kind)?, min_index: None, here: call.query("here")?.or(here) };
     let mut replies = call.service("cluster").stream::<ListObjects>(request).await?.bounded();
     while let Some(reply) = replies.next().await {
         if part.take(reply?.objects) {

@@ -241,11 +241,8 @@ impl Owner {
             memory_systems_bytes: (look.memory_available.0 + used).saturating_sub(self.config.host_reserve_bytes),
             load_1: look.load_1,
             uptime_s: look.uptime_s,
-            // Reported by the network service.
-            links: Vec::new(),
-            tunnel_key: None,
-            // Reported by the ingress service.
-            ingress_certificate: None,
+            // The framework, the network service and the ingress service report the rest.
+            ..Default::default()
         };
         self.last_look = look;
         self.node_status.memory_bytes = look.memory_total.0;

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use acp_base::Failure;
+use acp_io_daemon::wall_now;
 use acp_io_process::{Command, Process, ProcessError};
 use acp_wire_model::{
     message::Message,
     pipeline::{PipelineSpec, PipelineState, Restart},
+    pipeline_run::{end_marker, start_marker},
 };
 use tokio::{
     sync::watch,
@@ -48,6 +50,33 @@ enum RunOutcome {
     Stranger,
     /// Failure, with a description.
     Badly(String),
+}
+
+/// Marks a run in the log: its start at once, and its end when dropped.
+#[derive(Debug)]
+struct RunMarkers {
+    started_ms: u64,
+    begun: Instant,
+    result: String,
+}
+
+impl RunMarkers {
+    fn start(output: &Output) -> Self {
+        output.count_run();
+        let started_ms = wall_now().0;
+        log(&start_marker(started_ms));
+        Self { started_ms, begun: Instant::now(), result: "interrupted".to_owned() }
+    }
+
+    fn set_result(&mut self, ended: Result<&acp_io_process::Output, &ProcessError>) {
+        self.result = ended.map_or_else(in_words, |finished| finished.status.to_string());
+    }
+}
+
+impl Drop for RunMarkers {
+    fn drop(&mut self) {
+        log(&end_marker(self.started_ms, self.begun.elapsed().as_millis(), &self.result));
+    }
 }
 
 /// Runs the program of the current configuration, and restarts it when the configuration changes.
@@ -128,12 +157,14 @@ async fn watch_run(work: &Work, output: &Output, is_timed: bool, has_failed: boo
 }
 
 async fn run(work: &Work, output: &Output) -> RunOutcome {
-    output.count_run();
+    let mut markers = RunMarkers::start(output);
     let run = async {
         let process = command(work).log_errors().time_limit(limit(&work.asked.spec)).start()?;
         lines(process, work, output).await
     };
-    match run.await {
+    let ended = run.await;
+    markers.set_result(ended.as_ref());
+    match ended {
         Ok(finished) if finished.status.success() => RunOutcome::Well,
         Ok(finished) if finished.status.code() == Some(UNKNOWN_CONTRACT) => RunOutcome::Stranger,
         Ok(finished) => RunOutcome::Badly(format!("its program ended with {}; its log says more", finished.status)),
@@ -152,10 +183,11 @@ pub(super) async fn take(work: &Work, messages: &[Message], output: &Output) -> 
         serde_json::to_writer(&mut input, message).map_err(|error| Failure::internal(error.to_string()))?;
         input.push(b'\n');
     }
-    output.count_run();
-    let failed = |error: ProcessError| Failure::precondition(in_words(&error));
-    let process = command(work).stdin(input).time_limit(BATCH_LIMIT).start().map_err(failed)?;
-    let finished = lines(process, work, output).await.map_err(failed)?;
+    let mut markers = RunMarkers::start(output);
+    let run = async { lines(command(work).stdin(input).time_limit(BATCH_LIMIT).start()?, work, output).await };
+    let ended = run.await;
+    markers.set_result(ended.as_ref());
+    let finished = ended.map_err(|error| Failure::precondition(in_words(&error)))?;
     for line in finished.stderr.lines() {
         log(line);
     }

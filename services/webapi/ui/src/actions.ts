@@ -59,7 +59,7 @@ export const restart = (name: string): Action => interrupting(act("restartSystem
 /** Takes a system to another node; a running guest is migrated live. */
 export const moveTo = (name: string, to: string): Action => act("moveSystem", "Move", { name, to });
 
-type Declared = "system" | "network" | "pool" | "firewall" | "pipeline" | "zone" | "ingress" | "mute" | "rule" | "schedule" | "share" | "repository" | "user" | "grant" | "provider";
+type Declared = "system" | "network" | "pool" | "firewall" | "pipeline" | "zone" | "ingress" | "mute" | "rule" | "element" | "schedule" | "share" | "repository" | "user" | "grant" | "provider";
 const PLURALS: Partial<Record<Declared, string>> = { ingress: "ingresses", repository: "repositories" };
 const plural = (kind: Declared): string => PLURALS[kind] ?? `${kind}s`;
 const scopeOf = (kind: string) => (["pipeline", "repository", "user", "grant", "provider"].includes(kind) ? "admin" : "write");

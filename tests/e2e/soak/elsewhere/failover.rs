@@ -159,7 +159,9 @@ fn mend(cluster: &Cluster, guest: &Guest, victim: NodeId, is_silent: bool, old: 
     if old != guest.home {
         let uid = uid(cluster, guest)?;
         wait_for("the node that is back to have nothing of the guest", LIMIT, || {
-            let units = cluster.run(old, &["-o", "json", "service", "list"]).map_err(|error| format!("{error:#}"))?;
+            let units = cluster
+                .run(old, &["--node", old.name(), "-o", "json", "service", "list"])
+                .map_err(|error| format!("{error:#}"))?;
             if units.contains(&uid) { Err(format!("{} still has units of it", old.name())) } else { Ok(()) }
         })?;
     }

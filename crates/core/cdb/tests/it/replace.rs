@@ -85,6 +85,8 @@ fn examples(kind: Kind) -> Vec<Value> {
             {"issuer": "https://id.example.org/", "client_id": "acp", "client_secret": "secret", "groups_claim": "roles",
              "scopes": ["email"], "recheck_s": 60, "grace_s": 600}]),
         Kind::Registry => json!([{"host": "a"}, {"host": "a:1", "user": "b", "password": "c", "insecure": true}]),
+        Kind::Element => json!([{"type": "ups"}, {"type": "switch", "model": "a", "serial": "b", "place": "c",
+            "url": "https://10.0.0.2/", "support_until": "2028-02-29", "serves": ["n1"], "source": "d@n1"}]),
         Kind::Issuer => json!([{}, {"url": "https://ca.example.org/directory", "key": "a"}]),
         Kind::Certificate => {
             json!([{"host": "example.org", "issued_by": "a", "chain": "b", "key": "c", "renew_ms": 1, "expires_ms": 2}])

@@ -2,6 +2,7 @@
 
 mod alarms;
 mod backups;
+mod elements;
 mod nodes;
 mod transcripts;
 mod unnamed;

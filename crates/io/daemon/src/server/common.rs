@@ -1,6 +1,9 @@
 //! Implements the interface `acp.daemon`, which every daemon has.
 
-use std::sync::{Arc, OnceLock, Weak, atomic::Ordering};
+use std::{
+    sync::{Arc, OnceLock, Weak, atomic::Ordering},
+    time::Duration,
+};
 
 use acp_base::Failure;
 use acp_wire_api::daemon::{ActFor, GetHealth, GetMetrics, Health, Metrics, SetLogLevel, SetLogLevelReply};
@@ -13,7 +16,7 @@ type Slot = Arc<OnceLock<Weak<Shared>>>;
 
 /// Adds the common methods. The health report needs the server, which does not exist yet; [`attach`] adds it later.
 pub(super) fn add_routes(router: &mut Router, context: &Context) {
-    let log = context.log.clone();
+    let (log, tasks, drain) = (context.log.clone(), context.tasks.clone(), context.drain.clone());
     let slot: Slot = Arc::default();
     router.attachment = Some(Arc::clone(&slot));
     let serving = Arc::clone(&slot);
@@ -35,6 +38,11 @@ pub(super) fn add_routes(router: &mut Router, context: &Context) {
         let previous = log.set(&call.request.level);
         std::future::ready(previous.map(|previous| {
             tracing::info!(level = call.request.level, caller = call.caller.actor(), "log level changed");
+            if let Some(seconds) = call.request.for_s {
+                let restore = log.restore_after(Duration::from_secs(seconds.get().into()));
+                let restore = drain.clone().run_until_cancelled_owned(restore);
+                tasks.spawn("log level", async move { restore.await.unwrap_or_default() });
+            }
             SetLogLevelReply { previous }
         }))
     });

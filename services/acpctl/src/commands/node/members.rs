@@ -72,9 +72,11 @@ pub(super) async fn show(session: &mut Session, name: &Name) -> Result<u8, Failu
         let links = status.links.iter().filter(|link| link.name == name.as_str());
         row["status"]["links"] = links.map(to_value).collect::<Result<Value, _>>()?;
     }
-    // Network interfaces that can be an uplink. If the node has not reported them yet, show the rest anyway.
+    // If the node has not reported its measurements yet, show the rest anyway.
     if let Ok(node) = session.acp().objects().get(Kind::Node, name.as_str()).await {
-        row["stats"] = json!({ "links": view(&node)["stats"]["links"] });
+        let mut stats = view(&node)["stats"].as_object().cloned().unwrap_or_default();
+        stats.retain(|field, _value| !matches!(field.as_str(), "tunnel_key" | "ingress_certificate"));
+        row["stats"] = stats.into();
     }
     session.out.object(&row)?;
     Ok(crate::DONE)

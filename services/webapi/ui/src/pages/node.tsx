@@ -60,6 +60,9 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
             !isOn && member.for_ms && `for ${span(member.for_ms)}`,
             member.address,
             host.kernel && `Linux ${host.kernel}`,
+            stats.acp_version && `ACP ${stats.acp_version}`,
+            isOn && stats.celsius && `${stats.celsius} °C`,
+            isOn && stats.reboot_needed && `reboot needed: ${stats.reboot_needed}`,
           ]
             .filter(Boolean)
             .join(" · ")}

@@ -4,6 +4,7 @@ import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useMembers, useNow, useQuorum } from "../api/live";
 import { nodeOf, statusOf } from "../api/shapes";
 import { Bar, Waiting } from "../parts/bits";
+import { Elements } from "../parts/elements";
 import { FailoverPart } from "../parts/failover";
 import { Glyph } from "../parts/glyph";
 import { Page } from "../parts/page";
@@ -69,7 +70,8 @@ export function NodesPage() {
                   </td>
                   <td>
                     {word}
-                    {node?.spec.drained && ", drained"} <span className="s3">{member.for_ms && glyph !== "runs" ? span(member.for_ms) : ""}</span>
+                    {node?.spec.drained && ", drained"}
+                    {isOn && node.stats.reboot_needed && <span title={node.stats.reboot_needed}>, reboot needed</span>} <span className="s3">{member.for_ms && glyph !== "runs" ? span(member.for_ms) : ""}</span>
                   </td>
                   <td className="r num">{on.get(member.name)?.length ?? 0}</td>
                   <td className="optional">
@@ -100,6 +102,7 @@ export function NodesPage() {
       </div>
       {members.length > 1 && <FailoverPart />}
       {members.length > 1 && <WhatIf key={show} change={show} set={(change) => void navigate({ to: ".", search: { show: change || undefined } })} />}
+      <Elements />
     </Page>
   );
 }

@@ -298,6 +298,29 @@ function explanation(here: Here): string {
   return `It is behind. ${waiting}${delay === undefined ? "" : ` At its current speed, they take ${span(delay)}.`} If the queue of the node fills up, the oldest ones are lost.`;
 }
 
+const RUNS_SHOWN = 5;
+
+/** The latest runs of a program, newest first. */
+function Runs({ node, name }: { node: string; name: string }) {
+  type Run = { id: string; started_ms: number; took_ms?: number; result: string };
+  const runs = useAsked<{ items: Run[] }>(`/v1/nodes/${encodeURIComponent(node)}/pipelines/${encodeURIComponent(name)}/runs`, 15_000).data?.items;
+  if (!runs?.length) return null;
+  return (
+    <section className="sec">
+      <Head title="Latest runs" />
+      <ul className="lines">
+        {runs.slice(-RUNS_SHOWN).toReversed().map((run) => (
+          <li key={run.id} className="row">
+            <span className="s2 num"><Age since={run.started_ms} after=" ago" /></span>
+            <span className={run.result && run.result !== "exit status: 0" ? "grow wrapped warn" : "grow wrapped"}>{run.result || "not ended"}</span>
+            {run.took_ms !== undefined && <span className="s3 num">{run.took_ms < 10_000 ? `${run.took_ms} ms` : span(run.took_ms)}</span>}
+          </li>
+        ))}
+      </ul>
+    </section>
+  );
+}
+
 function PipelinePanel({ pipeline, place, close }: Here & { close: () => void }) {
   const { name, spec } = pipeline;
   const { node } = place;
@@ -335,6 +358,7 @@ function PipelinePanel({ pipeline, place, close }: Here & { close: () => void })
         {fact("Runs", spec.run && <code className="mono">{spec.run}</code>)}
         {fact("To", spec.to && "a receiver that only admins can see")}
       </div>
+      {spec.run && <Runs node={node} name={name} />}
       {!!log?.length && <div className="short-log"><LogLines lines={log} /></div>}
       <div className="panel-foot stack">
         <Cmd text={turnPipeline(name, !isOn).command} />

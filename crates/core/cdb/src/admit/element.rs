@@ -1,0 +1,30 @@
+//! Validates elements.
+
+use acp_wire_model::{Kind, element::ElementSpec};
+
+use super::{Subject, text};
+use crate::{refusal::Refusal, spec::Spec, state::State};
+
+/// Checks the texts and the nodes. A node that was removed since may stay in the list, so that an element never prevents that.
+pub(super) fn admit(state: &State, subject: Subject<'_>, mut spec: ElementSpec) -> Result<ElementSpec, Refusal> {
+    let ElementSpec { model, serial, place, url, support_until, source, .. } = &spec;
+    let texts = [("model", model), ("serial", serial), ("place", place), ("url", url), ("source", source)];
+    texts.into_iter().try_for_each(|(field, given)| text(field, given))?;
+    let host = ["http://", "https://"].into_iter().find_map(|scheme| url.strip_prefix(scheme)?.split('/').next());
+    if !url.is_empty() && host.is_none_or(|host| host.is_empty() || host.contains('@')) {
+        return Err(Refusal::invalid("url: give an address like https://10.0.0.2, without a user or password"));
+    }
+    let is_date = support_until.parse::<jiff::civil::Date>().is_ok_and(|date| date.to_string() == *support_until);
+    if !support_until.is_empty() && !is_date {
+        return Err(Refusal::invalid("support_until: give a day like 2028-03-31"));
+    }
+    let before = match subject.old {
+        Some(Spec::Element(old)) => old.serves.as_slice(),
+        _ => &[],
+    };
+    let mut added = spec.serves.iter().filter(|node| !before.contains(node));
+    added.try_for_each(|node| state.require(Kind::Node, node).map(drop))?;
+    spec.serves.sort();
+    spec.serves.dedup();
+    Ok(spec)
+}
