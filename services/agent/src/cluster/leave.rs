@@ -108,16 +108,14 @@ async fn is_out(node: &Node, member: &Arc<Member>) -> bool {
         let (member, tasks) = (Arc::clone(member), node.context.tasks.clone());
         asked.spawn(async move {
             let link = dial::link(&member, &controller, acp_io_link::Class::Control, &tasks);
-            match timeout(limit(&member).min(HUB_LIMIT), link).await {
-                Ok(Ok(_link)) => Some(false),
-                Ok(Err(unreached)) if unreached.is_removed => Some(true),
-                Ok(Err(_)) | Err(_) => None,
-            }
+            let met = timeout(limit(&member).min(HUB_LIMIT), link).await;
+            matches!(met, Ok(Err(unreached)) if unreached.is_removed)
         });
     }
-    while let Some(met) = asked.join_next().await {
-        if let Ok(Some(is_out)) = met {
-            return is_out;
+    // A controller that accepts the connection proves nothing, because it may lag behind.
+    while let Some(is_removed) = asked.join_next().await {
+        if matches!(is_removed, Ok(true)) {
+            return true;
         }
     }
     false

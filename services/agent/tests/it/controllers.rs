@@ -200,3 +200,21 @@ async fn a_new_address_in_the_configuration_is_announced() {
     others[0].knows(&n1.hub).await;
     assert_eq!(others[0].status().await.address, Some(told));
 }
+
+#[tokio::test]
+async fn a_node_has_left_if_one_controller_knows_it_although_the_others_lag() {
+    let (controllers, n4) = three().await;
+    let informed = &controllers[(session(&controllers, &n4).await + 1) % controllers.len()];
+    let before = informed.hub.directory();
+    for host in &controllers {
+        host.hub.degrade("the leader cannot reach a majority of the voters");
+        host.hub.show((host.name != informed.name).then(|| before.clone()));
+    }
+    informed.hub.remove(n4.uid().await);
+    informed.knows(&informed.hub).await;
+    n4.agent()
+        .call::<api::LeaveCluster>(api::LeaveClusterRequest { force: false })
+        .await
+        .expect("it is removed already");
+    assert!(n4.status().await.cluster.is_none());
+}

@@ -403,6 +403,9 @@ impl Hub {
     }
 
     fn leave(&self, caller: &Caller) -> Result<Empty, Failure> {
+        if !self.1.degraded.lock().is_empty() {
+            return Err(Failure::unavailable("there is no quorum"));
+        }
         let node = self.caller(caller);
         if self.directory().nodes.iter().any(|member| member.uid == node && member.controller) {
             return Err(Failure::precondition("the last controller cannot leave"));
