@@ -95,7 +95,12 @@ fn object(mut document: Value) -> Result<(Kind, Name, Value), Failure> {
     let wrong = |why: String| Failure::invalid(format!("{kind} {name}: {why}"));
     let about = KindInfo::of(kind).filter(|_| kind.is_created_by_tools() || kind == Kind::Image);
     let about = about.ok_or_else(|| wrong("objects of this kind cannot be applied from files".to_owned()))?;
-    let is_known = |key: &&String| ["kind", "name", "spec"].iter().chain(&IGNORED_KEYS).any(|known| known == key);
+    // `show` also prints the reports of the nodes. A list of names under this key is a setting with a wrong indentation.
+    let has_reports = document["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(Value::is_object));
+    let is_known = |key: &&String| {
+        ["kind", "name", "spec"].iter().chain(&IGNORED_KEYS).any(|known| known == key)
+            || (*key == "nodes" && has_reports)
+    };
     if let Some(key) = document.as_object().into_iter().flat_map(Map::keys).find(|key| !is_known(key)) {
         return Err(wrong(format!("{key} is not a key of an object; its settings belong below spec")));
     }
@@ -155,6 +160,7 @@ mod tests {
         let spec = json!({"cpus": 2, "memory_bytes": 1 << 30, "autostart": true, "nics": {"lan": {}}, "notes": notes});
         assert_eq!(objects_in(text), Ok(vec![(Kind::System, "7".parse().expect("a name"), spec)]));
         assert_eq!(objects_in("[]"), Ok(vec![]));
+        objects_in("{kind: pool, name: a, spec: {}, nodes: [{node: n1}]}").expect("as `pool show` prints it");
     }
 
     #[test]
@@ -164,6 +170,7 @@ mod tests {
             ("name: web", "needs the keys kind and name"),
             ("{kind: system, name: web, cpus: 2}", "system web: cpus is not a key"),
             ("{kind: system, name: web, spec: {cpus: two}}", "spec.cpus: \"two\" is not a number"),
+            ("{kind: pool, name: a, nodes: [n1]}", "pool a: nodes is not a key"),
             ("{kind: node, name: n1}", "cannot be applied"),
         ] {
             let message = objects_in(text).expect_err(text).message;
