@@ -6,7 +6,7 @@ use std::{
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
 };
 
-use acp_dev_testkit::{cgroup, mount::LoopDevice, objects, process, record::Record};
+use acp_dev_testkit::{cgroup, mount::LoopDevice, objects, process, record::Record, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ use super::{
     AGENT, API, AUTH, BACKUP, BASE, CLUSTER, DNS, DNSMASQ, HUB, HYPERVISOR, INGRESS, MONITOR, NETWORK, SHIM, STORAGE,
     SYSTEMS, TELEMETRY, WEBAPI,
 };
-use crate::world::World;
+use crate::world::{LIMIT, World};
 
 const DAC_OVERRIDE: u64 = 1 << 1;
 const SYS_ADMIN: u64 = 1 << 21;
@@ -180,6 +180,22 @@ fn device_group(device: Option<&str>) -> Option<u32> {
     (metadata.permissions().mode() & 0o006 != 0o006).then_some(metadata.gid())
 }
 
+/// Checks all processes of the node, and returns their templates.
+fn seen_templates(world: &World) -> Result<Vec<String>> {
+    let processes = world.node.processes();
+    let units: BTreeMap<String, Value> =
+        world.units()?.into_iter().map(|unit| (unit["name"].as_str().unwrap_or_default().to_owned(), unit)).collect();
+    let mut seen = Vec::new();
+    for found in processes {
+        let checked = process_is_right(&units, found.pid, &mut seen);
+        // A tool may end during the check.
+        if found.is_alive() {
+            checked.with_context(|| process::command_line(found.pid))?;
+        }
+    }
+    Ok(seen)
+}
+
 /// Checks all processes while a system runs. Each one must be in the table.
 pub(super) fn every_process(world: &World) -> Result<()> {
     world.create("priv")?;
@@ -187,23 +203,15 @@ pub(super) fn every_process(world: &World) -> Result<()> {
     world.node.run(&["pipeline", "create", "priv", "--run", "exec sleep 600"])?;
     let device = LoopDevice::new(&world.scratch("priv")?.join("disk"), DEVICE_BYTES)?;
     world.node.run(&["pool", "create", "priv", "--driver", "btrfs", "--source", &device.path, "--nodes", "n1"])?;
-    let units: BTreeMap<String, Value> =
-        world.units()?.into_iter().map(|unit| (unit["name"].as_str().unwrap_or_default().to_owned(), unit)).collect();
-    let mut seen_templates = Vec::new();
-    for found in world.node.processes() {
-        let checked = process_is_right(&units, found.pid, &mut seen_templates);
-        // A tool may end during the check.
-        if found.is_alive() {
-            checked.with_context(|| process::command_line(found.pid))?;
-        }
-    }
-    for expected in EXPECTED {
-        ensure!(
-            seen_templates.iter().any(|seen| seen == expected.template),
-            "no process of {} was seen",
-            expected.template
-        );
-    }
+    // A DHCP server is replaced seconds after an earlier case has deleted its guests, so it may be missing for a moment.
+    // A wrong process ends the wait at once.
+    wait_for("a process of each template", LIMIT, || match seen_templates(world) {
+        Ok(seen) => match EXPECTED.iter().find(|expected| !seen.iter().any(|seen| seen == expected.template)) {
+            Some(missing) => Err(format!("no process of {} was seen", missing.template)),
+            None => Ok(Ok(())),
+        },
+        Err(wrong) => Ok(Err(wrong)),
+    })??;
     guard_is_root(world)?;
     let instance = world.show("priv")?.uid.replace('-', "");
     qemu_has_only_its_own_files(world, &instance)?;
