@@ -12,7 +12,7 @@ use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{
     Step,
     command_line::{self, Accelerator, Disk, Machine, Nic},
-    limits,
+    limits, policy,
     seed::files,
 };
 use acp_io_client::Client;
@@ -354,7 +354,7 @@ impl StepContext {
                 fds.push(connection);
             }
         }
-        let framework = self.client.service("framework");
+        let framework = self.client.service("framework").deadline(policy::SPAWN_MAX);
         let (reply, _none) = framework.call_fds::<SpawnUnit>(request, fds).await?;
         point("hypervisor.start.qemu-spawned")?;
         Ok(Outcome::Spawned(reply.unit))

@@ -2,7 +2,7 @@
 # Tests a container with layered disks on a node with the kernel module nbd. The argument is an OCI archive with busybox.
 set -eu
 
-fail() { echo "FAILED: $*" >&2; exit 1; }
+fail() { { echo "FAILED: $*"; a system list || :; a event list | tail -n 15; } >&2; exit 1; }
 step() { echo "$(date +%T) $*"; }
 a() { acpctl --yes --timeout 10m "$@" </dev/null; }
 inside() { a system exec "$1" -- sh -c "$2"; }

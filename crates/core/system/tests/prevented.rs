@@ -79,3 +79,24 @@ fn permanent_start_errors_are_not_retried_forever() {
         assert_eq!(world.system.phase_name(), "failed", "{code:?}");
     }
 }
+
+#[test]
+fn slow_mounts_do_not_use_up_the_time_for_the_monitor() {
+    let mut world = World::new(&Err(Failure::unavailable("the pool is not mounted")));
+    world.now = world.system.next_deadline().expect("it waits");
+    let (mut inputs, mut spawn) = (vec![Input::Tick], None);
+    while let Some(input) = inputs.pop() {
+        let mut out = Vec::new();
+        world.system.step(world.now, input, &mut out);
+        for effect in out {
+            let Effect::Perform { step, attempt } = effect else { continue };
+            let done = Input::Done { step, attempt, result: Ok(()) };
+            if step == Step::SpawnQemu { spawn = Some(done) } else { inputs.push(done) }
+        }
+    }
+    world.now = world.now + policy::QMP_READY_MAX * 2;
+    world.take(Input::Tick, &Ok(()));
+    world.take(spawn.expect("it spawns"), &Ok(()));
+    assert_eq!(world.system.phase_name(), "spawning");
+    assert_eq!(world.wait(&Ok(())), policy::QMP_READY_MAX);
+}

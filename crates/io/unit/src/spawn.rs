@@ -27,6 +27,9 @@ use crate::{
 /// Time limit for a shim to start the program. The shim only needs a few system calls, but the host may be busy.
 const SPAWN_LIMIT: Duration = Duration::from_secs(10);
 
+/// The same limit if the shim mounts disks first. After a crash, the kernel replays their journals.
+const MOUNT_LIMIT: Duration = Duration::from_secs(100);
+
 /// Maximum size of a shim's report in bytes. The report has two lines.
 const REPORT_BYTES_MAX: u64 = 4096;
 
@@ -81,7 +84,8 @@ pub async fn spawn(
     }
     let failed = |source| SpawnError::Shim { shim: shim.display().to_string(), source };
     let (mut child, report) = start(shim, environment, launch, descriptors).map_err(failed)?;
-    let answer = match timeout(SPAWN_LIMIT, read_report(report)).await {
+    let limit = if launch.disks.is_empty() { SPAWN_LIMIT } else { MOUNT_LIMIT };
+    let answer = match timeout(limit, read_report(report)).await {
         Ok(Ok(text)) => match interpret(&text) {
             Ok(started) => match started.open(&mut child, &launch.records).await {
                 // The shim has ended and was already reaped.
@@ -91,7 +95,7 @@ pub async fn spawn(
             Err(error) => Err(error),
         },
         Ok(Err(error)) => Err(SpawnError::GaveUp(error.to_string())),
-        Err(_elapsed) => Err(SpawnError::GaveUp(format!("the program did not run within {} s", SPAWN_LIMIT.as_secs()))),
+        Err(_elapsed) => Err(SpawnError::GaveUp(format!("the program did not run within {} s", limit.as_secs()))),
     };
     if answer.is_err() {
         abandon(&mut child).await;

@@ -55,7 +55,7 @@ impl System {
 
     fn spawn(&mut self, now: BootInstant, out: &mut Vec<Effect>) {
         self.enter(Phase::Spawning);
-        self.deadline = Some(now + policy::QMP_READY_MAX);
+        self.deadline = Some(now + policy::SPAWN_MAX);
         out.push(Effect::Progress("starting QEMU"));
         self.perform(Step::SpawnQemu, out);
         self.perform(Step::SpawnVmm, out);
@@ -65,7 +65,12 @@ impl System {
     pub(super) fn done_spawning(&mut self, now: BootInstant, result: Result<(), Failure>, out: &mut Vec<Effect>) {
         match result {
             Err(failure) => self.remove(AfterRemoval::Undo(failure), out),
-            Ok(()) => self.resume_when_ready(now, out),
+            Ok(()) if self.is_spawning() => {}
+            Ok(()) => {
+                let ready_by = now + policy::QMP_READY_MAX;
+                self.deadline = Some(self.deadline.map_or(ready_by, |deadline| deadline.min(ready_by)));
+                self.resume_when_ready(now, out);
+            }
         }
     }
 
@@ -148,6 +153,7 @@ impl System {
             (Phase::Preparing, _) => "limits, disks and network interfaces were not ready in time",
             (_, Some(Guest::Gone { .. } | Guest::Off { .. })) => "QEMU closed its monitor before the guest ran",
             (Phase::Resuming, _) => "QEMU did not start the processors in time",
+            _ if self.is_spawning() => "its process did not start in time",
             _ => "QEMU did not answer on QMP in time",
         };
         self.start_failed(now, Failure::new(Code::DeadlineExceeded, what), out);
