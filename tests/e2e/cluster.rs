@@ -404,7 +404,7 @@ impl Stage for Cluster {
 
 impl Cluster {
     /// Creates everything that the cluster lacks.
-    fn begin(&self) -> Result<()> {
+    pub(crate) fn begin(&self) -> Result<()> {
         let image = fs::canonicalize(World::image_path())?;
         let lab = self.lab.lock();
         lab.wire()?;

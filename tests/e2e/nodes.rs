@@ -5,6 +5,7 @@ mod bulk;
 mod frames;
 mod full_disk;
 mod images;
+mod maintenance;
 mod members;
 mod names;
 mod overlay;
@@ -51,6 +52,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         placing::CASES,
         people::CASES,
         s1_agents::CASES,
+        maintenance::CASES,
         members::CASES,
         succession::CASES,
         members::POWER,

@@ -161,7 +161,10 @@ impl EventFormatter {
         if is_done && let (Some(known), Some(_)) = (self.known.get_mut(&uid), before) {
             known.spec = Some(after);
         }
-        format!("changed {kind} {name}: {}", fields_in_words(&fields))
+        match maintenance_in_words(patch).filter(|_| kind == Kind::Node) {
+            Some(words) => format!("node {name}: {words}"),
+            None => format!("changed {kind} {name}: {}", fields_in_words(&fields)),
+        }
     }
 
     async fn membership(&mut self, entry: &Entry, command: &Value, is_done: bool) -> String {
@@ -276,6 +279,21 @@ fn value_in_words(path: &str, value: &Value) -> String {
         line.push('…');
     }
     line
+}
+
+/// Describes a patch that changes the maintenance of a node.
+fn maintenance_in_words(patch: &Value) -> Option<String> {
+    let maintenance = patch.get("maintenance")?;
+    let field = |name: &str| maintenance[name].as_str();
+    Some(match (patch["maintenance_failure"].as_str(), field("action"), field("step")) {
+        (Some(failure), ..) => failure.to_owned(),
+        _ if maintenance.is_null() => "its maintenance has ended".to_owned(),
+        (_, Some(action), _) => format!("its {action} begins"),
+        (.., Some("down")) => "its host goes down".to_owned(),
+        (.., Some("check")) => "its host has booted".to_owned(),
+        (.., Some("restore")) => "its systems are brought back".to_owned(),
+        _ => "its maintenance continues".to_owned(),
+    })
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub use self::{
     hub::HubVerb,
     import::ImportArgs,
     method::MethodCalls,
-    node::{JoinArgs, NodeListArgs, NodeOrTag, NodeVerb, RejoinArgs, TokenSource},
+    node::{JoinArgs, NodeListArgs, NodeOrTag, NodeVerb, RebootArgs, RejoinArgs, TokenSource},
     object::ObjectVerb,
     people::{AccessVerb, ContextVerb, LoginArgs, UserVerb},
     pipeline::{PipelineVerb, SourceVerb},

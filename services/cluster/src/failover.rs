@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use acp_base::{Code, Failure, Name, Uid, WallTime};
+use acp_base::{Change, Code, Failure, Name, Uid, WallTime};
 use acp_core_cdb::{FailoverState, Hash, Record, Spec, State};
 use acp_core_lease::{Failover, UnleasedSystem};
 use acp_core_place::{View, refusals, turn};
@@ -190,26 +190,25 @@ impl FailoverTask {
 
     async fn order(&self, action: &Action) -> Result<Option<Failure>, Failure> {
         let actor = format!("cluster@{}", self.peers.borrow().here);
-        order(&self.proposals, &self.database, (actor, String::new()), action).await
+        order(&self.proposals, &self.database, (actor, String::new()), action).await.map(|outcome| outcome.refused)
     }
 }
 
-/// Proposes an action for this actor and request. Returns after it has been applied here, with the reason if it was
-/// rejected.
+/// Proposes an action for this actor and request. Returns after it has been applied here.
 pub(crate) async fn order(
     proposals: &mpsc::Sender<PendingProposal>,
     database: &Handle,
     (actor, request): (String, String),
     action: &Action,
-) -> Result<Option<Failure>, Failure> {
+) -> Result<ProposalOutcome, Failure> {
     let action = serde_json::to_value(action).map_err(|error| Failure::internal(error.to_string()))?;
     let (bytes, ending) = (action.to_string().len(), || Failure::unavailable("the cluster service is stopping"));
     let (answer, ordered) = oneshot::channel();
     let proposal = Proposal { actor, request, action };
     proposals.send(PendingProposal { proposal, bytes, answer }).await.map_err(|_unsent| ending())?;
-    let ProposalOutcome { index, refused } = ordered.await.map_err(|_ended| ending())??;
-    database.reach(index).await?;
-    Ok(refused)
+    let outcome = ordered.await.map_err(|_ended| ending().changed(Change::Unknown))??;
+    database.reach(outcome.index).await?;
+    Ok(outcome)
 }
 
 /// Returns the floating systems that should run but have no lease, in the order in which they select their nodes.

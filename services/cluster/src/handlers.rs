@@ -8,6 +8,7 @@ mod history;
 mod leases;
 mod list;
 mod log;
+mod maintenance;
 mod objects;
 mod placement;
 mod plan;
@@ -33,9 +34,9 @@ use self::shares::Shares;
 use crate::{
     cluster_switch::Switch,
     domain::DomainHandle,
-    draining::Drainer,
     follower_status::FollowerHandle,
     history::History,
+    maintenance::Maintainer,
     peers::Peers,
     placing::Placer,
     proposer::{Hubs, PendingProposal},
@@ -63,7 +64,7 @@ pub(crate) struct App {
     pub(crate) shares: Arc<Shares>,
     pub(crate) domain: DomainHandle,
     pub(crate) placer: Placer,
-    pub(crate) draining: Drainer,
+    pub(crate) maintainer: Maintainer,
 }
 
 impl App {
@@ -124,7 +125,13 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::ListLeases, _>(leases::list);
     routes.once::<api::RankNodes, _>(placement::rank);
     routes.once::<api::WhatIf, _>(placement::ask_what_if);
-    routes.once::<api::GetDrain, _>(placement::drain);
+    routes.once::<api::DrainNode, _>(maintenance::drain);
+    routes.once::<api::UndrainNode, _>(maintenance::undrain);
+    routes.once::<api::RebootNode, _>(maintenance::reboot);
+    routes.once::<api::ShutdownNode, _>(maintenance::shutdown);
+    routes.once::<api::PlanReboot, _>(maintenance::plan_reboot);
+    routes.once::<api::RestoreSystem, _>(maintenance::restore_system);
+    routes.once::<api::GetDrain, _>(maintenance::get_drain);
     routes.once::<api::VerifyLog, _>(log::verify);
     routes.once::<api::GetStatus, _>(status::status);
     routes.once::<api::GetDomain, _>(domain::get);

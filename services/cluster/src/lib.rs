@@ -5,7 +5,6 @@ mod compaction;
 mod config;
 mod departure;
 mod domain;
-mod draining;
 mod entry_verifier;
 mod epoch;
 mod error;
@@ -17,6 +16,7 @@ mod handlers;
 mod history;
 mod identity;
 mod keys;
+mod maintenance;
 mod metrics;
 mod peers;
 mod persist;
@@ -45,7 +45,6 @@ use crate::{
     cluster_switch::ClusterSwitch,
     compaction::Compaction,
     domain::Domain,
-    draining::Drainer,
     error::{RunError, sentence},
     failover::FailoverTask,
     follower::{Dependencies, Follower},
@@ -53,6 +52,7 @@ use crate::{
     handlers::App,
     history::History,
     identity::Record,
+    maintenance::{Maintainer, NodeSpecs},
     placing::Placer,
     proposer::{Hubs, Proposer},
     replica::Replica,
@@ -197,8 +197,9 @@ fn start(
         placer: placer.clone(),
     };
     tasks.spawn("failover", guardian.run(drain.clone()));
-    let draining = Drainer::new(context.client.clone(), database.clone(), placer.clone(), peers.clone());
-    tasks.spawn("drain", draining.clone().run(drain.clone()));
+    let specs = NodeSpecs { database: database.clone(), proposals: proposals.clone() };
+    let maintainer = Maintainer::new(context.client.clone(), specs, placer.clone(), peers.clone());
+    tasks.spawn("maintenance", maintainer.clone().run(drain.clone()));
     let app = App {
         database: database.clone(),
         proposals,
@@ -213,7 +214,7 @@ fn start(
         shares: Arc::default(),
         domain,
         placer,
-        draining,
+        maintainer,
     };
     (app, database)
 }

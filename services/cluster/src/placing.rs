@@ -216,7 +216,14 @@ fn add(view: &mut View, members: &Members, object: &Object) {
             let (standing, parked, is_controller) = members.get(&record.uid).copied().unwrap_or(alone);
             view.set_node(
                 name,
-                Node { standing, parked, drained: spec.drained, is_controller, host: host(object, boot_now()) },
+                Node {
+                    standing,
+                    parked,
+                    drained: spec.is_drained(),
+                    is_going_down: spec.is_going_down(),
+                    is_controller,
+                    host: host(object, boot_now()),
+                },
             );
         }
         Spec::System(spec) => {
@@ -313,6 +320,7 @@ mod tests {
                 standing: NodeStanding::Online,
                 parked: false,
                 drained: false,
+                is_going_down: false,
                 is_controller: false,
                 host: Some(host),
             };

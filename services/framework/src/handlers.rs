@@ -8,9 +8,9 @@ use acp_io_unit::guard;
 use acp_wire_api::{
     Empty,
     framework::{
-        EraseUnit, GetHost, GetUnit, ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, ReadLog, ReadLogReply,
-        RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit,
-        UnitReply, WatchUnits, WatchUnitsReply,
+        BootId, EraseUnit, GetBootId, GetHost, GetUnit, ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply,
+        PowerOffHost, ReadLog, ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit,
+        SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
     },
 };
 use rustix::process::{Signal, kill_process};
@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use crate::{
     catalog::{OWN_GROUP, UnitName},
     commands::{Command, parse_signal},
+    host_program,
     logs::LogReader,
     prepare, replaced,
     service::Handle,
@@ -57,6 +58,15 @@ pub(crate) fn router(handle: &Handle) -> Router {
     routes.once::<GetHost, _>(|own, _call| std::future::ready(Ok(own.site.host())));
     routes.once::<ListReplaced, _>(|own, _call| {
         std::future::ready(Ok(ListReplacedReply { processes: replaced::list(&own) }))
+    });
+    routes.once::<GetBootId, _>(|own, _call| async move {
+        host_program::run(&own.site, "boot-id").await.map(|id| BootId { id })
+    });
+    routes.once::<RebootHost, _>(|own, _call| async move {
+        host_program::run(&own.site, "reboot").await.map(|_output| Empty {})
+    });
+    routes.once::<PowerOffHost, _>(|own, _call| async move {
+        host_program::run(&own.site, "poweroff").await.map(|_output| Empty {})
     });
     router.once::<RestartFramework, _, _>(move |_call| std::future::ready(restart_framework()));
     router

@@ -19,6 +19,7 @@ mod error;
 mod exit_reasons;
 mod handlers;
 mod host;
+mod host_program;
 mod logs;
 mod metrics;
 mod node_assignment;

@@ -7,9 +7,15 @@ use acp_core_system::Task;
 use acp_io_client::persistently;
 use acp_io_daemon::{Context, Fatal, Router};
 use acp_io_jobs::{InterruptedJob, Jobs};
-use acp_wire_api::{Empty, framework::GetHost};
+use acp_wire_api::{
+    Empty,
+    cluster::{Get, GetRequest},
+    framework::GetHost,
+};
 use acp_wire_model::{
+    Kind,
     job::SYSTEM_MOVE,
+    node::NodeSpec,
     system::{ExitReason, PowerIntent},
 };
 use tokio::sync::{mpsc, watch};
@@ -31,6 +37,9 @@ use crate::{
 /// Pause before another request to a service that does not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// Time limit for the database to say whether this node is drained. It is much shorter than the limit of the start.
+const DRAINED_LIMIT: Duration = Duration::from_secs(3);
+
 /// Runs the daemon until it drains.
 pub(crate) async fn run(config: Config, context: Context) -> Result<(), Fatal> {
     let broken = |error: io::Error| Fatal::of_state(format!("{}: {error}", context.paths.state.display()), error);
@@ -43,7 +52,7 @@ pub(crate) async fn run(config: Config, context: Context) -> Result<(), Fatal> {
     // The log has not given the other incoming systems to this node yet.
     records.retain(|record| record.comes.is_none_or(|comes| comes.progress == Progress::Taken));
     if !same_boot {
-        autostart(&store, &mut records)?;
+        autostart(&context, &store, &mut records).await?;
         // This is written last: if the process ends earlier, the next one repeats the autostart.
         persist::write(&boot_file(&context), &boot).map_err(broken)?;
     }
@@ -83,16 +92,27 @@ fn was_here(context: &Context, boot: &str) -> io::Result<bool> {
     Ok(before.as_deref() == Some(boot))
 }
 
-/// Sets the power intent of systems with autostart, after the host has booted.
-fn autostart(store: &Store, records: &mut [Record]) -> Result<(), Fatal> {
+/// Sets the power intent of systems with autostart, after the host has booted. On a drained node they stay off.
+async fn autostart(context: &Context, store: &Store, records: &mut [Record]) -> Result<(), Fatal> {
     // For floating systems, the log contains the power intent.
     let is_due =
         |record: &&mut Record| record.spec.autostart && !record.spec.floating && record.power == PowerIntent::Off;
-    for record in records.iter_mut().filter(is_due) {
+    let due: Vec<&mut Record> = records.iter_mut().filter(is_due).collect();
+    if due.is_empty() || is_drained(context).await {
+        return Ok(());
+    }
+    for record in due {
         record.power = PowerIntent::On;
         store.save(record).map_err(|failure| Fatal::temporary(failure.message))?;
     }
     Ok(())
+}
+
+/// Returns whether this node is drained. If the database does not answer, guests start as usual.
+async fn is_drained(context: &Context) -> bool {
+    let request = GetRequest::named(Kind::Node, context.node());
+    let own = context.client.service("cluster").deadline(DRAINED_LIMIT).call::<Get>(request).await;
+    own.is_ok_and(|own| own.object.spec_as::<NodeSpec>().is_ok_and(|node| node.is_drained()))
 }
 
 /// Returns the interrupted jobs whose systems exist. If the system of a deletion does not exist any more, the deletion

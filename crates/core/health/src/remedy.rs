@@ -99,6 +99,10 @@ pub(crate) fn park(node: &Name) -> Step {
     step(format!("node park {node}"), &format!("nodes/{node}/park"))
 }
 
+pub(crate) fn undrain(node: &Name) -> Step {
+    step(format!("node undrain {node}"), &format!("nodes/{node}/undrain"))
+}
+
 pub(crate) fn undo(index: u64) -> Step {
     step(format!("--yes event undo {index}"), &format!("events/{index}/undo"))
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod declared;
 mod elements;
+mod maintenance;
 mod replicas;
 mod roles;
 mod silent;
@@ -204,7 +205,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(unused(known));
     found.extend(declared(known));
     found.extend(backups(wall, known));
-    elements::with_elements(wall, known, found)
+    elements::with_elements(wall, known, maintenance::with_downtimes(wall, known, found))
 }
 
 fn of_node(rule: Rule, strength: Strength, (uid, name): (Uid, &Name), text: String) -> Finding {

@@ -6,6 +6,7 @@ use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind, Object,
     element::ElementSpec,
+    node::NodeSpec,
     object::{Facet, Slot},
     resource::{Claim, Home, Resource},
     system::{ExitReason, PowerIntent, SystemState, SystemStatus},
@@ -44,6 +45,8 @@ pub struct Subject {
     pub(crate) is_reported: bool,
     /// The spec, if the object is an element.
     pub(crate) element: Option<Box<ElementSpec>>,
+    /// The spec, if the object is a node.
+    pub(crate) node_spec: Option<Box<NodeSpec>>,
     pub(crate) complaints: Vec<Complaint>,
     /// Last unplanned end on each node, if the object runs again.
     pub(crate) accidents: Vec<UnplannedExit>,
@@ -130,6 +133,7 @@ impl Subject {
             is_on: said.clone().any(|slot| is_on(object.kind, slot)),
             is_reported: said.clone().next().is_some(),
             element: (object.kind == Kind::Element).then(|| object.spec_as().ok()).flatten(),
+            node_spec: (object.kind == Kind::Node).then(|| object.spec_as().ok()).flatten(),
             complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),
             accidents: said.filter_map(|slot| accident(object.kind, slot)).collect(),
         })

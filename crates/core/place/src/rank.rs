@@ -92,6 +92,7 @@ fn judge(
     match node {
         Node { standing, .. } if *standing != NodeStanding::Online => return Err(RejectReason::Away(*standing)),
         Node { parked: true, .. } => return Err(RejectReason::Parked(name.clone())),
+        Node { is_going_down: true, .. } => return Err(RejectReason::GoingDown),
         Node { drained: true, .. } => return Err(RejectReason::Drained(name.clone())),
         _ => {}
     }

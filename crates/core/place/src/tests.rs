@@ -21,7 +21,14 @@ fn name(text: &str) -> Name {
 fn node(gib: u64) -> Node {
     let cpus = u32::try_from(gib).expect("few");
     let host = Host { cpus, memory: ByteSize::gib(gib), accelerator: Accelerator::Kvm, machines: None };
-    Node { standing: NodeStanding::Online, parked: false, drained: false, is_controller: false, host: Some(host) }
+    Node {
+        standing: NodeStanding::Online,
+        parked: false,
+        drained: false,
+        is_going_down: false,
+        is_controller: false,
+        host: Some(host),
+    }
 }
 
 fn view(nodes: &[(&str, u64)]) -> View {

@@ -33,6 +33,8 @@ pub struct Node {
     pub parked: bool,
     /// Whether the node is being drained.
     pub drained: bool,
+    /// Whether its host is being rebooted or shut down.
+    pub is_going_down: bool,
     /// Whether the node runs the control plane.
     pub is_controller: bool,
     /// Its resources; `None` if they have not been reported.

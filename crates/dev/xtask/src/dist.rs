@@ -38,8 +38,9 @@ const PROGRAMS: [(&str, &str); 4] = [
 ];
 
 /// Files that are copied unchanged: path in the workspace, path on the host.
-const FILES: [(&str, &str); 11] = [
+const FILES: [(&str, &str); 12] = [
     ("deploy/defaults", "usr/lib/acp/defaults"),
+    ("deploy/host", "usr/lib/acp/host"),
     ("deploy/systemd/acp.service", "usr/lib/systemd/system/acp.service"),
     ("deploy/systemd/acp-defaults.service", "usr/lib/systemd/system/acp-defaults.service"),
     ("deploy/sysusers.d/acp.conf", "usr/lib/sysusers.d/acp.conf"),

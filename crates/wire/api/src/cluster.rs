@@ -4,6 +4,7 @@ mod domain;
 mod failover;
 mod history;
 mod log;
+mod maintenance;
 mod placement;
 mod plan;
 mod replica;
@@ -23,9 +24,13 @@ pub use domain::{
 pub use failover::{DisarmRequest, Failover, FloatingSystem, PromoteReplicaRequest, UnheardNode, VouchRequest};
 pub use history::{GetAtReply, GetAtRequest, ListAtReply, ListAtRequest, PastObject, UndoRequest};
 pub use log::{LogEntry, ReadLogReply, ReadLogRequest, VerifyLogReply};
+pub use maintenance::{
+    Drain, DrainNodeRequest, GetDrainRequest, MaintenanceReply, PlanRebootRequest, RebootNodeRequest, RebootPlan,
+    RemainingSystem, RestoreSystemRequest, UndrainNodeRequest,
+};
 pub use placement::{
-    Drain, GetDrainRequest, GiveSystemRequest, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest,
-    RankedNode, RemainingSystem, UnplaceableSystems, WhatIfReply, WhatIfRequest,
+    GiveSystemRequest, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest, RankedNode,
+    UnplaceableSystems, WhatIfReply, WhatIfRequest,
 };
 pub use plan::{ObjectPlan, PlanAction, PlanReply, PlanRequest, PlanStep, PlannedChange, ReplaceRequest};
 pub use replica::{
@@ -84,7 +89,23 @@ interface! {
     /// Simulates the loss or the drain of a node, or additional systems, and returns what would happen. Changes
     /// nothing.
     Once WhatIf(WhatIfRequest) -> WhatIfReply, Read, [], cluster => POST askWhatIf "/what-if";
-    /// Returns the progress of draining this node.
+    /// Drains a node: it migrates all its systems to other nodes, and gets no new ones. The reply does not wait for the
+    /// systems.
+    Once DrainNode(DrainNodeRequest) -> MaintenanceReply, Write, [], node node => POST drainNode "/nodes/{node}/drain";
+    /// Ends the drain of a node, or cancels its reboot or shutdown. Systems that were shut down for it start again.
+    Once UndrainNode(UndrainNodeRequest) -> MaintenanceReply, Write, [], node node => POST undrainNode "/nodes/{node}/undrain";
+    /// Reboots the host of a node. Its floating systems are migrated first; the others are shut down and start again. The
+    /// reply does not wait for this.
+    Once RebootNode(RebootNodeRequest) -> MaintenanceReply, Admin, [], node node => POST rebootNode "/nodes/{node}/reboot";
+    /// Powers off the host of a node. Its floating systems are migrated first; the others are shut down, and start when
+    /// the host is switched on. The reply does not wait for this.
+    Once ShutdownNode(RebootNodeRequest) -> MaintenanceReply, Admin, [], node node => POST shutdownNode "/nodes/{node}/shutdown";
+    /// Returns the effects of a reboot or shutdown of this node. Changes nothing.
+    Once PlanReboot(PlanRebootRequest) -> RebootPlan, Read, [], node => GET planReboot "/reboot-plan";
+    /// Starts a system of this node or migrates it back, if the ending maintenance of a node lists it. Replies when that
+    /// is done.
+    Once RestoreSystem(RestoreSystemRequest) -> Empty, Internal, ["cluster", "node"];
+    /// Returns the progress of migrating the systems of this node for its maintenance.
     Once GetDrain(GetDrainRequest) -> Drain, Read, [], node;
     /// Returns the node and the lease of each floating system.
     Once ListLeases(Empty) -> ListLeasesReply, Read, [], rows => GET listLeases "/leases" "lease list";

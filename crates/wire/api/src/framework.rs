@@ -45,6 +45,19 @@ interface! {
     /// Restarts the framework and its guard with the programs on disk. Units keep running. The connection may close
     /// before the reply.
     Once RestartFramework(Empty) -> Empty, Admin, [], node;
+    /// Returns the ID of the host's current boot. Fails if ACP cannot reboot this host.
+    Once GetBootId(Empty) -> BootId, Internal, ["cluster"];
+    /// Begins a reboot of the host.
+    Once RebootHost(Empty) -> Empty, Internal, ["cluster"];
+    /// Begins to power off the host.
+    Once PowerOffHost(Empty) -> Empty, Internal, ["cluster"];
+}
+
+/// See [`GetBootId`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct BootId {
+    /// A text that changes with every boot.
+    pub id: String,
 }
 
 /// Which unit.

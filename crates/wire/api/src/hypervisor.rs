@@ -15,11 +15,11 @@ interface! {
     /// Virtual machines and containers of a node. Read them as objects of kind `system`.
     "acp.hypervisor";
     /// Starts a system. It also starts again with its node.
-    Once StartSystem(SystemRequest) -> StartedJob, Operate, ["backup"], system name => POST startSystem "/systems/{name}/start" "system start";
+    Once StartSystem(SystemRequest) -> StartedJob, Operate, ["backup", "cluster"], system name => POST startSystem "/systems/{name}/start" "system start";
     /// Powers off a system at once, like pulling the plug. Data that the guest has not written to its disks is lost.
     Once StopSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "--yes system stop";
     /// Shuts down a system, by asking its guest to power off.
-    Once ShutdownSystem(ShutdownSystemRequest) -> StartedJob, Operate, [], system name
+    Once ShutdownSystem(ShutdownSystemRequest) -> StartedJob, Operate, ["cluster"], system name
         => POST shutdownSystem "/systems/{name}/shutdown" "system shutdown";
     /// Restarts a system, by asking its guest to shut down. A system that is off is started.
     Once RestartSystem(ShutdownSystemRequest) -> StartedJob, Operate, [], system name

@@ -46,15 +46,19 @@ pub enum NodeVerb {
         /// Show where each system would go and what prevents it, and change nothing
         #[arg(long)]
         plan: bool,
-        /// Shut down systems that cannot be moved
+        /// Shut down systems that cannot be moved; `node undrain` starts them again
         #[arg(long, conflicts_with = "plan")]
         stop: bool,
         /// Whether to wait.
         #[command(flatten)]
         wait: Wait,
     },
-    /// Allow systems on drained nodes again
+    /// Allow systems on drained nodes again, and start those that the drain has shut down; also cancels a reboot or shutdown
     Undrain(NamesArg),
+    /// Reboot hosts, one after the other; floating systems are migrated first, the others are shut down and start again
+    Reboot(RebootArgs),
+    /// Power off hosts; floating systems are migrated first, the others are shut down and start with their host
+    Shutdown(RebootArgs),
     /// Change the description and the tags of nodes; `node list --where zone=a` finds nodes by them
     #[command(override_usage = "acpctl node set [OPTIONS] <NAME>... [TAG=VALUE]...")]
     Set {
@@ -77,6 +81,29 @@ pub enum NodeVerb {
         #[arg(long, requires = "drain")]
         stop: bool,
     },
+}
+
+/// Options of a reboot or shutdown.
+#[derive(Clone, Debug, Args)]
+pub struct RebootArgs {
+    /// The nodes.
+    #[command(flatten)]
+    pub nodes: NamesArg,
+    /// Show what would happen to each system and what prevents it, and change nothing
+    #[arg(long)]
+    pub plan: bool,
+    /// Also migrate running pinned virtual machines, with their disks; they return afterwards
+    #[arg(long)]
+    pub move_all: bool,
+    /// Shut down systems that cannot be migrated, instead of giving up
+    #[arg(long)]
+    pub stop: bool,
+    /// Continue even if the cluster loses its quorum, which stops all floating systems
+    #[arg(long)]
+    pub force: bool,
+    /// Whether to wait.
+    #[command(flatten)]
+    pub wait: Wait,
 }
 
 /// An argument of `node set`.

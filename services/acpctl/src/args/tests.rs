@@ -64,6 +64,8 @@ fn every_verb_of_the_manual_is_understood() {
         "node drain n1 --stop --no-wait",
         "node drain n1 --plan",
         "node undrain n1",
+        "node reboot n1 n2 --move-all --stop --force",
+        "node shutdown n1 --plan",
         "why web",
         "what-if lose any",
         "what-if 'create 10 x 4GiB'",

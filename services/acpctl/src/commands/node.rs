@@ -4,6 +4,7 @@ mod drain;
 mod join;
 mod join_request;
 mod members;
+mod reboot;
 mod watch;
 
 use acp_base::{Code, Failure, Name, listed};
@@ -12,7 +13,7 @@ use acp_wire_api::{
     agent::{GetStatus, ListMembers},
     hub::{NodeFilter, NodePlan, NodeRequest, Park, PlanRemove, RemoveNode},
 };
-use acp_wire_model::{Kind, merge, notes::NOTES};
+use acp_wire_model::{Kind, maintenance::MaintenanceAction, merge, notes::NOTES};
 use serde_json::{Value, json};
 
 use self::drain::DrainOptions;
@@ -45,6 +46,8 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Fai
             drain::run(session, &nodes.names, DrainOptions { stop, wait }).await
         }
         NodeVerb::Undrain(nodes) => in_turn(session, Kind::Node, &nodes.names, drain::end).await,
+        NodeVerb::Reboot(how) => reboot::run(session, MaintenanceAction::Reboot, how).await,
+        NodeVerb::Shutdown(how) => reboot::run(session, MaintenanceAction::Shutdown, how).await,
         NodeVerb::Set { words, notes } => set(session, words, notes.0).await,
         NodeVerb::Park { nodes, drain, stop } => {
             if drain {

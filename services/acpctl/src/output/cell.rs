@@ -70,7 +70,9 @@ impl Tone {
         match state {
             "running" | "ready" | "up" | "online" | "succeeded" => Self::Good,
             "failed" | "degraded" | "backoff" | "offline" | "down" => Self::Bad,
-            "stopped" | "cancelled" | "parked" | "drained" | "" => Self::Neutral,
+            "stopped" | "cancelled" | "parked" | "drained" | "rebooting" | "shutdown" | "returning" | "" => {
+                Self::Neutral
+            }
             _ => Self::Watch,
         }
     }

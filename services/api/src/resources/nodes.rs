@@ -6,7 +6,7 @@ use acp_base::{Code, Failure, Name};
 use acp_wire_api::{
     Empty,
     agent::{LeaveCluster, LeaveClusterRequest, ListMembers},
-    cluster::{self, GetDrain, GetDrainRequest},
+    cluster::{self, GetDrain, GetDrainRequest, PlanReboot, PlanRebootRequest},
     hub::{Judgement, ListNodes, Member, NodeFilter, NodePresence, RoleRequest, SetRole, Verdict},
 };
 use acp_wire_model::{
@@ -14,7 +14,6 @@ use acp_wire_model::{
     notes::{NOTES, Notes},
 };
 use serde::{Deserialize as _, Serialize};
-use serde_json::json;
 use utoipa::ToSchema;
 
 use crate::{
@@ -22,6 +21,7 @@ use crate::{
     derived::{Response, respond},
     limits::PRESENCE_TIMEOUT,
     operation::Operation,
+    parameter,
     response::{List, NoContent, OkResponse},
 };
 
@@ -36,22 +36,8 @@ pub(super) fn operations() -> Vec<Operation> {
             leave,
         )
         .calls::<LeaveCluster>(),
-        Operation::act(
-            "/nodes/{node}/drain",
-            "drainNode",
-            "Drains a node: it moves all its systems to other nodes, and gets no new ones. The response does not wait \
-                for the systems; `getDrain` returns the progress.",
-            |call| set_drained(call, true),
-        )
-        .calls::<cluster::Update>(),
-        Operation::act(
-            "/nodes/{node}/undrain",
-            "undrainNode",
-            "Ends the drain of a node, so that it gets systems again.",
-            |call| set_drained(call, false),
-        )
-        .calls::<cluster::Update>(),
         Operation::of::<SetRole, _, _, _>(set_role),
+        Operation::of::<PlanReboot, _, _, _>(plan_reboot).takes(&[&parameter::MOVE_ALL]),
     ];
     let about = "Returns how a node reaches the other nodes, with problems.";
     all.push(Operation::get("/domain", "getDomain", about, domain).calls::<cluster::GetDomain>().of_node());
@@ -75,6 +61,11 @@ fn drains() -> [Operation; 2] {
             true,
         ),
     ]
+}
+
+async fn plan_reboot(call: Call, _request: PlanRebootRequest) -> Result<Response<PlanReboot>, Failure> {
+    let move_all = call.query("move_all")?.unwrap_or(false);
+    respond::<PlanReboot>(call, PlanRebootRequest { move_all }).await
 }
 
 /// A member of the cluster.
@@ -113,16 +104,6 @@ async fn show(call: Call) -> Result<OkResponse<Node>, Failure> {
     found
         .map(OkResponse)
         .ok_or_else(|| Failure::not_found(format!("node {name} does not exist; /v1/nodes lists all nodes")))
-}
-
-async fn set_drained(call: Call, is_drained: bool) -> Result<NoContent, Failure> {
-    let (name, wait, acp): (Name, _, _) = (call.path("node")?, call.wait()?, call.acp());
-    let node = acp.objects().get(Kind::Node, name.as_str()).await?;
-    let written = acp.objects().change(Kind::Node, node.uid, json!({ "drained": is_drained }), None).await?;
-    if wait {
-        call.settled(Kind::Node, node.uid, written.index).await?;
-    }
-    Ok(NoContent)
 }
 
 async fn set_role(call: Call, request: RoleRequest) -> Result<Response<SetRole>, Failure> {

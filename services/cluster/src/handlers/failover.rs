@@ -47,8 +47,8 @@ pub(super) async fn vouch(app: Arc<App>, call: Call<Vouch>) -> Result<Empty, Fai
 impl App {
     async fn arm<M: Method>(&self, call: &Call<M>, act: ArmingAct) -> Result<Empty, Failure> {
         let by = (self.actor(&call.caller, &call.context), call.context.id.clone());
-        let refused = crate::failover::order(&self.proposals, &self.database, by, &Action::Arming { act }).await?;
-        refused.map_or(Ok(Empty {}), Err)
+        let outcome = crate::failover::order(&self.proposals, &self.database, by, &Action::Arming { act }).await?;
+        outcome.refused.map_or(Ok(Empty {}), Err)
     }
 }
 

@@ -33,6 +33,7 @@ use tokio::{sync::oneshot, time::sleep};
 use super::{
     App,
     conditions::check_conditions,
+    maintenance::keeps_maintenance,
     secrets::{Viewer, check_declares},
 };
 use crate::{
@@ -217,6 +218,9 @@ impl App {
         check_declares(&call.caller, kind)?;
         if let Some(unchanged) = self.unchanged_by(action).await? {
             return Ok(unchanged);
+        }
+        if let Action::Update { kind: Kind::Node, patch, .. } = action {
+            keeps_maintenance(patch)?;
         }
         if let Action::Update { kind: Kind::System, uid, patch, .. } = action {
             self.keeps_boot_disk(*uid, patch).await?;

@@ -1,4 +1,4 @@
-//! Handlers for placement, what-if questions and drains.
+//! Handlers for placement and what-if questions.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -7,8 +7,7 @@ use acp_core_cdb::{State, decode};
 use acp_core_place::{self as place, Change, what_if};
 use acp_io_daemon::Call;
 use acp_wire_api::cluster::{
-    Drain, GetDrain, Outcome, PastMove, PlannedMove, RankNodes, RankNodesReply, RankedNode, UnplaceableSystems, WhatIf,
-    WhatIfReply,
+    Outcome, PastMove, PlannedMove, RankNodes, RankNodesReply, RankedNode, UnplaceableSystems, WhatIf, WhatIfReply,
 };
 
 use acp_wire_model::{
@@ -81,10 +80,6 @@ pub(super) async fn ask_what_if(app: Arc<App>, call: Call<WhatIf>) -> Result<Wha
     let outcomes = thought.map_err(|error| Failure::internal(format!("the simulation failed: {error}")))?;
     let outcomes = outcomes.map_err(Failure::not_found)?;
     Ok(WhatIfReply { outcomes: outcomes.into_iter().map(outcome).collect() })
-}
-
-pub(super) async fn drain(app: Arc<App>, call: Call<GetDrain>) -> Result<Drain, Failure> {
-    if call.request.plan { app.draining.plan().await } else { Ok(app.draining.said()) }
 }
 
 fn outcome(thought: place::Outcome) -> Outcome {

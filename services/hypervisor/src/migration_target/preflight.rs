@@ -29,7 +29,10 @@ impl IncomingMigrations {
         let here: Name = own.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", own.name)))?;
         let name = &object.name;
         let mut obstacles = self.missing_objects(spec, &here).await?;
-        if own.spec_as::<NodeSpec>().is_ok_and(|node| node.drained) {
+        let node: NodeSpec = own.spec_as().unwrap_or_default();
+        if node.is_going_down() {
+            obstacles.push(format!("{here} is being rebooted or shut down"));
+        } else if node.is_drained() {
             obstacles.push(format!(
                 "{here} is drained, and would migrate new systems away; first: acpctl node undrain {here}"
             ));

@@ -152,8 +152,13 @@ export const rename = (kind: "system" | "network" | "firewall", name: string, to
 export const park = (name: string): Action => act("parkNode", "Park", { name });
 export const unpark = (name: string): Action => act("unparkNode", "Unpark", { name });
 /** Moves the node's systems to other nodes, and places none there until it is undrained. */
-export const drain = (name: string): Action => ({ label: "Drain node", command: `acpctl node drain ${word(name)}`, method: "POST", path: `/v1/nodes/${at(name)}/drain`, scope: "write" });
+export const drain = (name: string): Action => ({ label: "Drain node", command: `acpctl node drain ${word(name)}`, method: "POST", path: `/v1/nodes/${at(name)}/drain`, body: {}, scope: "write" });
 export const undrain = (name: string): Action => ({ label: "Undrain node", command: `acpctl node undrain ${word(name)}`, method: "POST", path: `/v1/nodes/${at(name)}/undrain`, scope: "write" });
+/** Reboots the host of a node, or powers it off. */
+export const goDown = (name: string, action: "reboot" | "shutdown", how: { move_all: boolean; stop: boolean }): Action => ({
+  label: action === "reboot" ? "Reboot" : "Shut down", method: "POST", path: `/v1/nodes/${at(name)}/${action}`, body: how, scope: "admin",
+  command: ["acpctl --yes node", action, word(name), how.move_all && "--move-all", how.stop && "--stop"].filter(Boolean).join(" "),
+});
 export const arm = (): Action => act("armFailover", "Resume failover", {});
 export const disarm = (hours: number): Action => act("disarmFailover", "Pause failover", { for_ms: hours * 3_600_000 });
 /** Confirms that a node that does not respond is switched off. */

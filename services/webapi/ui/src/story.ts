@@ -104,6 +104,9 @@ function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Json): strin
 const ACCOUNT_CHANGES: Record<string, string> = {
   signed_in: "signed in", refused: "failed to sign in", session_ended: "session ended", confirmed: "confirmed by the provider", closed: "account closed at the provider",
 };
+const MAINTENANCE_STEPS: Record<string, string> = { down: "host goes down", check: "host has booted", restore: "systems are brought back" };
+const maintenanceChange = ({ maintenance, maintenance_failure }: Json): string =>
+  maintenance_failure ?? (!maintenance ? "maintenance ended" : maintenance.action ? `${maintenance.action} begins` : (MAINTENANCE_STEPS[maintenance.step] ?? "maintenance continues"));
 const accountChange = ({ change, what, session }: Json): string => `${what ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
 
 type Names = (uid: string) => string | undefined;
@@ -132,6 +135,7 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
         ? changes.map(changeInWords)
         : differences({}, action.patch).map(({ field, is }) => `${field} ${is}`);
       if (action.kind === "alarm") return told(called(action.uid), alarmChange(action.patch), { kind: "alarm", uid: action.uid, internal: true });
+      if (action.kind === "node" && "maintenance" in action.patch) return told(called(action.uid), maintenanceChange(action.patch), { kind: "node", uid: action.uid });
       return told(called(action.uid), fields.join(", ") || "not changed", { kind: action.kind, uid: action.uid });
     }
     case "note":

@@ -26,6 +26,29 @@ fn a_new_problem_is_mentioned_immediately() {
 }
 
 #[test]
+fn a_planned_reboot_is_no_problem_until_it_takes_too_long() {
+    let mut world = World::new(3);
+    let reboot = json!({ "maintenance": { "by": "anna", "action": "reboot", "step": "down", "since_ms": START } });
+    world.put(Kind::Node, 3, "n3", reboot, "hypervisor@n3", json!({}));
+    world.system(10, "db", "n3", "stopping", "it was shut down with its node");
+    world.judged(3, MemberLiveness::Down);
+    assert_eq!(world.after(14 * 60).summary, "All is well.");
+    let said = world.says(2 * 60);
+    assert!(said.contains("-10 away node | n3; it is not back 15 minutes after anna has rebooted it"), "{said}");
+}
+
+#[test]
+fn a_failed_reboot_is_reported_unless_it_was_cancelled() {
+    let mut world = World::new(3);
+    for (uid, node, why) in [(2, "n2", "anna has cancelled the reboot"), (3, "n3", "the reboot has failed: no D-Bus")] {
+        let spec = json!({ "maintenance_failure": why });
+        world.put(Kind::Node, uid, node, spec, &format!("hypervisor@{node}"), json!({}));
+    }
+    let said = world.says(5);
+    assert!(said.contains("n3; the reboot has failed: no D-Bus") && !said.contains("anna"), "{said}");
+}
+
+#[test]
 fn no_remedy_needs_a_missing_quorum() {
     let mut world = World::new(3);
     "this hub hears no majority".clone_into(&mut world.degraded);

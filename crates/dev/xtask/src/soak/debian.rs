@@ -161,10 +161,10 @@ impl Machine {
             .with_context(|| format!("see {}", self.dir.join("console").display()))
     }
 
-    /// Restarts the machine cleanly, and waits until it accepts commands again.
-    pub(super) fn reboot(&self) -> Result<()> {
+    /// Reboots the machine with this script, and waits until it accepts commands again.
+    pub(super) fn reboot(&self, script: &str) -> Result<()> {
         let boot = self.run("cat /proc/sys/kernel/random/boot_id")?;
-        self.run("systemctl reboot")?;
+        self.run(script)?;
         let script = format!("not grep -q {} /proc/sys/kernel/random/boot_id; {MOUNT}", boot.trim());
         self.wait_until("the machine to boot again", &script).map(drop)
     }

@@ -26,6 +26,12 @@ const HANDY: &str = r#"test -s /usr/share/man/man1/acpctl-system-create.1
     (umask 077; echo "Authorization: Bearer $(acpctl key create soak --scope read)" >/root/key)
     curl --silent --show-error --fail -H @/root/key http://127.0.0.1:9933/v1/systems"#;
 
+/// Reboots the host through ACP.
+const REBOOT: &str = "acpctl --yes node reboot --no-wait \"$(hostname -s)\"";
+
+/// Succeeds when the maintenance has ended without a failure.
+const REBOOTED: &str = "acpctl -o json object list node >/root/nodes; not grep maintenance /root/nodes";
+
 /// Checks that removing the package has stopped all processes and kept the node's state.
 const REMOVED: &str = "not pgrep --list-full 'acp-|qemu|dnsmasq'
     not grep -l acp: /sys/class/net/*/ifalias
@@ -62,8 +68,9 @@ fn story(machine: &Machine) -> Result<()> {
         acpctl system start web",
     )?;
     page("it runs")?;
-    out::step("the host restarts", |_note| machine.reboot())?;
+    out::step("ACP reboots the host", |_note| machine.reboot(REBOOT))?;
     page("the guest has restarted")?;
+    out::step("the reboot is over", |_note| machine.wait_until("the end of the maintenance", REBOOTED))?;
     let guest = step("the guest's process", "pgrep qemu-system")?;
     step("upgraded", &format!("{INSTALL}~soak2_amd64.deb"))?;
     ensure!(machine.run("pgrep qemu-system")? == guest, "the guest was restarted by the upgrade");

@@ -106,39 +106,6 @@ pub struct UnplaceableSystems {
     pub is_pinned: bool,
 }
 
-/// A system that does not leave its node.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct RemainingSystem {
-    /// The system.
-    pub system: Name,
-    /// The reason, as a sentence.
-    pub why: String,
-}
-
-/// See [`GetDrain`](super::GetDrain).
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct GetDrainRequest {
-    /// Whether to only check where each system could go. Otherwise, the progress of the current drain is returned.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub plan: bool,
-}
-
-/// Progress of draining a node.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Drain {
-    /// Version of the node's spec that this refers to; 0: the node is not drained.
-    pub observed: u64,
-    /// Whether it has tried to migrate all systems. The remaining ones are retried when something has changed.
-    pub is_done: bool,
-    /// Systems that are being migrated, or would be.
-    pub goes: Vec<PlannedMove>,
-    /// Systems that cannot be migrated.
-    pub stays: Vec<RemainingSystem>,
-}
-
 /// See [`super::GiveSystem`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]

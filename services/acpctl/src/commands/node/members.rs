@@ -11,7 +11,12 @@ use acp_wire_api::{
     cluster::Selector,
     hub::{ListNodes, ListNodesReply, Member, NodeFilter, NodePresence, Verdict},
 };
-use acp_wire_model::{Kind, notes::NOTES};
+use acp_wire_model::{
+    Kind,
+    maintenance::{Maintenance, MaintenanceStep},
+    node::NodeSpec,
+    notes::NOTES,
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -106,19 +111,21 @@ async fn members(session: &Session, filter: NodeFilter) -> Result<Vec<Value>, Fa
     Ok(rows)
 }
 
-/// Adds the declared settings of the nodes: their notes, and whether they are drained. Errors are ignored, because the
+/// Adds the declared settings of the nodes: their notes and their maintenance. Errors are ignored, because the
 /// list is useful without them.
 async fn add_declared(session: &Session, rows: &mut [Value]) {
     let declared = session.list(Kind::Node, Vec::new()).await.unwrap_or_default();
     for row in rows {
         let node = declared.iter().find(|node| row["name"] == node.name.as_str());
-        let is_drained = node.is_some_and(|node| node.spec["drained"] == true);
-        row["spec"]["drained"] = is_drained.into();
-        if let Some(notes) = node.and_then(|node| node.spec.get(NOTES)) {
-            row["spec"][NOTES] = notes.clone();
+        for field in [NOTES, "maintenance", "maintenance_failure"] {
+            if let Some(value) = node.and_then(|node| node.spec.get(field)) {
+                row["spec"][field] = value.clone();
+            }
         }
-        if is_drained && row["status"]["state"] == "online" {
-            row["status"]["state"] = "drained".into();
+        let maintenance = node.and_then(|node| node.spec_as::<NodeSpec>().ok()?.maintenance);
+        let is_shown = |one: &Maintenance| row["status"]["state"] == "online" || one.step == MaintenanceStep::Down;
+        if let Some(maintenance) = maintenance.filter(is_shown) {
+            row["status"]["state"] = maintenance.state().into();
         }
     }
 }

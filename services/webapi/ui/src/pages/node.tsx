@@ -15,6 +15,7 @@ import { LogLines } from "../parts/log";
 import { SystemMap } from "../parts/map";
 import { Page, Panel } from "../parts/page";
 import { Drained, Park } from "../parts/park";
+import { askToGoDown, MaintenanceFailure, maintenanceWord, Progress, type Maintenance } from "../parts/reboot";
 import { isOfNode, Notes, useMemberLook } from "../parts/score";
 import { Tags } from "../parts/tags";
 import { memberLook, partGlyph, silentNodes } from "../states";
@@ -41,6 +42,7 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
   const node = of.node?.find((one) => one.uid === member.uid);
   const host = node ? statusOf(node) : {};
   const stats = node?.stats ?? {};
+  const maintenance: Maintenance | undefined = node?.spec.maintenance;
   const { glyph, word } = useMemberLook()(member);
   const isOn = memberLook(member).glyph === "runs";
   const series = useSeries("node", member.name);
@@ -80,7 +82,8 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
         <More questions={useQuestions(member, members)} />
       </div>
       {node && <Tags thing={node} hasKey />}
-      {node?.spec.drained && <Drained name={member.name} />}
+      {maintenance && (maintenanceWord(maintenance) === "drained" ? <Drained name={member.name} /> : <Progress name={member.name} maintenance={maintenance} />)}
+      {!maintenance && node?.spec.maintenance_failure && <MaintenanceFailure name={member.name} why={node.spec.maintenance_failure} />}
       {!isOn && member.judged && (
         <p className="s2" style={{ marginBottom: 12 }}>
           {member.judged.evidence}
@@ -178,6 +181,8 @@ function useQuestions(member: Member, members: Member[]): (Question | false)[] {
         make: ({ domain }) => (domain && domain !== member.domain ? actions.assignDomain(name, domain) : "Enter another domain."),
       }),
     isVoter && quorum?.leader !== name && isOn && { title: "Make leader", about: "This node leads the cluster's log. Nothing is interrupted.", make: () => actions.transfer(name) },
+    isOn && askToGoDown(name, "reboot", members.length < 2),
+    isOn && askToGoDown(name, "shutdown", members.length < 2),
     members.length > 1 && isOn && { title: "Remove from cluster", about: <Removal node={name} />, make: () => actions.leave(name), danger: true },
     members.length > 1 && !isOn && { title: "Remove node", about: <Removal node={name} />, make: () => actions.removeNode(name), danger: true },
   ];

@@ -11,6 +11,7 @@ import { Page } from "../parts/page";
 import { WhatIf } from "../parts/places";
 import { useMemberLook } from "../parts/score";
 import type { Search } from "../router";
+import { maintenanceWord } from "../parts/reboot";
 import { memberLook } from "../states";
 import { listed, size, some, span } from "../words";
 
@@ -70,7 +71,7 @@ export function NodesPage() {
                   </td>
                   <td>
                     {word}
-                    {node?.spec.drained && ", drained"}
+                    {node?.spec.maintenance && `, ${maintenanceWord(node.spec.maintenance)}`}
                     {isOn && node.stats.reboot_needed && <span title={node.stats.reboot_needed}>, reboot needed</span>} <span className="s3">{member.for_ms && glyph !== "runs" ? span(member.for_ms) : ""}</span>
                   </td>
                   <td className="r num">{on.get(member.name)?.length ?? 0}</td>

@@ -13,8 +13,6 @@ import { Panel } from "./page";
 import { spread } from "./places";
 
 interface Drain {
-  /** Whether all were tried. */
-  is_done: boolean;
   goes: Going[];
   stays: { system: string; why: string }[];
 }
@@ -23,7 +21,7 @@ const LISTED = 6;
 
 export function Park({ member: { name, uid }, close }: { member: Member; close: () => void }) {
   const here = useThings("system").things.filter((one) => nodeOf(one) === name);
-  const isDrained = !!useNow().of.node?.find((one) => one.uid === uid)?.spec.drained;
+  const isDrained = useNow().of.node?.find((one) => one.uid === uid)?.spec.maintenance?.action === "drain";
   const { data, error } = useAsked<Drain>(`/v1/nodes/${encodeURIComponent(name)}/${isDrained ? "drain" : "drain-plan"}`, 3_000);
   const votes = useQuorum()?.voters.some((one) => one.name === name);
   const [goes, stays] = [data?.goes ?? [], data?.stays ?? []];

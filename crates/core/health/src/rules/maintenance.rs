@@ -1,0 +1,62 @@
+//! Nodes that an operator has rebooted or shut down, and maintenance that has failed.
+
+use acp_base::WallTime;
+use acp_core_maintenance::is_cancellation;
+use acp_wire_model::maintenance::{MaintenanceAction, MaintenanceStep};
+
+use super::{AWAY, Finding, Rule, RuleInput, Strength, is_online, of_node, rule};
+use crate::remedy;
+
+/// A node has been shut down for some time, and is not parked.
+const SHUT_DOWN: Rule = rule("shutdown", 0, [1, 5]);
+
+/// The last maintenance of a node has failed.
+const FAILED: Rule = rule("maintenance", 0, [2, 10]);
+
+/// Minutes that a host may be down without a finding. Large servers test their memory for several minutes.
+const DOWN_MINUTES: u64 = 15;
+
+/// Removes the findings on nodes that are down as planned, and adds one for each node that is down for too long,
+/// or whose maintenance has failed.
+pub(super) fn with_downtimes(wall: WallTime, known: &RuleInput<'_>, mut found: Vec<Finding>) -> Vec<Finding> {
+    for node in known.nodes {
+        let Some(spec) = known.subjects.get(&node.node.uid).and_then(|subject| subject.node_spec.as_deref()) else {
+            continue;
+        };
+        let name = &node.node.name;
+        let failure =
+            spec.maintenance_failure.as_ref().filter(|why| spec.maintenance.is_none() && !is_cancellation(why));
+        found.extend(failure.map(|why| Finding {
+            lies_on: Vec::new(),
+            remedy: vec![remedy::undrain(name)],
+            ..of_node(FAILED, Strength::Raises, (node.node.uid, name), format!("{why}; try again, or dismiss this"))
+        }));
+        let is_down = |step| matches!(step, MaintenanceStep::Down | MaintenanceStep::Check);
+        let Some(maintenance) = spec.maintenance.as_ref().filter(|one| is_down(one.step)) else { continue };
+        let by = &maintenance.by;
+        let is_late = wall.0.saturating_sub(maintenance.since_ms) > DOWN_MINUTES * 60_000;
+        if is_late && is_online(node) {
+            continue;
+        }
+        // A lost quorum is attached to some node, but concerns all of them.
+        found.retain(|finding| finding.node.as_ref() != Some(name) || finding.rule.name == super::MAJORITY);
+        let (rule, text, remedy) = match maintenance.action {
+            _ if !is_late || node.node.parked => continue,
+            MaintenanceAction::Shutdown => {
+                let text = format!("{by} has shut it down; switch it on, or park it if it should stay off");
+                (SHUT_DOWN, text, vec![remedy::park(name)])
+            }
+            _ => {
+                let text =
+                    format!("it is not back {DOWN_MINUTES} minutes after {by} has rebooted it; look at its console");
+                (AWAY, text, Vec::new())
+            }
+        };
+        found.push(Finding {
+            lies_on: Vec::new(),
+            remedy,
+            ..of_node(rule, Strength::Raises, (node.node.uid, name), text)
+        });
+    }
+    found
+}

@@ -1,0 +1,122 @@
+//! Steps that a node performs for its own maintenance.
+
+use std::time::Duration;
+
+use acp_base::{Name, WallTime};
+use acp_core_place::View;
+use acp_wire_model::{
+    maintenance::{Maintenance, MaintenanceAction, MaintenanceStep},
+    node::NodeSpec,
+};
+
+use crate::quorum_obstacle;
+
+/// Maximum age of a request that the node has not begun. A node that was away must not reboot days later.
+const REQUEST_AGE_MAX: Duration = Duration::from_secs(600);
+
+/// Time limit for the host to go down. Its guests and services need up to 270 s.
+const DOWN_LIMIT: Duration = Duration::from_secs(600);
+
+/// Time limit for the services of the node to become ready after a boot.
+const CHECK_LIMIT: Duration = Duration::from_secs(300);
+
+/// Observations of the node.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts<'a> {
+    /// Name of the node.
+    pub node: &'a Name,
+    /// Nodes and systems of the cluster.
+    pub view: &'a View,
+    /// ID of the host's current boot, or why it is unknown.
+    pub boot: Result<&'a str, &'a str>,
+    /// Current time.
+    pub now: WallTime,
+    /// Time that this process has spent in the current step.
+    pub waited: Duration,
+    /// Systems that could not be migrated, as sentences; `None` until all have been tried.
+    pub remaining: Option<&'a [String]>,
+    /// Why the node cannot run systems yet; `None` if it is ready.
+    pub unready: Option<&'a str>,
+}
+
+/// Next action of the node.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Next {
+    /// Write this spec to the log.
+    Write(NodeSpec),
+    /// Migrate the systems that have to leave.
+    Migrate,
+    /// Tell the host to reboot or to power off. Repeating this does no harm.
+    GoDown,
+    /// Look again soon.
+    Wait,
+    /// Bring back the systems, then write the result of [`finish`].
+    Restore,
+}
+
+/// Decides the next action for a maintenance.
+pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
+    let failed = |why: &str| Next::Write(fail(maintenance, why, facts.now));
+    let enter = |step| Next::Write(advance(maintenance, step, facts.now));
+    let boot = match (maintenance.step, maintenance.action, facts.boot) {
+        (MaintenanceStep::Restore, ..) => return Next::Restore,
+        (_, MaintenanceAction::Drain, _) => return Next::Migrate,
+        (MaintenanceStep::Check, ..) => {
+            return match facts.unready {
+                None => enter(MaintenanceStep::Restore),
+                Some(why) if facts.waited >= CHECK_LIMIT => failed(&format!("the host has booted, but {why}")),
+                Some(_why) => Next::Wait,
+            };
+        }
+        (.., Err(why)) => return failed(why),
+        (.., Ok(boot)) => boot,
+    };
+    let is_migrating = maintenance.step == MaintenanceStep::Migrate;
+    match &maintenance.boot {
+        None if Duration::from_millis(facts.now.0.saturating_sub(maintenance.since_ms)) > REQUEST_AGE_MAX => {
+            failed("the node has received the request too late, or its clock is wrong")
+        }
+        None => Next::Write(with(Maintenance { boot: Some(boot.to_owned()), ..maintenance.clone() })),
+        Some(began) if began != boot && is_migrating && maintenance.action == MaintenanceAction::Shutdown => {
+            failed("the host has restarted before its systems had left")
+        }
+        Some(began) if began != boot => enter(MaintenanceStep::Check),
+        Some(_same) if !is_migrating && facts.waited >= DOWN_LIMIT => {
+            failed(&format!("the host is still running after {} minutes", DOWN_LIMIT.as_secs() / 60))
+        }
+        Some(_same) if !is_migrating => Next::GoDown,
+        Some(_same) => {
+            match (quorum_obstacle(facts.view, facts.node).filter(|_| !maintenance.force), facts.remaining) {
+                (Some(why), _) => failed(&why),
+                (None, None) => Next::Migrate,
+                (None, Some(remaining)) if remaining.is_empty() || maintenance.stop => enter(MaintenanceStep::Down),
+                (None, Some(remaining)) => failed(&remaining.join("; ")),
+            }
+        }
+    }
+}
+
+/// Returns the spec with the maintenance in this step.
+pub fn advance(maintenance: &Maintenance, step: MaintenanceStep, now: WallTime) -> NodeSpec {
+    with(Maintenance { step, since_ms: now.0, ..maintenance.clone() })
+}
+
+/// Returns the spec after a reboot or shutdown has failed for this reason. The systems return.
+pub fn fail(maintenance: &Maintenance, why: &str, now: WallTime) -> NodeSpec {
+    let maintenance_failure = Some(format!("the {} has failed: {why}", maintenance.action.word()));
+    NodeSpec { maintenance_failure, ..advance(maintenance, MaintenanceStep::Restore, now) }
+}
+
+/// Returns the spec after the step `Restore`. `trouble` says which systems could not be brought back, as sentences.
+pub fn finish(spec: &NodeSpec, trouble: &[String], now: WallTime) -> NodeSpec {
+    let drained = spec.maintenance.clone().filter(|ended| ended.stays_drained).map(|ended| Maintenance {
+        stopped: ended.stopped,
+        ..Maintenance::new(MaintenanceAction::Drain, ended.by, now.0)
+    });
+    let failures: Vec<&str> = spec.maintenance_failure.iter().chain(trouble).map(String::as_str).collect();
+    NodeSpec { maintenance: drained, maintenance_failure: (!failures.is_empty()).then(|| failures.join("; ")) }
+}
+
+const fn with(maintenance: Maintenance) -> NodeSpec {
+    NodeSpec { maintenance: Some(maintenance), maintenance_failure: None }
+}

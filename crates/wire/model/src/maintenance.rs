@@ -1,0 +1,132 @@
+//! Maintenance of a node: a drain, a reboot or a shutdown.
+
+use acp_base::{Name, Uid};
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
+
+/// Maintenance of a node, with its progress. A node has at most one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Maintenance {
+    /// User or service that has started it.
+    pub by: String,
+    /// Action that follows when the systems have left.
+    pub action: MaintenanceAction,
+    /// The current step.
+    pub step: MaintenanceStep,
+    /// Start of the current step, in milliseconds since the Unix epoch.
+    pub since_ms: u64,
+    /// For a reboot or shutdown: whether to also migrate running pinned systems, with their disks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub move_all: bool,
+    /// Whether to shut down systems that cannot be migrated. A drain does this once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stop: bool,
+    /// For a reboot or shutdown: whether to continue even if the cluster loses its quorum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// For a reboot or shutdown: whether the node was drained before. Then it is drained afterwards, too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stays_drained: bool,
+    /// ID of the host's boot in which the reboot or shutdown began; absent: the node has not begun yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot: Option<String>,
+    /// Systems that the drain has shut down. They start again when it ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<Uid>,
+    /// Pinned systems that were migrated for a reboot or shutdown. They return afterwards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moved: Vec<MovedSystem>,
+}
+
+/// Purpose of a maintenance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum MaintenanceAction {
+    /// Keep the node empty until an operator ends the maintenance.
+    Drain,
+    /// Reboot the host.
+    Reboot,
+    /// Power off the host. The maintenance ends when it is switched on again.
+    Shutdown,
+}
+
+/// Step of a maintenance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum MaintenanceStep {
+    /// Systems are migrated to other nodes. A drain stays in this step.
+    Migrate,
+    /// The host shuts down, is off, or boots.
+    Down,
+    /// The host has booted, and its services are starting.
+    Check,
+    /// Systems return, and those that were shut down start again.
+    Restore,
+}
+
+/// A system that waits on another node for the end of a maintenance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct MovedSystem {
+    /// The system.
+    pub system: Uid,
+    /// The node that it was migrated to. It returns only from there.
+    pub to: Name,
+}
+
+impl MaintenanceAction {
+    /// Returns the noun for messages.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Drain => "drain",
+            Self::Reboot => "reboot",
+            Self::Shutdown => "shutdown",
+        }
+    }
+}
+
+impl Maintenance {
+    /// Creates a maintenance in its first step.
+    pub const fn new(action: MaintenanceAction, by: String, since_ms: u64) -> Self {
+        Self {
+            by,
+            action,
+            step: MaintenanceStep::Migrate,
+            since_ms,
+            move_all: false,
+            stop: false,
+            force: false,
+            stays_drained: false,
+            boot: None,
+            stopped: Vec::new(),
+            moved: Vec::new(),
+        }
+    }
+
+    /// Returns whether the node stays empty until an operator ends the maintenance.
+    pub fn is_drained(&self) -> bool {
+        self.stays_drained || (self.action == MaintenanceAction::Drain && self.step != MaintenanceStep::Restore)
+    }
+
+    /// Returns whether the host is about to go down, is down, or is not ready again.
+    pub fn is_going_down(&self) -> bool {
+        self.action != MaintenanceAction::Drain && self.step != MaintenanceStep::Restore
+    }
+
+    /// Returns the state of the node for lists.
+    pub const fn state(&self) -> &'static str {
+        match (self.action, self.step) {
+            (_, MaintenanceStep::Restore) => "returning",
+            (MaintenanceAction::Drain, _) => "drained",
+            (MaintenanceAction::Reboot, _) | (_, MaintenanceStep::Check) => "rebooting",
+            (MaintenanceAction::Shutdown, _) => "shutdown",
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! `acpctl node reboot` and `shutdown`. The nodes do the work; this command starts it on one node after the other, and waits.
+
+use std::time::Duration;
+
+use acp_base::{Code, Failure, Name, listed};
+use acp_client::{Connection, home::CLUSTER};
+use acp_io_client::until;
+use acp_wire_api::{
+    Empty,
+    agent::GetStatus,
+    cluster::{
+        GetDrain, GetDrainRequest, PlanReboot, PlanRebootRequest, RebootNode, RebootNodeRequest, RebootPlan,
+        ShutdownNode,
+    },
+    hub::NodeFilter,
+};
+use acp_wire_model::{
+    Kind,
+    maintenance::{MaintenanceAction, MaintenanceStep},
+    node::NodeSpec,
+};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::{
+    CANNOT, done,
+    drain::{explain, moving},
+};
+use crate::{args::RebootArgs, commands::cluster::AGENT, progress::Progress, session::Session};
+
+/// Interval at which the progress is read.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Timeout for reading the progress.
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+
+/// Time limit for a host to go down and to come back.
+const BACK_LIMIT: Duration = Duration::from_secs(15 * 60);
+
+/// Time limit for the migrations from or to a node, including the copies of disks.
+const MIGRATIONS_LIMIT: Duration = Duration::from_secs(24 * 3600);
+
+/// Maximum number of systems that a question names.
+const NAMES_MAX: usize = 12;
+
+pub(super) async fn run(session: &mut Session, action: MaintenanceAction, how: RebootArgs) -> Result<u8, Failure> {
+    let mut nodes = how.nodes.names.clone();
+    if how.wait.no_wait && nodes.len() > 1 {
+        return Err(Failure::invalid("--no-wait takes one node, because each node waits for the one before it"));
+    }
+    session.check_known(Kind::Node, &nodes).await?;
+    // This command loses its connection when its own node goes down, so that one comes last.
+    let own = session.acp().on(None).call::<GetStatus>(AGENT, Empty {}).await?.name;
+    nodes.sort_by_key(|node| *node == own);
+    let mut plans = Vec::new();
+    for node in &nodes {
+        plans.push((node, plan(session, node, how.move_all).await?));
+    }
+    let obstacles: Vec<String> = plans.iter().flat_map(|(_node, plan)| obstacles(plan, &how)).collect();
+    if how.plan {
+        let lines = plans.iter().flat_map(|(node, plan)| effects(node, plan, how.stop));
+        let text = lines.chain(obstacles.iter().cloned()).collect::<Vec<_>>().join("\n");
+        let fields: Vec<_> = plans.iter().map(|(node, plan)| json!({ "name": node, "plan": plan })).collect();
+        session.out.done(&text, &json!({ "nodes": fields }))?;
+        return Ok(if obstacles.is_empty() { crate::DONE } else { CANNOT });
+    }
+    let verb = if action == MaintenanceAction::Reboot { "reboot" } else { "power off" };
+    let all = listed(&nodes, usize::MAX);
+    if !obstacles.is_empty() {
+        return Err(Failure::precondition(format!("cannot {verb} {all}:\n  {}", obstacles.join("\n  "))));
+    }
+    session.confirm(&format!("{verb} {all}{}", interruptions(&plans)))?;
+    for (position, node) in nodes.iter().enumerate() {
+        if let Err(mut failure) = one(session, action, node, *node == own, &how).await {
+            if let Some(rest @ [_, ..]) = nodes.get(position + 1..) {
+                failure.message = format!("{}; not begun: {}", failure.message, listed(rest, usize::MAX));
+            }
+            return Err(failure);
+        }
+    }
+    Ok(crate::DONE)
+}
+
+async fn plan(session: &Session, node: &Name, move_all: bool) -> Result<RebootPlan, Failure> {
+    let there = session.patiently(&session.acp().on(Some(node)));
+    match there.call::<PlanReboot>(CLUSTER, PlanRebootRequest { move_all }).await {
+        Ok(plan) => Ok(plan),
+        Err(failure) => Err(explain(session, node, failure).await),
+    }
+}
+
+/// Lists what prevents the reboot, each with the option that overrides it.
+fn obstacles(plan: &RebootPlan, how: &RebootArgs) -> Vec<String> {
+    let quorum = plan.no_quorum.iter().filter(|_| !how.force).map(|why| format!("{why}; to continue anyway: --force"));
+    let stays = plan.stays.iter().filter(|_| !how.stop).map(|stay| format!("{stay}; to shut it down: --stop"));
+    quorum.chain(stays).collect()
+}
+
+fn effects(node: &Name, plan: &RebootPlan, stop: bool) -> Vec<String> {
+    let goes = plan.goes.iter().map(|going| format!("{node}: system {} is migrated to {}", going.system, going.to));
+    let stops = plan.stops.iter().chain(plan.stays.iter().filter(|_| stop).map(|stay| &stay.system));
+    let stops = stops.map(|system| format!("{node}: system {system} is shut down, and starts again"));
+    let lines: Vec<String> = goes.chain(stops).collect();
+    if lines.is_empty() && plan.stays.is_empty() { vec![format!("{node}: no system is affected")] } else { lines }
+}
+
+/// Returns the end of the question: what is interrupted.
+fn interruptions(plans: &[(&Name, RebootPlan)]) -> String {
+    let stops =
+        plans.iter().flat_map(|(_node, plan)| plan.stops.iter().chain(plan.stays.iter().map(|stay| &stay.system)));
+    let stops: Vec<&Name> = stops.collect();
+    let stops = (!stops.is_empty()).then(|| format!(", and shut down {} meanwhile", listed(&stops, NAMES_MAX)));
+    let quorum = plans.iter().find_map(|(_node, plan)| plan.no_quorum.as_ref()).map(|why| format!("; {why}"));
+    stops.into_iter().chain(quorum).collect()
+}
+
+/// Reboots or shuts down one node, and waits for the end as far as this program can see it.
+async fn one(
+    session: &mut Session,
+    action: MaintenanceAction,
+    node: &Name,
+    is_own: bool,
+    how: &RebootArgs,
+) -> Result<u8, Failure> {
+    let request = RebootNodeRequest { node: node.clone(), move_all: how.move_all, stop: how.stop, force: how.force };
+    let controller = session.service(CLUSTER)?.of_controller();
+    let begun = match action {
+        MaintenanceAction::Shutdown => controller.call::<ShutdownNode>(request).await?,
+        _ => controller.call::<RebootNode>(request).await?,
+    };
+    let (word, see) = (action.word(), format!("to see the progress: acpctl node show {node}"));
+    if how.wait.no_wait {
+        return done(session, node, &format!("has begun its {word}; {see}"));
+    }
+    let watcher = Watcher::new(session, node, begun.version);
+    let is_down = watcher.wait_while(&[MaintenanceStep::Migrate], MIGRATIONS_LIMIT).await?.is_going_down();
+    let what = match (action, is_down, is_own) {
+        (MaintenanceAction::Shutdown, true, true) => {
+            "is powering off; its systems start when it is switched on".to_owned()
+        }
+        (MaintenanceAction::Shutdown, true, false) => {
+            watcher.wait_until_off().await?;
+            "has stopped and is powering off; its systems start when it is switched on".to_owned()
+        }
+        (_, true, true) => format!("is rebooting; {see}"),
+        _ => {
+            watcher.wait_while(&[MaintenanceStep::Down, MaintenanceStep::Check], BACK_LIMIT).await?;
+            let is_drained = watcher.ended().await?.is_drained();
+            format!("has rebooted{}", if is_drained { ", and is still drained" } else { "" })
+        }
+    };
+    drop(watcher);
+    done(session, node, &what)
+}
+
+/// Follows the maintenance of a node in the log. Missing answers are expected while hosts reboot.
+pub(super) struct Watcher<'a> {
+    acp: Connection,
+    node: &'a Name,
+    /// Version of the node's spec that contains the request.
+    version: u64,
+    progress: Progress,
+}
+
+impl<'a> Watcher<'a> {
+    pub(super) fn new(session: &Session, node: &'a Name, version: u64) -> Self {
+        Self { acp: session.acp().on(None).timeout(ANSWER_LIMIT), node, version, progress: Progress::new() }
+    }
+
+    async fn spec(&self) -> Result<NodeSpec, Failure> {
+        let object = self.acp.objects().get(Kind::Node, self.node.as_str()).await?;
+        let spec = object.spec_as().ok().filter(|_| object.version >= self.version);
+        spec.ok_or_else(|| Failure::unavailable("the request has not arrived here"))
+    }
+
+    /// Waits until the systems are back. Fails if the maintenance has failed.
+    pub(super) async fn ended(&self) -> Result<NodeSpec, Failure> {
+        let spec = self.wait_while(&[MaintenanceStep::Restore], MIGRATIONS_LIMIT).await?;
+        match &spec.maintenance_failure {
+            Some(why) => Err(Failure::precondition(format!("node {}: {why}", self.node))),
+            None => Ok(spec),
+        }
+    }
+
+    /// Waits while the maintenance is in one of these steps, and returns the spec afterwards. A drain that lasts does not count.
+    async fn wait_while(&self, steps: &[MaintenanceStep], limit: Duration) -> Result<NodeSpec, Failure> {
+        let node = self.node;
+        let look = || async {
+            let spec = self.spec().await.map_err(|failure| failure.message)?;
+            let is_working = spec.is_going_down() || steps.contains(&MaintenanceStep::Restore);
+            let step = spec.maintenance.as_ref().map(|maintenance| maintenance.step);
+            let state = match step.filter(|step| is_working && steps.contains(step)) {
+                None => return Ok(spec),
+                Some(MaintenanceStep::Migrate) => {
+                    let there = self.acp.on(Some(node));
+                    moving(node, &there.call::<GetDrain>(CLUSTER, GetDrainRequest::default()).await.unwrap_or_default())
+                }
+                Some(MaintenanceStep::Down) => format!("waiting for {node} to reboot"),
+                Some(MaintenanceStep::Check) => format!("waiting for the services of {node}"),
+                Some(MaintenanceStep::Restore) => format!("bringing back the systems of {node}"),
+            };
+            self.progress.say(&state);
+            Err(state)
+        };
+        until(Instant::now() + limit, LOOK_EVERY, "a maintenance", look).await.map_err(|state| self.late(limit, &state))
+    }
+
+    /// Waits until the node has left the control plane, which happens after its guests have shut down.
+    async fn wait_until_off(&self) -> Result<(), Failure> {
+        let state = format!("waiting for {} to shut down", self.node);
+        let look = || async {
+            self.progress.say(&state);
+            if let Some(why) = self.spec().await.ok().and_then(|spec| spec.maintenance_failure) {
+                return Ok(Err(Failure::precondition(format!("node {}: {why}", self.node))));
+            }
+            // The control plane does not answer if this node was its only controller.
+            let is_on = match self.acp.nodes().presence(NodeFilter::default()).await {
+                Ok(listed) => listed.nodes.iter().any(|one| one.node.name == *self.node && one.online),
+                Err(_unknown) => self.acp.on(Some(self.node)).call::<GetStatus>(AGENT, Empty {}).await.is_ok(),
+            };
+            if is_on { Err(&state) } else { Ok(Ok(())) }
+        };
+        let off = until(Instant::now() + BACK_LIMIT, LOOK_EVERY, "a shutdown", look).await;
+        off.map_err(|state| self.late(BACK_LIMIT, state))?
+    }
+
+    fn late(&self, limit: Duration, state: &str) -> Failure {
+        let (node, minutes) = (self.node, limit.as_secs() / 60);
+        let text = format!("node {node} is not done after {minutes} minutes: {state}; look at the console of its host");
+        Failure::new(Code::DeadlineExceeded, text)
+    }
+}
