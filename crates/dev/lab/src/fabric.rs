@@ -45,6 +45,11 @@ pub(crate) fn connect(fabric: &Namespace, member: &Member, has_machine: bool) ->
         return Ok(());
     }
     let port = member.name.to_string();
+    // The kernel destroys a removed namespace only when its last socket has closed. Until then, the node's previous port
+    // keeps the name. The port may also vanish between the two calls, and a port that stays fails the next command.
+    if fabric.links()?.contains(&port) {
+        drop(fabric.run(|| ip(&["link", "delete", &port])));
+    }
     let fabric_path = fabric.path().display().to_string();
     own.run(|| {
         ip(&["link", "add", LINK, "type", "veth", "peer", "name", &port, "netns", &fabric_path])?;
