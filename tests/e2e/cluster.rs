@@ -372,15 +372,8 @@ impl Stage for Cluster {
 
     fn start() -> Result<Self> {
         let dir = PathBuf::from(format!("/tmp/acp-lab-{}", std::process::id()));
-        let lab = Lab::plan(&dir, plan(&dir, 3)?)?;
-        let cluster = Self { members: lab.members().to_vec(), lab: Mutex::new(lab), dir };
-        let begun = cluster.begin();
-        if let Err(error) = begun {
-            println_evidence(&cluster.evidence("start"));
-            cluster.end().with_context(|| format!("after {error:#}"))?;
-            return Err(error);
-        }
-        Ok(cluster)
+        let plan = plan(&dir, 3)?;
+        Self::start_in(dir, plan)
     }
 
     /// Repairs everything that a previous case has left disturbed, so that its failure does not affect others.
@@ -403,6 +396,18 @@ impl Stage for Cluster {
 }
 
 impl Cluster {
+    /// Starts a lab in this directory.
+    pub(crate) fn start_in(dir: PathBuf, plan: Plan) -> Result<Self> {
+        let lab = Lab::plan(&dir, plan)?;
+        let cluster = Self { members: lab.members().to_vec(), lab: Mutex::new(lab), dir };
+        if let Err(error) = cluster.begin() {
+            println_evidence(&cluster.evidence("start"));
+            cluster.end().with_context(|| format!("after {error:#}"))?;
+            return Err(error);
+        }
+        Ok(cluster)
+    }
+
     /// Creates everything that the cluster lacks.
     pub(crate) fn begin(&self) -> Result<()> {
         let image = fs::canonicalize(World::image_path())?;

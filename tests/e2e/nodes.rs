@@ -21,6 +21,7 @@ mod s5_cut;
 mod s6_rotation;
 mod s7_moves;
 mod s8_failover;
+mod s9_upgrade;
 mod stacks;
 mod succession;
 mod traffic;
@@ -53,6 +54,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         people::CASES,
         s1_agents::CASES,
         maintenance::CASES,
+        s9_upgrade::CASES,
         members::CASES,
         succession::CASES,
         members::POWER,

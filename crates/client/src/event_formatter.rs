@@ -3,6 +3,7 @@
 //! The description does not contain the time and the actor, which are fields of the entry. It does not say whether the
 //! entry was rejected; the caller marks that.
 
+mod maintenance;
 mod membership;
 
 use std::collections::BTreeMap;
@@ -96,7 +97,7 @@ impl EventFormatter {
                 if is_done {
                     self.cache_object(*uid, name.as_str(), Some(spec.clone()));
                 }
-                format!("created {kind} {name}")
+                if *kind == Kind::Upgrade { maintenance::of_upgrade(spec) } else { format!("created {kind} {name}") }
             }
             Action::Update { kind, uid, patch, .. } => self.changed(entry, *kind, *uid, patch, is_done).await,
             Action::Rename { kind, uid, name } => {
@@ -161,10 +162,12 @@ impl EventFormatter {
         if is_done && let (Some(known), Some(_)) = (self.known.get_mut(&uid), before) {
             known.spec = Some(after);
         }
-        match maintenance_in_words(patch).filter(|_| kind == Kind::Node) {
-            Some(words) => format!("node {name}: {words}"),
-            None => format!("changed {kind} {name}: {}", fields_in_words(&fields)),
-        }
+        let words = match kind {
+            Kind::Node => maintenance::of_node(patch).map(|words| format!("node {name}: {words}")),
+            Kind::Upgrade => Some(maintenance::of_upgrade(patch)),
+            _ => None,
+        };
+        words.unwrap_or_else(|| format!("changed {kind} {name}: {}", fields_in_words(&fields)))
     }
 
     async fn membership(&mut self, entry: &Entry, command: &Value, is_done: bool) -> String {
@@ -279,21 +282,6 @@ fn value_in_words(path: &str, value: &Value) -> String {
         line.push('…');
     }
     line
-}
-
-/// Describes a patch that changes the maintenance of a node.
-fn maintenance_in_words(patch: &Value) -> Option<String> {
-    let maintenance = patch.get("maintenance")?;
-    let field = |name: &str| maintenance[name].as_str();
-    Some(match (patch["maintenance_failure"].as_str(), field("action"), field("step")) {
-        (Some(failure), ..) => failure.to_owned(),
-        _ if maintenance.is_null() => "its maintenance has ended".to_owned(),
-        (_, Some(action), _) => format!("its {action} begins"),
-        (.., Some("down")) => "its host goes down".to_owned(),
-        (.., Some("check")) => "its host has booted".to_owned(),
-        (.., Some("restore")) => "its systems are brought back".to_owned(),
-        _ => "its maintenance continues".to_owned(),
-    })
 }
 
 #[cfg(test)]

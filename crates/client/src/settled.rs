@@ -81,9 +81,13 @@ impl Objects<'_> {
         let owner = kind.owner().ok_or_else(|| Failure::invalid(format!("{kind} objects cannot be declared")))?;
         // No service reports that it has applied the specs of these kinds.
         let nodes = match kind {
-            Kind::Node | Kind::Element | Kind::Manifest | Kind::Registry | Kind::Issuer | Kind::Certificate => {
-                BTreeMap::new()
-            }
+            Kind::Node
+            | Kind::Element
+            | Kind::Upgrade
+            | Kind::Manifest
+            | Kind::Registry
+            | Kind::Issuer
+            | Kind::Certificate => BTreeMap::new(),
             _ => self.online(owner).await?,
         };
         let mut watch = self.watch(vec![kind], None);

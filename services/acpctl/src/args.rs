@@ -22,6 +22,7 @@ mod pipeline;
 mod short;
 mod storage;
 mod system;
+mod upgrade;
 mod verbs;
 
 use std::path::PathBuf;
@@ -51,6 +52,7 @@ pub use self::{
     pipeline::{PipelineVerb, SourceVerb},
     storage::{DiskFormatArg, ImageVerb, SystemAtSnapshot, VolumeName, VolumeVerb},
     system::{SystemVerb, UpdateArgs},
+    upgrade::{UpgradeArgs, UpgradeVerb},
     verbs::{KindCommand, Verb},
 };
 pub(crate) use self::{aliases::instead_of, method::has_ids, short::lines as key_lines};
@@ -191,6 +193,12 @@ pub enum Command {
     /// Manage the members of the cluster
     #[command(subcommand)]
     Node(NodeVerb),
+    /// Upgrade ACP and the hosts, one node after the other; without a command: show the progress
+    Upgrade {
+        /// The command.
+        #[command(subcommand)]
+        verb: Option<UpgradeVerb>,
+    },
     /// Manage domains: groups of nodes that are connected by one link
     #[command(subcommand)]
     Domain(DomainVerb),
@@ -292,11 +300,14 @@ pub enum ServiceVerb {
     /// Restart services, or all that still run the program of before an upgrade
     Restart {
         /// The services, like cluster or vmm@SYSTEM
-        #[arg(value_name = "NAME", required_unless_present = "outdated", conflicts_with = "outdated")]
+        #[arg(value_name = "NAME", required_unless_present_any = ["outdated", "failed"], conflicts_with_all = ["outdated", "failed"])]
         names: Vec<String>,
         /// Restart every service whose program was replaced on disk, in start order; guests keep running
         #[arg(long)]
         outdated: bool,
+        /// Restart every service that has failed, in start order
+        #[arg(long, conflicts_with = "outdated")]
+        failed: bool,
     },
     /// List the services whose program was replaced on disk since they started
     Outdated,

@@ -33,6 +33,7 @@ mod source;
 mod status;
 mod system;
 mod top;
+mod upgrade;
 mod user;
 mod volume;
 mod web;
@@ -74,6 +75,7 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Cluster(verb) => cluster::run(session, verb).await,
         Command::Hub(verb) => hub::run(session, verb).await,
         Command::Node(verb) => node::run(session, verb).await,
+        Command::Upgrade { verb } => upgrade::run(session, verb).await,
         Command::Domain(verb) => domain::run(session, verb).await,
         Command::Service(verb) => service::run(session, verb).await,
         Command::Image(verb) => image::run(session, verb).await,

@@ -18,6 +18,7 @@ pub(crate) mod secrets;
 mod shares;
 mod status;
 mod switch;
+mod upgrade;
 mod watch;
 
 use std::{sync::Arc, time::Duration};
@@ -132,6 +133,16 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::PlanReboot, _>(maintenance::plan_reboot);
     routes.once::<api::RestoreSystem, _>(maintenance::restore_system);
     routes.once::<api::GetDrain, _>(maintenance::get_drain);
+    routes.once::<api::PlanUpgrade, _>(upgrade::plan);
+    routes.once::<api::StartUpgrade, _>(upgrade::start);
+    routes.once::<api::PauseUpgrade, _>(upgrade::pause);
+    routes.once::<api::ResumeUpgrade, _>(upgrade::resume);
+    routes.once::<api::SkipUpgradeNode, _>(upgrade::skip);
+    routes.once::<api::AbortUpgrade, _>(upgrade::abort);
+    routes.once::<api::RollBackUpgrade, _>(upgrade::back);
+    routes.once::<api::UploadPackage, _>(upgrade::upload);
+    routes.once::<api::ReadPackage, _>(upgrade::read_package);
+    routes.once::<api::PrepareUpgrade, _>(upgrade::prepare);
     routes.once::<api::VerifyLog, _>(log::verify);
     routes.once::<api::GetStatus, _>(status::status);
     routes.once::<api::GetDomain, _>(domain::get);

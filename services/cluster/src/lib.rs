@@ -18,6 +18,7 @@ mod identity;
 mod keys;
 mod maintenance;
 mod metrics;
+mod packages;
 mod peers;
 mod persist;
 mod placing;
@@ -25,6 +26,7 @@ mod proposer;
 mod replica;
 mod service;
 mod source;
+mod upgrade;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -53,10 +55,12 @@ use crate::{
     history::History,
     identity::Record,
     maintenance::{Maintainer, NodeSpecs},
+    packages::Packages,
     placing::Placer,
     proposer::{Hubs, Proposer},
     replica::Replica,
     service::{Announcer, Handle, Service, Snapshots},
+    upgrade::Upgrader,
 };
 
 /// Maximum number of waiting `JoinLog` and `LeaveLog` calls. A node makes one at a time.
@@ -198,7 +202,9 @@ fn start(
     };
     tasks.spawn("failover", guardian.run(drain.clone()));
     let specs = NodeSpecs { database: database.clone(), proposals: proposals.clone() };
-    let maintainer = Maintainer::new(context.client.clone(), specs, placer.clone(), peers.clone());
+    let packages = Packages::new(&context.paths.state);
+    let maintainer = Maintainer::new(context.client.clone(), specs, placer.clone(), packages, peers.clone());
+    tasks.spawn("upgrades", Upgrader { node: maintainer.clone() }.run(drain.clone()));
     tasks.spawn("maintenance", maintainer.clone().run(drain.clone()));
     let app = App {
         database: database.clone(),

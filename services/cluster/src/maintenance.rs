@@ -1,9 +1,10 @@
-//! Maintenance of this node: performs the steps of the drain, reboot or shutdown in its spec. This does not depend on the
+//! Maintenance of this node: performs the steps of the drain, reboot, shutdown or upgrade in its spec. This does not depend on the
 //! caller that requested it.
 //!
 //! Not part of this module: which step comes next (`acp_core_maintenance`). During a reboot, the guests that remain are
 //! shut down and started by the hypervisor, as with every other reboot. So they start again without a quorum.
 
+mod install;
 mod migrations;
 mod restore;
 mod spec;
@@ -11,7 +12,7 @@ mod spec;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Name};
-use acp_core_maintenance::{Facts, Next, fail, next, quorum_obstacle};
+use acp_core_maintenance::{Facts, Installation, Next, fail, next, quorum_obstacle};
 use acp_core_place::View;
 use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::wall_now;
@@ -31,8 +32,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::spec::{NodeRecord, NodeSpecs};
-use crate::{peers::Peers, placing::Placer, service::Handle};
+pub(crate) use self::install::FETCH_LIMIT;
+pub(crate) use self::spec::{NodeRecord, NodeSpecs, difference, read as read_node};
+use crate::{packages::Packages, peers::Peers, placing::Placer, service::Handle};
 
 /// Pause before a failed or blocked step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -40,11 +42,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Performs the maintenance of this node. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Maintainer {
-    client: Client,
-    database: Handle,
+    pub(crate) client: Client,
+    pub(crate) database: Handle,
     pub(crate) specs: NodeSpecs,
-    placer: Placer,
-    peers: watch::Receiver<Arc<Peers>>,
+    pub(crate) placer: Placer,
+    pub(crate) packages: Packages,
+    pub(crate) peers: watch::Receiver<Arc<Peers>>,
     progress: Arc<watch::Sender<Drain>>,
     /// Systems whose migration has failed, with the time.
     failed: Arc<Mutex<BTreeMap<Name, Instant>>>,
@@ -71,10 +74,26 @@ impl CurrentStep {
 }
 
 impl Maintainer {
-    pub(crate) fn new(client: Client, specs: NodeSpecs, placer: Placer, peers: watch::Receiver<Arc<Peers>>) -> Self {
+    pub(crate) fn new(
+        client: Client,
+        specs: NodeSpecs,
+        placer: Placer,
+        packages: Packages,
+        peers: watch::Receiver<Arc<Peers>>,
+    ) -> Self {
         let database = specs.database.clone();
         let started = Instant::now();
-        Self { client, database, specs, placer, peers, progress: Arc::default(), failed: Arc::default(), started }
+        Self {
+            client,
+            database,
+            specs,
+            placer,
+            packages,
+            peers,
+            progress: Arc::default(),
+            failed: Arc::default(),
+            started,
+        }
     }
 
     /// Runs until the daemon is drained.
@@ -131,6 +150,7 @@ impl Maintainer {
                 }
                 self.specs.write(&own, &spec, self.actor()).await?;
             }
+            Next::Install => self.begin_install(&own, maintenance).await?,
             Next::Migrate if maintenance.action == MaintenanceAction::Drain => {
                 return self.drain(own.version, maintenance).await;
             }
@@ -154,6 +174,8 @@ impl Maintainer {
                 boot => boot,
             };
         let unready = if maintenance.step == MaintenanceStep::Check { self.unready(&view).await? } else { None };
+        let is_installing = maintenance.step == MaintenanceStep::Install && maintenance.boot.is_some();
+        let installation = if is_installing { self.installation(maintenance).await? } else { Installation::New };
         let facts = Facts {
             node: &node,
             view: &view,
@@ -162,6 +184,7 @@ impl Maintainer {
             waited: current.began.elapsed(),
             remaining: current.remaining.as_deref(),
             unready: unready.as_deref(),
+            installation: &installation,
         };
         Ok(next(maintenance, &facts))
     }
@@ -201,11 +224,11 @@ impl Maintainer {
         self.specs.get(node).await
     }
 
-    fn here(&self) -> Name {
+    pub(crate) fn here(&self) -> Name {
         self.peers.borrow().here.clone()
     }
 
-    fn actor(&self) -> String {
+    pub(crate) fn actor(&self) -> String {
         format!("cluster@{}", self.here())
     }
 

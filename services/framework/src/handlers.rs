@@ -8,9 +8,10 @@ use acp_io_unit::guard;
 use acp_wire_api::{
     Empty,
     framework::{
-        BootId, EraseUnit, GetBootId, GetHost, GetUnit, ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply,
-        PowerOffHost, ReadLog, ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit,
-        SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
+        BeginInstall, BootId, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall, GetUnit, ListReplaced,
+        ListReplacedReply, ListUnits, ListUnitsReply, PowerOffHost, ReadLog, ReadLogReply, RebootHost, RemoveUnit,
+        RemoveUnitReply, RestartFramework, RestartUnit, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply,
+        WatchUnits, WatchUnitsReply,
     },
 };
 use rustix::process::{Signal, kill_process};
@@ -21,6 +22,7 @@ use crate::{
     commands::{Command, parse_signal},
     host_program,
     logs::LogReader,
+    packages::Packages,
     prepare, replaced,
     service::Handle,
     unit::ReplySender,
@@ -60,14 +62,19 @@ pub(crate) fn router(handle: &Handle) -> Router {
         std::future::ready(Ok(ListReplacedReply { processes: replaced::list(&own) }))
     });
     routes.once::<GetBootId, _>(|own, _call| async move {
-        host_program::run(&own.site, "boot-id").await.map(|id| BootId { id })
+        host_program::run(&own.site, &["boot-id"]).await.map(|id| BootId { id })
     });
     routes.once::<RebootHost, _>(|own, _call| async move {
-        host_program::run(&own.site, "reboot").await.map(|_output| Empty {})
+        host_program::run(&own.site, &["reboot"]).await.map(|_output| Empty {})
     });
     routes.once::<PowerOffHost, _>(|own, _call| async move {
-        host_program::run(&own.site, "poweroff").await.map(|_output| Empty {})
+        host_program::run(&own.site, &["poweroff"]).await.map(|_output| Empty {})
     });
+    let packages = Packages::new(std::sync::Arc::clone(&handle.site));
+    let mut routes = router.with(&packages);
+    routes.once::<FetchPackages, _>(|own, call| own.fetch(call.request, call.fds));
+    routes.once::<BeginInstall, _>(|own, call| async move { own.begin(call.request).await.map(|()| Empty {}) });
+    routes.once::<GetInstall, _>(|own, call| own.progress(call.request));
     router.once::<RestartFramework, _, _>(move |_call| std::future::ready(restart_framework()));
     router
 }

@@ -90,7 +90,7 @@ fn celsius(hwmon: &Path) -> Option<u32> {
 
 /// Returns why the host needs a reboot. Debian's kernel packages do not create `/run/reboot-required` by themselves, but they
 /// point the link `vmlinuz` to the kernel that was installed last.
-fn reboot_needed(root: &Path) -> Option<String> {
+pub(crate) fn reboot_needed(root: &Path) -> Option<String> {
     let running = text(&root.join("proc/sys/kernel/osrelease"));
     let link = ["vmlinuz", "boot/vmlinuz"].into_iter().find_map(|link| fs::read_link(root.join(link)).ok());
     let installed = link.as_deref().and_then(|link| link.file_name()?.to_str()?.strip_prefix("vmlinuz-"));

@@ -23,6 +23,7 @@ mod host_program;
 mod logs;
 mod metrics;
 mod node_assignment;
+mod packages;
 mod persist;
 mod placeholders;
 mod prepare;

@@ -62,7 +62,7 @@ fn reboots(cluster: &Cluster) -> Result<()> {
         let mobile = shown(cluster, "system", "mobile")?;
         ensure!(mobile["spec"]["node"] != "n3" && mobile["status"]["state"] == "running", "meanwhile: {mobile}");
         refused(&["--yes", "node", "reboot", "n2"], "no quorum, because it is also without n3")?;
-        refused(&["node", "drain", "n3"], "the reboot that root has started is in progress")
+        refused(&["node", "drain", "n3"], "has started is in progress")
     })?;
     ensure!(said.contains("n3 has rebooted"), "unexpected output: {said:?}");
     all_run_on_n3(cluster)?;

@@ -103,6 +103,14 @@ pub(crate) fn undrain(node: &Name) -> Step {
     step(format!("node undrain {node}"), &format!("nodes/{node}/undrain"))
 }
 
+pub(crate) fn resume_upgrade() -> Step {
+    step("upgrade resume".to_owned(), "upgrade/resume")
+}
+
+pub(crate) fn skip_upgrade(node: &Name) -> Step {
+    Step { command: format!("acpctl upgrade skip {node}"), host: None, post: None }
+}
+
 pub(crate) fn undo(index: u64) -> Step {
     step(format!("--yes event undo {index}"), &format!("events/{index}/undo"))
 }

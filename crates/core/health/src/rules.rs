@@ -205,6 +205,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(unused(known));
     found.extend(declared(known));
     found.extend(backups(wall, known));
+    found.extend(maintenance::upgrade(known));
     elements::with_elements(wall, known, maintenance::with_downtimes(wall, known, found))
 }
 

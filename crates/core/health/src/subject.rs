@@ -11,6 +11,7 @@ use acp_wire_model::{
     resource::{Claim, Home, Resource},
     system::{ExitReason, PowerIntent, SystemState, SystemStatus},
     unit::{REPEATED, UnitExit, UnitState, UnitStatus},
+    upgrade::UpgradeSpec,
 };
 
 /// The part of an object that the rules evaluate.
@@ -47,6 +48,8 @@ pub struct Subject {
     pub(crate) element: Option<Box<ElementSpec>>,
     /// The spec, if the object is a node.
     pub(crate) node_spec: Option<Box<NodeSpec>>,
+    /// The spec, if the object is an upgrade.
+    pub(crate) upgrade: Option<Box<UpgradeSpec>>,
     pub(crate) complaints: Vec<Complaint>,
     /// Last unplanned end on each node, if the object runs again.
     pub(crate) accidents: Vec<UnplannedExit>,
@@ -129,11 +132,12 @@ impl Subject {
             observed: observed.collect(),
             reaches_nobody: reaches_nobody(said.clone()),
             is_busy: said.clone().any(|slot| !slot.data["job"].is_null()),
-            is_part: is_made || object.kind == Kind::Rule,
+            is_part: is_made || matches!(object.kind, Kind::Rule | Kind::Upgrade),
             is_on: said.clone().any(|slot| is_on(object.kind, slot)),
             is_reported: said.clone().next().is_some(),
             element: (object.kind == Kind::Element).then(|| object.spec_as().ok()).flatten(),
             node_spec: (object.kind == Kind::Node).then(|| object.spec_as().ok()).flatten(),
+            upgrade: (object.kind == Kind::Upgrade).then(|| object.spec_as().ok()).flatten(),
             complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),
             accidents: said.filter_map(|slot| accident(object.kind, slot)).collect(),
         })

@@ -26,14 +26,7 @@ pub fn leaves(maintenance: &Maintenance, system: &System) -> bool {
 /// A voter that is about to go down counts as offline. Of two requests, the later one in the log always sees the earlier
 /// one, so they cannot both count on each other.
 pub fn quorum_obstacle(view: &View, node: &Name) -> Option<String> {
-    view.node(node).filter(|node| node.is_controller)?;
-    let others = || view.nodes().filter(|(name, other)| *name != node && other.is_controller);
-    let is_absent = |other: &Node| other.standing != NodeStanding::Online || other.is_going_down;
-    let absent: Vec<&Name> = others().filter(|(_name, other)| is_absent(other)).map(|(name, _other)| name).collect();
-    let voters = others().count() + 1;
-    if (voters - 1 - absent.len()) * 2 > voters {
-        return None;
-    }
+    let absent = missing_voters(view, node)?;
     if !absent.is_empty() {
         let absent = listed(&absent, NAMES_MAX);
         return Some(format!("without {node} the cluster has no quorum, because it is also without {absent}"));
@@ -45,4 +38,15 @@ pub fn quorum_obstacle(view: &View, node: &Name) -> Option<String> {
         let floating = listed(&floating, NAMES_MAX);
         format!("without {node} the cluster has no quorum, which stops its floating systems: {floating}")
     })
+}
+
+/// Returns the other voters that are absent, if the cluster has no quorum without this node. With one or two voters, the
+/// list can be empty.
+pub(crate) fn missing_voters<'a>(view: &'a View, node: &Name) -> Option<Vec<&'a Name>> {
+    view.node(node).filter(|node| node.is_controller)?;
+    let others = || view.nodes().filter(|(name, other)| *name != node && other.is_controller);
+    let is_absent = |other: &Node| other.standing != NodeStanding::Online || other.is_going_down;
+    let absent: Vec<&Name> = others().filter(|(_name, other)| is_absent(other)).map(|(name, _other)| name).collect();
+    let voters = others().count() + 1;
+    ((voters - 1 - absent.len()) * 2 <= voters).then_some(absent)
 }

@@ -7,6 +7,7 @@ use acp_core_place::View;
 use acp_wire_model::{
     maintenance::{Maintenance, MaintenanceAction, MaintenanceStep},
     node::NodeSpec,
+    upgrade::RebootPolicy,
 };
 
 use crate::quorum_obstacle;
@@ -19,6 +20,25 @@ const DOWN_LIMIT: Duration = Duration::from_secs(600);
 
 /// Time limit for the services of the node to become ready after a boot.
 const CHECK_LIMIT: Duration = Duration::from_secs(300);
+
+/// Time limit for an installation, including the download of the host's updates.
+const INSTALL_LIMIT: Duration = Duration::from_secs(2 * 3600);
+
+/// Progress of the installation in the node's turn of an upgrade.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Installation {
+    /// Not begun.
+    New,
+    /// In progress.
+    Running,
+    /// Succeeded.
+    Done {
+        /// Whether the host needs a reboot.
+        needs_reboot: bool,
+    },
+    /// Failed for this reason.
+    Failed(String),
+}
 
 /// Observations of the node.
 #[derive(Clone, Copy, Debug)]
@@ -37,13 +57,18 @@ pub struct Facts<'a> {
     pub remaining: Option<&'a [String]>,
     /// Why the node cannot run systems yet; `None` if it is ready.
     pub unready: Option<&'a str>,
+    /// Progress of the installation. It is read only in the step `Install`.
+    pub installation: &'a Installation,
 }
 
 /// Next action of the node.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "there is one value at a time")]
 pub enum Next {
     /// Write this spec to the log.
     Write(NodeSpec),
+    /// Fetch the packages and begin to install them. Repeating this does no harm.
+    Install,
     /// Migrate the systems that have to leave.
     Migrate,
     /// Tell the host to reboot or to power off. Repeating this does no harm.
@@ -77,6 +102,7 @@ pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
             failed("the node has received the request too late, or its clock is wrong")
         }
         None => Next::Write(with(Maintenance { boot: Some(boot.to_owned()), ..maintenance.clone() })),
+        Some(_began) if maintenance.step == MaintenanceStep::Install => install(maintenance, facts),
         Some(began) if began != boot && is_migrating && maintenance.action == MaintenanceAction::Shutdown => {
             failed("the host has restarted before its systems had left")
         }
@@ -96,12 +122,32 @@ pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
     }
 }
 
+fn install(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
+    let policy = maintenance.turn.as_ref().map_or(RebootPolicy::Never, |turn| turn.work.reboot);
+    match facts.installation {
+        Installation::Failed(why) => Next::Write(fail(maintenance, why, facts.now)),
+        Installation::Done { needs_reboot }
+            if policy == RebootPolicy::Always || (policy == RebootPolicy::Needed && *needs_reboot) =>
+        {
+            let reboot = Maintenance { action: MaintenanceAction::Reboot, boot: None, ..maintenance.clone() };
+            Next::Write(advance(&reboot, MaintenanceStep::Migrate, facts.now))
+        }
+        Installation::Done { .. } => Next::Write(advance(maintenance, MaintenanceStep::Restore, facts.now)),
+        _ if facts.waited >= INSTALL_LIMIT => {
+            let why = format!("the installation has not ended after {} hours", INSTALL_LIMIT.as_secs() / 3600);
+            Next::Write(fail(maintenance, &why, facts.now))
+        }
+        Installation::New => Next::Install,
+        Installation::Running => Next::Wait,
+    }
+}
+
 /// Returns the spec with the maintenance in this step.
 pub fn advance(maintenance: &Maintenance, step: MaintenanceStep, now: WallTime) -> NodeSpec {
     with(Maintenance { step, since_ms: now.0, ..maintenance.clone() })
 }
 
-/// Returns the spec after a reboot or shutdown has failed for this reason. The systems return.
+/// Returns the spec after the maintenance has failed for this reason. The systems return.
 pub fn fail(maintenance: &Maintenance, why: &str, now: WallTime) -> NodeSpec {
     let maintenance_failure = Some(format!("the {} has failed: {why}", maintenance.action.word()));
     NodeSpec { maintenance_failure, ..advance(maintenance, MaintenanceStep::Restore, now) }
@@ -114,9 +160,13 @@ pub fn finish(spec: &NodeSpec, trouble: &[String], now: WallTime) -> NodeSpec {
         ..Maintenance::new(MaintenanceAction::Drain, ended.by, now.0)
     });
     let failures: Vec<&str> = spec.maintenance_failure.iter().chain(trouble).map(String::as_str).collect();
-    NodeSpec { maintenance: drained, maintenance_failure: (!failures.is_empty()).then(|| failures.join("; ")) }
+    NodeSpec {
+        maintenance: drained,
+        maintenance_failure: (!failures.is_empty()).then(|| failures.join("; ")),
+        ended_turn: spec.maintenance.as_ref().and_then(|ended| ended.turn.as_ref()).map(|turn| turn.number),
+    }
 }
 
-const fn with(maintenance: Maintenance) -> NodeSpec {
-    NodeSpec { maintenance: Some(maintenance), maintenance_failure: None }
+pub(crate) const fn with(maintenance: Maintenance) -> NodeSpec {
+    NodeSpec { maintenance: Some(maintenance), maintenance_failure: None, ended_turn: None }
 }

@@ -6,6 +6,8 @@ use acp_wire_model::{
     node::NodeSpec,
 };
 
+use crate::procedure::with;
+
 /// Words between the user and the action in the failure of a cancelled maintenance.
 const CANCELLED: &str = " has cancelled the ";
 
@@ -42,7 +44,7 @@ pub fn begin(node: &Name, spec: &NodeSpec, is_online: bool, asked: Maintenance) 
         Some(drain) => Maintenance { stays_drained: true, stopped: drain.stopped, ..asked },
         None => asked,
     };
-    Ok(NodeSpec { maintenance: Some(maintenance), maintenance_failure: None })
+    Ok(with(maintenance))
 }
 
 /// Returns the spec of a node after `by` has ended its drain, or has cancelled its reboot or shutdown.
@@ -51,7 +53,11 @@ pub fn begin(node: &Name, spec: &NodeSpec, is_online: bool, asked: Maintenance) 
 /// `FailedPrecondition` if the host is already going down. Systems must not return to it, and other voters must not count
 /// on it.
 pub fn end(node: &Name, spec: &NodeSpec, is_online: bool, by: &str, now: WallTime) -> Result<NodeSpec, Failure> {
-    let Some(maintenance) = spec.maintenance.clone() else { return Ok(NodeSpec::default()) };
+    let Some(maintenance) = spec.maintenance.clone() else {
+        // A turn whose failure is dismissed must not look like a success.
+        let ended_turn = spec.ended_turn.filter(|_| spec.maintenance_failure.is_none());
+        return Ok(NodeSpec { ended_turn, ..NodeSpec::default() });
+    };
     let word = maintenance.action.word();
     let maintenance_failure = match (maintenance.action, maintenance.step) {
         (_, MaintenanceStep::Down) if is_online => {
@@ -59,11 +65,18 @@ pub fn end(node: &Name, spec: &NodeSpec, is_online: bool, by: &str, now: WallTim
                 "cannot cancel the {word} of {node}: its host is already shutting down"
             )));
         }
+        (_, MaintenanceStep::Install) if is_online => {
+            return Err(Failure::precondition(format!(
+                "cannot cancel the upgrade of {node}: a package manager is never interrupted; to stop after this node: \
+                 acpctl upgrade abort"
+            )));
+        }
         (MaintenanceAction::Drain, _) | (_, MaintenanceStep::Restore) => spec.maintenance_failure.clone(),
         _ => Some(format!("{by}{CANCELLED}{word}")),
     };
     let has_work = !maintenance.stopped.is_empty() || !maintenance.moved.is_empty();
+    let ended_turn = maintenance.turn.as_ref().map(|turn| turn.number).filter(|_| !has_work);
     let since_ms = if maintenance.step == MaintenanceStep::Restore { maintenance.since_ms } else { now.0 };
     let restoring = Maintenance { step: MaintenanceStep::Restore, since_ms, stays_drained: false, ..maintenance };
-    Ok(NodeSpec { maintenance: has_work.then_some(restoring), maintenance_failure })
+    Ok(NodeSpec { maintenance: has_work.then_some(restoring), maintenance_failure, ended_turn })
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use acp_base::{Name, Uid, WallTime};
-use acp_core_maintenance::{Facts, Next, begin, end, finish, next};
+use acp_core_maintenance::{Facts, Installation, Next, begin, end, finish, next};
 use acp_core_place::{Node, View};
 use acp_wire_model::{
     entry::NodeStanding,
@@ -108,6 +108,7 @@ impl World {
             waited: Duration::ZERO,
             remaining: [None, Some(&[][..]), Some(&[][..]), Some(&stuck[..])][self.below(4)],
             unready: [None, Some("starting")][self.below(2)],
+            installation: &Installation::New,
         };
         match next(&maintenance, &facts) {
             Next::Write(spec) => drop(self.write(node, version, spec)),
@@ -116,7 +117,7 @@ impl World {
                 let is_recorded = self.write(node, version, NodeSpec { maintenance: Some(maintenance), ..spec });
                 self.hosts[node].is_system_away |= is_recorded;
             }
-            Next::Migrate | Next::Wait => {}
+            Next::Install | Next::Migrate | Next::Wait => {}
             Next::GoDown => {
                 self.hosts[node].credit = host.credit.checked_sub(1).expect("nobody has requested this reboot");
                 self.hosts[node].is_off = true;

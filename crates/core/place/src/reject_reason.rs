@@ -59,7 +59,7 @@ pub enum RejectReason {
     Parked(Name),
     /// The node is drained. Contains its name for the command that ends this.
     Drained(Name),
-    /// The host is being rebooted or shut down.
+    /// The host is being upgraded, rebooted or shut down.
     GoingDown,
     /// The disks of the system are on this other node, which is offline.
     Disks(Name),
@@ -92,7 +92,7 @@ impl fmt::Display for RejectReason {
         match self {
             Self::Away(standing) => write!(f, "is {}", standing.word()),
             Self::Parked(node) => write!(f, "is parked (acpctl node unpark {node})"),
-            Self::GoingDown => f.write_str("is being rebooted or shut down"),
+            Self::GoingDown => f.write_str("is being upgraded, rebooted or shut down"),
             Self::Drained(node) => write!(f, "is drained (acpctl node undrain {node})"),
             Self::Disks(node) => write!(f, "does not have its disks, which are on {node}, and {node} is offline"),
             Self::Silent => f.write_str("has not reported its resources: its hypervisor is starting or not running"),

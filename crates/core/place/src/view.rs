@@ -33,7 +33,7 @@ pub struct Node {
     pub parked: bool,
     /// Whether the node is being drained.
     pub drained: bool,
-    /// Whether its host is being rebooted or shut down.
+    /// Whether its host is being upgraded, rebooted or shut down.
     pub is_going_down: bool,
     /// Whether the node runs the control plane.
     pub is_controller: bool,

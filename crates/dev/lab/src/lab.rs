@@ -150,7 +150,10 @@ impl Lab {
         let member = |number: u8| {
             let domain = (number - 1) % record.plan.domains + 1;
             let second = record.plan.second_bin.as_ref().filter(|_bin| number.is_multiple_of(2));
-            Member::new(&dir, second.unwrap_or(&record.plan.bin), MemberName::number(number), domain)
+            let (name, bin) = (MemberName::number(number), second.unwrap_or(&record.plan.bin));
+            // A node has programs of its own if there is a directory with its name.
+            let own = Some(bin.join(name.to_string())).filter(|own| own.is_dir());
+            Member::new(&dir, own.as_ref().unwrap_or(bin), name, domain)
         };
         let members = (1..=record.plan.nodes).map(member).collect::<Result<_>>()?;
         Ok(Self { dir, members, record })

@@ -28,6 +28,7 @@ pub mod power_loss;
 pub mod process;
 pub mod record;
 pub mod schemathesis;
+pub mod signing;
 pub mod subject;
 pub mod terminal;
 pub mod varlink;

@@ -11,6 +11,7 @@ use std::{
     process::Command,
 };
 
+use acp_dev_testkit::signing;
 use anyhow::{Context as _, Result};
 use clap::Args;
 
@@ -27,6 +28,15 @@ pub(crate) struct Dist {
     /// Packs the debug build in target/debug, because an optimised build takes long.
     #[arg(long)]
     debug: bool,
+    /// Version of the package [default: that of the workspace]
+    #[arg(long)]
+    version: Option<String>,
+    /// Directory with the keys that sign packages; they are created at the first run [default: ~/.config/acp/signing]
+    #[arg(long, value_name = "DIR")]
+    keys: Option<PathBuf>,
+    /// Also adds the package to a signed apt repository in this directory, for any web server.
+    #[arg(long, value_name = "DIR")]
+    repository: Option<PathBuf>,
 }
 
 /// Programs and their installation directories.
@@ -38,7 +48,7 @@ const PROGRAMS: [(&str, &str); 4] = [
 ];
 
 /// Files that are copied unchanged: path in the workspace, path on the host.
-const FILES: [(&str, &str); 12] = [
+const FILES: [(&str, &str); 14] = [
     ("deploy/defaults", "usr/lib/acp/defaults"),
     ("deploy/host", "usr/lib/acp/host"),
     ("deploy/systemd/acp.service", "usr/lib/systemd/system/acp.service"),
@@ -48,6 +58,9 @@ const FILES: [(&str, &str); 12] = [
     ("deploy/resolved.conf.d/acp.conf", "usr/lib/systemd/resolved.conf.d/acp.conf"),
     ("deploy/needrestart.conf.d/acp.conf", "etc/needrestart/conf.d/acp.conf"),
     ("deploy/framework.toml", "etc/acp/framework.toml"),
+    // For the package that `deploy/host` builds from the installed files.
+    ("deploy/needrestart.conf.d/acp.conf", "usr/lib/acp/original/etc/needrestart/conf.d/acp.conf"),
+    ("deploy/framework.toml", "usr/lib/acp/original/etc/acp/framework.toml"),
     ("config/framework.toml", "usr/share/doc/acp/framework.toml"),
     ("deploy/debian/copyright", "usr/share/doc/acp/copyright"),
     ("deploy/debian/conffiles", "DEBIAN/conffiles"),
@@ -78,13 +91,38 @@ pub(crate) fn dist(options: &Dist) -> Result<()> {
         })?;
         (workspace().join("target/dist"), version.to_owned())
     };
-    let package = out::step("package", |_note| pack(&programs, &version))?;
+    let own_keys = || Some(std::env::home_dir()?.join(".config/acp/signing"));
+    let keys = options.keys.clone().or_else(own_keys).context("there is no home directory; use --keys")?;
+    let (keys, version) = (std::path::absolute(keys)?, options.version.clone().unwrap_or(version));
+    let package = out::step("package", |_note| pack(&programs, &version, &keys))?;
+    out::line(format_args!("keep {}: upgrades accept only packages that are signed with its keys", keys.display()));
+    if let Some(repository) = &options.repository {
+        out::step("repository", |_note| publish(&package, repository, &keys))?;
+    }
     out::line(format_args!("install it with: apt install {}", package.display()));
     Ok(())
 }
 
-/// Creates a package of this version with the programs in a directory. Returns its path.
-pub(crate) fn pack(programs: &Path, version: &str) -> Result<PathBuf> {
+/// Adds a package to a flat apt repository, and signs its index. The public key is stored there as `acp.gpg`.
+pub(crate) fn publish(package: &Path, repository: &Path, keys: &Path) -> Result<()> {
+    packages::ensure(&["apt-utils", "gpg", "gpg-agent"])?;
+    fs::create_dir_all(repository).with_context(|| format!("cannot make {}", repository.display()))?;
+    fs::copy(package, repository.join(package.file_name().context("a package has a name")?))?;
+    let script = "trap 'gpgconf --kill gpg-agent' EXIT
+        gpg --list-secret-keys 'ACP packages' ||
+            gpg --batch --passphrase '' --quick-generate-key 'ACP packages' ed25519 sign never
+        gpg --export 'ACP packages' >acp.gpg
+        apt-ftparchive packages . >Packages
+        rm -f InRelease
+        release=$(apt-ftparchive release .)
+        echo \"$release\" | gpg --batch --clearsign --output InRelease";
+    output(command("sh", &["-ec", script]).env("GNUPGHOME", keys).current_dir(repository)).map(drop)
+}
+
+/// Creates a package of this version with the programs in a directory, signed with the key in `keys`. Returns its path.
+pub(crate) fn pack(programs: &Path, version: &str, keys: &Path) -> Result<PathBuf> {
+    packages::ensure(&["openssl"])?;
+    let key = keys.join("package.key");
     let dir = workspace().join("target/dist");
     let tree = dir.join("tree");
     if tree.exists() {
@@ -98,6 +136,7 @@ pub(crate) fn pack(programs: &Path, version: &str) -> Result<PathBuf> {
     for (from, to) in FILES {
         fs::copy(workspace().join(from), made(&tree, to)?).with_context(|| format!("cannot copy {from}"))?;
     }
+    fs::write(made(&tree, "usr/lib/acp/package-keys")?, signing::public_key(&key)? + "\n")?;
     for script in SCRIPTS {
         fs::copy(workspace().join("deploy/debian").join(script), tree.join("DEBIAN").join(script))?;
     }
@@ -112,6 +151,7 @@ pub(crate) fn pack(programs: &Path, version: &str) -> Result<PathBuf> {
     fs::write(tree.join("DEBIAN/control"), control(&tree, version)?)?;
     let package = dir.join(format!("acp_{version}_amd64.deb"));
     output(command("dpkg-deb", &["--root-owner-group", "-Zzstd", "--build"]).arg(&tree).arg(&package))?;
+    signing::sign(&package, &key)?;
     fs::remove_dir_all(&tree)?;
     Ok(package)
 }
@@ -156,6 +196,18 @@ mod tests {
     fn staged(script: &str) -> String {
         let script = format!("{STAGE}{script}");
         output(command("sh", &["-ec", &script]).current_dir(workspace())).unwrap_or_else(|error| panic!("{error:#}"))
+    }
+
+    #[test]
+    fn the_package_names_its_feature_level_and_carries_its_original_configuration() {
+        let read = |path: &str| fs::read_to_string(workspace().join(path)).expect("it exists");
+        let levels = read("deploy/debian/control");
+        let newest =
+            levels.lines().find_map(|line| line.strip_prefix("Acp-Levels: ")?.split('-').nth(1)).expect("a field");
+        assert!(read("crates/wire/model/src/entry.rs").contains(&format!("const FEATURE_LEVEL: u32 = {newest};")));
+        for file in read("deploy/debian/conffiles").lines() {
+            assert!(FILES.iter().any(|(_from, to)| *to == format!("usr/lib/acp/original{file}")), "{file}");
+        }
     }
 
     #[test]

@@ -55,6 +55,7 @@ pub(crate) const TESTS: &[&str] = &[
     "restic",
     "rclone",
     "openssh-client",
+    "openssl",
 ];
 
 /// Installs the missing packages, as a step that is printed when it has ended.

@@ -6,6 +6,7 @@ mod debian;
 mod package;
 mod systems;
 pub(crate) mod tools;
+mod upgrade;
 
 use std::{
     fs,
@@ -65,6 +66,8 @@ enum SoakKind {
     Web,
     /// Tests the package on Debian 12 and 13, from installation to removal.
     Package,
+    /// Upgrades from an earlier commit and back on Debian 12 and 13, also with a faulty package and a power failure.
+    Upgrade,
     /// Backs up and restores a guest while processes are killed and the repository is full, in rounds. Then does the same in
     /// a cluster, with migrations, lost nodes, network partitions and a repository that is away.
     Backup,
@@ -107,7 +110,7 @@ pub(crate) struct Soak {
     /// package: tests only this Debian release, like trixie
     #[arg(long, value_name = "NAME")]
     release: Option<String>,
-    /// mixed: the earlier version [default: the oldest one that supports these cases]
+    /// mixed, upgrade: the earlier version [default: the oldest one that supports the cases; upgrade: HEAD~]
     #[arg(long, value_name = "COMMIT")]
     from: Option<String>,
 }
@@ -134,7 +137,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
     }
     match (options.what, options.programs) {
         (SoakKind::Seeds, _) => {}
-        (SoakKind::Package, _) => {
+        (SoakKind::Package | SoakKind::Upgrade, _) => {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
         }
@@ -175,6 +178,17 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         SoakKind::Messages => drop(command.args(["--", "soak::messages_"])),
         SoakKind::Seeds => return seeds(options.rounds),
         SoakKind::Package => return package::soak(options.release.as_deref()),
+        SoakKind::Upgrade => {
+            let commit = options.from.as_deref().unwrap_or("HEAD~");
+            let own = Build::Debug.dir();
+            if commit == "HEAD" {
+                return upgrade::soak(options.release.as_deref(), &own);
+            }
+            let earlier = out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(commit))?;
+            // The worker is in a workspace of its own, and no step of this test runs it.
+            fs::copy(own.join(backup_worker::PROGRAM), earlier.join(backup_worker::PROGRAM))?;
+            return upgrade::soak(options.release.as_deref(), &earlier);
+        }
         SoakKind::Backup => {
             let seed = options.seed.unwrap_or_else(drawn);
             at_random(&mut command, "backup", rounds(options), &Soak { seed: Some(seed), ..options.clone() });

@@ -8,6 +8,8 @@ mod maintenance;
 mod placement;
 mod plan;
 mod replica;
+mod upgrade;
+mod watch;
 
 use acp_base::{Name, Uid};
 use acp_wire_model::{Kind, Object, object::Facet};
@@ -15,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use zlink::introspect::Type;
 
-use crate::{Empty, daemons::OWNERS};
+use crate::{Empty, daemons::OWNERS, framework::HostPackages};
 
 pub use domain::{
     AskRelayRequest, DatagramRoute, Domain, DomainLink, DomainPeer, RejectedDatagrams, RelayPosition, RelayReply,
@@ -37,6 +39,11 @@ pub use replica::{
     Checkpoint, ControllerKey, FollowReply, FollowRequest, JoinLogReply, JoinLogRequest, Lease, ListLeasesReply,
     SnapshotPiece,
 };
+pub use upgrade::{
+    PACKAGE_PART_BYTES_MAX, PackagePart, PlannedUpgrade, PrepareUpgradeRequest, ReadPackageRequest,
+    SkipUpgradeNodeRequest, UpgradeReply, UpgradeRequest, UploadPackageRequest,
+};
+pub use watch::{WatchChange, WatchEvent, WatchReply, WatchRequest};
 
 interface! {
     /// Cluster database: declared objects from the cluster log, and slots with the status that services report.
@@ -107,6 +114,27 @@ interface! {
     Once RestoreSystem(RestoreSystemRequest) -> Empty, Internal, ["cluster", "node"];
     /// Returns the progress of migrating the systems of this node for its maintenance.
     Once GetDrain(GetDrainRequest) -> Drain, Read, [], node;
+    /// Plans a rolling upgrade. Each online node fetches and checks the package, but installs nothing.
+    Once PlanUpgrade(UpgradeRequest) -> PlannedUpgrade, Admin, [], cluster => POST planUpgrade "/upgrade/plan";
+    /// Starts a rolling upgrade, unless its plan names an obstacle. The reply does not wait for the nodes: the object
+    /// `upgrade/cluster` shows the progress.
+    Once StartUpgrade(UpgradeRequest) -> UpgradeReply, Admin, [], cluster => POST startUpgrade "/upgrade/start";
+    /// Pauses the upgrade. The current node finishes its turn.
+    Once PauseUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST pauseUpgrade "/upgrade/pause";
+    /// Continues a paused or aborted upgrade. A node that has failed gets another turn.
+    Once ResumeUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST resumeUpgrade "/upgrade/resume";
+    /// Leaves a node out of the upgrade.
+    Once SkipUpgradeNode(SkipUpgradeNodeRequest) -> UpgradeReply, Admin, [], cluster => POST skipUpgradeNode "/upgrade/skip";
+    /// Ends the upgrade early. The current node finishes its turn, and upgraded nodes keep the new version.
+    Once AbortUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST abortUpgrade "/upgrade/abort";
+    /// Installs the previous package of ACP on all upgraded nodes, one after the other. Updates of hosts stay.
+    Once RollBackUpgrade(Empty) -> UpgradeReply, Admin, [], cluster => POST rollBackUpgrade "/upgrade/back";
+    /// Stores a part of a package on this node. After the last part, upgrades can name the package by its SHA-256.
+    Once UploadPackage(UploadPackageRequest) -> Empty, Admin, [], node;
+    /// Returns a part of a package that this node has.
+    Once ReadPackage(ReadPackageRequest) -> PackagePart, Internal, ["cluster", "node"];
+    /// Fetches and checks the packages of an upgrade on this node. Only controllers may ask.
+    Once PrepareUpgrade(PrepareUpgradeRequest) -> HostPackages, Internal, ["cluster", "node"];
     /// Returns the node and the lease of each floating system.
     Once ListLeases(Empty) -> ListLeasesReply, Read, [], rows => GET listLeases "/leases" "lease list";
     /// Returns entries of the log.
@@ -340,70 +368,6 @@ pub struct ListReply {
     pub objects: Vec<Object>,
     /// Log index at which the list was taken.
     pub index: u64,
-}
-
-/// See [`Watch`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct WatchRequest {
-    /// The kinds; empty: all kinds.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub kinds: Vec<Kind>,
-    /// Continues after this cursor if possible. Otherwise `resync` and the complete state come first.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cursor: Option<String>,
-    /// Leaves out measurements (`stats`), which change all the time.
-    #[serde(default)]
-    pub without_stats: bool,
-    /// As in [`GetRequest`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub here: Option<bool>,
-    /// Leaves out declared objects that are not on this node. If one moves to another node, it is reported as deleted.
-    /// Deletions of objects on other nodes may be reported too.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub on_node: bool,
-    /// Whether specs refer to pools, networks, firewalls and images by their ids instead of their names. A service that
-    /// stores specs or compares them with running processes does not notice renames then.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub uids: bool,
-}
-
-/// Type of an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
-#[serde(rename_all = "snake_case")]
-#[zlink(rename_all = "snake_case")]
-pub enum WatchChange {
-    /// A new or changed object or slot, or an object of the initial state.
-    Put,
-    /// The object was deleted.
-    Delete,
-    /// The initial state is complete, and changes follow. `object` is absent.
-    Synced,
-    /// The client was too slow or its cursor too old. Discard everything; the complete state follows. `object` is
-    /// absent.
-    Resync,
-}
-
-/// See [`Watch`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct WatchEvent {
-    /// Type of the event.
-    pub change: WatchChange,
-    /// The complete current object; for `delete`, its last state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub object: Option<Object>,
-}
-
-/// See [`Watch`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct WatchReply {
-    /// In order.
-    pub events: Vec<WatchEvent>,
-    /// Cursor after these events.
-    pub cursor: String,
-    /// Name of this node in the specs of these events; absent: unchanged.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node: Option<Name>,
 }
 
 /// One slot, as published by its reporter.

@@ -1,7 +1,10 @@
 //! `acp.framework`: process supervisor of a node.
 
 use acp_base::Uid;
-use acp_wire_model::unit::{UnitStats, UnitStatus};
+use acp_wire_model::{
+    unit::{UnitStats, UnitStatus},
+    upgrade::{UpgradeTurn, UpgradeWork},
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use zlink::introspect::Type;
@@ -51,6 +54,65 @@ interface! {
     Once RebootHost(Empty) -> Empty, Internal, ["cluster"];
     /// Begins to power off the host.
     Once PowerOffHost(Empty) -> Empty, Internal, ["cluster"];
+    /// Gets the package of an upgrade and checks that it can be installed. An uploaded package is passed as a file
+    /// descriptor, and must be signed by a key of the installed package.
+    Once FetchPackages(FetchPackagesRequest) -> HostPackages, Internal, ["cluster"];
+    /// Begins to install the fetched package, the previous package, or the updates of the host. The installation
+    /// continues while the daemons restart. Repeating the call does no harm.
+    Once BeginInstall(UpgradeTurn) -> Empty, Internal, ["cluster"];
+    /// Returns the state of an installation. Continues it if a power failure has interrupted it.
+    Once GetInstall(UpgradeTurn) -> Install, Internal, ["cluster"];
+}
+
+/// See [`FetchPackages`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct FetchPackagesRequest {
+    /// The work that the node will do.
+    pub work: UpgradeWork,
+    /// Whether to get the newest package that is offered, if `work` names none.
+    pub newest: bool,
+    /// Feature level of the cluster, which the package must support.
+    pub level: u32,
+}
+
+/// Packages of a host.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct HostPackages {
+    /// Installed version of ACP's package.
+    pub installed: String,
+    /// Version that the work leads to.
+    pub version: String,
+    /// Number of other packages with an update; 0 unless the work includes them.
+    pub updates: u32,
+    /// Whether the host needs a reboot.
+    pub needs_reboot: bool,
+}
+
+/// See [`GetInstall`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct Install {
+    /// Its state.
+    pub state: InstallState,
+    /// Why it has failed, as a sentence; empty in other states.
+    pub reason: String,
+    /// Whether the host needs a reboot.
+    pub needs_reboot: bool,
+}
+
+/// State of an installation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum InstallState {
+    /// Not begun.
+    New,
+    /// In progress.
+    Running,
+    /// The packages are installed, and the daemons run their new programs.
+    Done,
+    /// Failed.
+    Failed,
 }
 
 /// See [`GetBootId`].

@@ -1,8 +1,10 @@
-//! Maintenance of a node: a drain, a reboot or a shutdown.
+//! Maintenance of a node: a drain, a reboot, a shutdown, or its turn in an upgrade.
 
 use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
+
+use crate::upgrade::UpgradeTurn;
 
 /// Maintenance of a node, with its progress. A node has at most one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -38,6 +40,9 @@ pub struct Maintenance {
     /// Pinned systems that were migrated for a reboot or shutdown. They return afterwards.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moved: Vec<MovedSystem>,
+    /// The node's turn in an upgrade; absent: the maintenance is not part of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<UpgradeTurn>,
 }
 
 /// Purpose of a maintenance.
@@ -52,6 +57,8 @@ pub enum MaintenanceAction {
     Reboot,
     /// Power off the host. The maintenance ends when it is switched on again.
     Shutdown,
+    /// Install packages while the systems keep running. A reboot may follow.
+    Upgrade,
 }
 
 /// Step of a maintenance.
@@ -60,6 +67,8 @@ pub enum MaintenanceAction {
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum MaintenanceStep {
+    /// Packages are installed, and the services restart.
+    Install,
     /// Systems are migrated to other nodes. A drain stays in this step.
     Migrate,
     /// The host shuts down, is off, or boots.
@@ -88,6 +97,7 @@ impl MaintenanceAction {
             Self::Drain => "drain",
             Self::Reboot => "reboot",
             Self::Shutdown => "shutdown",
+            Self::Upgrade => "upgrade",
         }
     }
 }
@@ -98,7 +108,10 @@ impl Maintenance {
         Self {
             by,
             action,
-            step: MaintenanceStep::Migrate,
+            step: match action {
+                MaintenanceAction::Upgrade => MaintenanceStep::Install,
+                _ => MaintenanceStep::Migrate,
+            },
             since_ms,
             move_all: false,
             stop: false,
@@ -107,6 +120,7 @@ impl Maintenance {
             boot: None,
             stopped: Vec::new(),
             moved: Vec::new(),
+            turn: None,
         }
     }
 
@@ -115,7 +129,7 @@ impl Maintenance {
         self.stays_drained || (self.action == MaintenanceAction::Drain && self.step != MaintenanceStep::Restore)
     }
 
-    /// Returns whether the host is about to go down, is down, or is not ready again.
+    /// Returns whether the host or its services are about to go down, are down, or are not ready again.
     pub fn is_going_down(&self) -> bool {
         self.action != MaintenanceAction::Drain && self.step != MaintenanceStep::Restore
     }
@@ -125,6 +139,7 @@ impl Maintenance {
         match (self.action, self.step) {
             (_, MaintenanceStep::Restore) => "returning",
             (MaintenanceAction::Drain, _) => "drained",
+            (MaintenanceAction::Upgrade, _) => "upgrading",
             (MaintenanceAction::Reboot, _) | (_, MaintenanceStep::Check) => "rebooting",
             (MaintenanceAction::Shutdown, _) => "shutdown",
         }

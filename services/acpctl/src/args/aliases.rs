@@ -34,6 +34,9 @@ const OF_KIND: &[(&str, &str, &[&str])] = &[
     ("image", "import", &["pull", "download"]),
     ("volume", "expand", &["resize", "grow"]),
     ("volume", "copy", &["cp"]),
+    ("upgrade", "show", &["status"]),
+    ("upgrade", "back", &["rollback", "undo"]),
+    ("upgrade", "abort", &["cancel", "stop"]),
     ("event", "follow", &["watch"]),
 ];
 

@@ -39,10 +39,4 @@ pub enum ClusterVerb {
         #[arg(long)]
         plan: bool,
     },
-    /// Enable the features of a new version once all nodes run it; older versions cannot be used afterwards
-    Upgrade {
-        /// Show what would happen and what prevents it, and change nothing
-        #[arg(long)]
-        plan: bool,
-    },
 }

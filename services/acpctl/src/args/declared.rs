@@ -68,8 +68,18 @@ fn name_arg() -> Arg {
 }
 
 /// Fields without a generated option, because ACP or other options set them.
-const NOT_GIVEN: [&str; 9] =
-    ["slot", "started_ms", "cloud", "made", "only_check", "maintenance", "maintenance_failure", "has_files", "system"];
+const NOT_GIVEN: [&str; 10] = [
+    "slot",
+    "started_ms",
+    "cloud",
+    "made",
+    "only_check",
+    "maintenance",
+    "maintenance_failure",
+    "ended_turn",
+    "has_files",
+    "system",
+];
 
 pub(super) fn is_given(field: &Field<'_>) -> bool {
     !NOT_GIVEN.contains(&field.name().as_ref())

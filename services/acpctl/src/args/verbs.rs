@@ -63,7 +63,7 @@ pub struct KindCommand {
 /// Returns the common commands that a kind has.
 fn common(kind: Kind) -> &'static [&'static str] {
     match kind {
-        Kind::Node | Kind::Service => &[],
+        Kind::Node | Kind::Service | Kind::Upgrade => &[],
         Kind::Image => &["list", "show", "rename"],
         Kind::Backup => &["show"],
         Kind::Certificate => &["list", "show", "delete"],

@@ -1,8 +1,7 @@
-//! `acpctl cluster`: creates, upgrades, backs up and restores the cluster, and shows its status.
+//! `acpctl cluster`: creates, backs up and restores the cluster, and shows its status.
 
 mod backup;
 pub(super) mod status;
-mod upgrade;
 
 use acp_base::Failure;
 use acp_wire_api::{
@@ -33,7 +32,6 @@ pub(super) async fn run(session: &mut Session, verb: ClusterVerb) -> Result<u8, 
         ClusterVerb::Status => status::run(session).await,
         ClusterVerb::Backup { file, force } => backup::make(session, &file, force).await,
         ClusterVerb::Restore { file, address, plan } => backup::restore(session, &file, address, plan).await,
-        ClusterVerb::Upgrade { plan } => upgrade::run(session, plan).await,
     }
 }
 

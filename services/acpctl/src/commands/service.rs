@@ -10,7 +10,9 @@ use acp_client::{home::CLUSTER, units};
 use acp_wire_api::{
     Empty, Method,
     daemon::{GetHealth, SetLogLevelRequest},
-    framework::{GetUnit, ReadLog, ReadLogRequest, RestartUnit, StartUnit, StopUnit, Unit, UnitReply, UnitRequest},
+    framework::{
+        GetUnit, ListUnits, ReadLog, ReadLogRequest, RestartUnit, StartUnit, StopUnit, Unit, UnitReply, UnitRequest,
+    },
 };
 use acp_wire_model::{Kind, resource::BoundedU32, unit::UnitState};
 use serde_json::{Value, json};
@@ -44,8 +46,9 @@ async fn run_verb(session: &mut Session, verb: ServiceVerb) -> Result<u8, Failur
         }
         ServiceVerb::Start(units) => act::<StartUnit>(session, &units.names, UnitState::Ready).await,
         ServiceVerb::Stop(units) => act::<StopUnit>(session, &units.names, UnitState::Stopped).await,
-        ServiceVerb::Restart { names, outdated: false } => act::<RestartUnit>(session, &names, UnitState::Ready).await,
         ServiceVerb::Restart { outdated: true, .. } => outdated::restart(session).await,
+        ServiceVerb::Restart { failed: true, .. } => restart_failed(session).await,
+        ServiceVerb::Restart { names, .. } => act::<RestartUnit>(session, &names, UnitState::Ready).await,
         ServiceVerb::Outdated => outdated::list(session).await,
         ServiceVerb::Reconcilers => reconcilers::list(session).await,
         ServiceVerb::Log { unit, lines, follow } => {
@@ -54,6 +57,17 @@ async fn run_verb(session: &mut Session, verb: ServiceVerb) -> Result<u8, Failur
         }
         ServiceVerb::LogLevel { name, level, time } => log_level(session, &name, level, time).await,
     }
+}
+
+/// Restarts the daemons that have failed. Units that belong to an object are restarted by the daemon of that object.
+async fn restart_failed(session: &mut Session) -> Result<u8, Failure> {
+    let units = session.call::<ListUnits>(FRAMEWORK, Empty {}).await?.units;
+    let failed = units.into_iter().filter(|unit| unit.status.state == UnitState::Failed && !unit.name.contains('@'));
+    let names: Vec<String> = failed.map(|unit| unit.name).collect();
+    if names.is_empty() && session.out.is_for_people() {
+        return session.out.done("no service has failed", &Empty {}).map(|()| crate::DONE);
+    }
+    act::<RestartUnit>(session, &names, UnitState::Ready).await
 }
 
 /// Switches to the node of a unit that only another node has. Commands that start or stop units never do this.

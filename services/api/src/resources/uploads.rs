@@ -1,12 +1,13 @@
 //! Uploads of images, volumes and virtual machines in parts, which can continue after an interruption.
 
-use acp_base::{ByteSize, Failure, Name};
+use acp_base::{ByteSize, Failure, Name, to_base64};
 use acp_io_client::UpgradedStream;
 use acp_wire_api::{
     backup::{
         UploadImportPart,
         import::{ImportPartEnd, ImportPartRequest, UploadProgress},
     },
+    cluster::{PACKAGE_PART_BYTES_MAX, PackagePart, UploadPackage, UploadPackageRequest},
     jobs::StartedJob,
     storage::{UploadPart, UploadPartEnd, UploadPartRequest},
 };
@@ -22,7 +23,7 @@ use crate::{
     limits::PART_BYTES_MAX,
     operation::{BodySpec, Operation, Verb},
     parameter,
-    response::{AcceptedResponse, OkResponse},
+    response::{AcceptedResponse, NoContent, OkResponse},
 };
 
 /// Source that is recorded for uploaded images.
@@ -52,6 +53,31 @@ pub(super) fn import() -> Operation {
         Operation::new(Verb::Post, "/imports/{upload}/parts", "uploadImportPart", about, take_import)
             .calls::<UploadImportPart>(),
     )
+}
+
+pub(super) fn package() -> Operation {
+    let about = "Uploads a part of a package of ACP for an upgrade: at most 1 MiB. The path contains the SHA-256 of the \
+        whole file. Send the parts in order; a part may be repeated.";
+    parts(
+        Operation::new(Verb::Post, "/packages/{sha256}/parts", "uploadPackagePart", about, take_package)
+            .calls::<UploadPackage>(),
+    )
+}
+
+async fn take_package(call: Call) -> Result<NoContent, Failure> {
+    let (sha256, file_bytes): (String, _) = (call.path("sha256")?, file_bytes(&call)?.0);
+    let mut offset: u64 = call.query("offset")?.unwrap_or(0);
+    if call.body.is_empty() {
+        return Err(Failure::invalid("the body must contain a part of the package"));
+    }
+    for bytes in call.body.chunks(PACKAGE_PART_BYTES_MAX) {
+        let part = PackagePart { data: to_base64(bytes), file_bytes };
+        call.service("cluster")
+            .call::<UploadPackage>(UploadPackageRequest { sha256: sha256.clone(), offset, part })
+            .await?;
+        offset = offset.saturating_add(bytes.len() as u64);
+    }
+    Ok(NoContent)
 }
 
 fn parts(mut operation: Operation) -> Operation {

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_core_maintenance::{begin, end};
+use acp_core_maintenance::{begin, end, upgrade::may_maintain};
 use acp_io_client::until;
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::App;
 use crate::maintenance::NodeRecord;
 
-/// Time for which a request is repeated while the node itself changes its spec.
+/// Time for which a request is repeated while a service changes the same object.
 const CONFLICT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Pause between these attempts.
@@ -72,7 +72,7 @@ pub(super) async fn restore_system(app: Arc<App>, call: Call<RestoreSystem>) -> 
 
 /// Rejects a patch of a node that changes its maintenance. Otherwise the scope `write` would be enough to reboot a host.
 pub(super) fn keeps_maintenance(patch: &Value) -> Result<(), Failure> {
-    match ["maintenance", "maintenance_failure"].into_iter().find(|field| patch.get(field).is_some()) {
+    match ["maintenance", "maintenance_failure", "ended_turn"].into_iter().find(|field| patch.get(field).is_some()) {
         None => Ok(()),
         Some(field) => {
             Err(Failure::invalid(format!("{field}: this field cannot be changed directly; see: acpctl node --help")))
@@ -94,17 +94,30 @@ impl App {
     ) -> Result<MaintenanceReply, Failure> {
         self.reach(Some(self.hubs.read_index().await?)).await?;
         let specs = &self.maintainer.specs;
-        let attempt = || async {
-            let written = async {
-                let node = specs.find(name).await?;
-                specs.write(&node, &change(&node)?, by.to_owned()).await
-            };
+        let version = despite_conflicts(|| async {
+            let node = specs.find(name).await?;
+            if let Some(upgrade) = self.database.look(crate::upgrade::read).await? {
+                may_maintain(&upgrade.spec, name, &node.spec)?;
+            }
+            specs.write(&node, &change(&node)?, by.to_owned()).await
+        })
+        .await?;
+        Ok(MaintenanceReply { version })
+    }
+}
+
+/// Repeats a conditional write while it fails because the object has changed since it was read.
+pub(super) async fn despite_conflicts<T, F: Future<Output = Result<T, Failure>>>(
+    write: impl Fn() -> F,
+) -> Result<T, Failure> {
+    let attempt = || {
+        let written = write();
+        async move {
             match written.await {
                 Err(failure) if failure.code == Code::Conflict => Err(failure),
                 written => Ok(written),
             }
-        };
-        let version = until(Instant::now() + CONFLICT_LIMIT, CONFLICT_PAUSE, "a change of a node", attempt).await??;
-        Ok(MaintenanceReply { version })
-    }
+        }
+    };
+    until(Instant::now() + CONFLICT_LIMIT, CONFLICT_PAUSE, "a conditional write", attempt).await?
 }

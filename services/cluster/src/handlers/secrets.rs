@@ -53,6 +53,9 @@ fn is_admin(caller: &Caller) -> bool {
 
 /// Rejects a caller who may not declare objects of this kind.
 pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure> {
+    if kind == Kind::Upgrade {
+        return Err(Failure::invalid("an upgrade cannot be changed directly; see: acpctl upgrade --help"));
+    }
     if caller.daemon() == Some("ingress") && !matches!(kind, Kind::Issuer | Kind::Certificate) {
         return Err(Failure::new(Code::PermissionDenied, format!("the ingress service cannot change {kind} objects")));
     }

@@ -225,7 +225,7 @@ impl Maintainer {
         self.progress.send_modify(|progress| progress.goes.push(going));
         let state = match maintenance.action {
             MaintenanceAction::Drain => "drained",
-            MaintenanceAction::Reboot => "about to reboot",
+            MaintenanceAction::Reboot | MaintenanceAction::Upgrade => "about to reboot",
             MaintenanceAction::Shutdown => "about to shut down",
         };
         let why = Some(format!("node {} is {state}; node {to} has room for the system", self.here()));

@@ -62,7 +62,7 @@ impl NodeSpecs {
     }
 }
 
-fn read(state: &State, record: &Record) -> Option<NodeRecord> {
+pub(crate) fn read(state: &State, record: &Record) -> Option<NodeRecord> {
     let Spec::Node(spec) = &record.spec else { return None };
     let is_member = state.members().members().contains_key(&record.uid);
     let is_online = !is_member || state.verdict(record.uid) == NodeStanding::Online;
@@ -76,7 +76,7 @@ fn read(state: &State, record: &Record) -> Option<NodeRecord> {
 }
 
 /// Returns the merge patch that turns `old` into `new`.
-fn difference(old: &Value, new: Value) -> Value {
+pub(crate) fn difference(old: &Value, new: Value) -> Value {
     let (old, new) = match (old, new) {
         (Value::Object(old), Value::Object(new)) => (old, new),
         (_old, new) => return new,

@@ -31,7 +31,7 @@ impl IncomingMigrations {
         let mut obstacles = self.missing_objects(spec, &here).await?;
         let node: NodeSpec = own.spec_as().unwrap_or_default();
         if node.is_going_down() {
-            obstacles.push(format!("{here} is being rebooted or shut down"));
+            obstacles.push(format!("{here} is being upgraded, rebooted or shut down"));
         } else if node.is_drained() {
             obstacles.push(format!(
                 "{here} is drained, and would migrate new systems away; first: acpctl node undrain {here}"

@@ -159,6 +159,21 @@ export const goDown = (name: string, action: "reboot" | "shutdown", how: { move_
   label: action === "reboot" ? "Reboot" : "Shut down", method: "POST", path: `/v1/nodes/${at(name)}/${action}`, body: how, scope: "admin",
   command: ["acpctl --yes node", action, word(name), how.move_all && "--move-all", how.stop && "--stop"].filter(Boolean).join(" "),
 });
+export interface UpgradeRequest {
+  keep_version: boolean;
+  host: boolean;
+  reboot: string;
+}
+export const startUpgrade = (how: UpgradeRequest): Action => ({
+  label: "Start upgrade", method: "POST", path: "/v1/upgrade/start", body: how, scope: "admin",
+  command: ["acpctl --yes upgrade start", how.keep_version && "--keep-version", how.host && "--host", how.reboot !== "never" && `--reboot ${how.reboot}`].filter(Boolean).join(" "),
+});
+export const changeUpgrade = (verb: "pause" | "resume" | "abort"): Action => ({ label: upper(verb), command: `acpctl upgrade ${verb}`, method: "POST", path: `/v1/upgrade/${verb}`, scope: "admin" });
+export const skipUpgrade = (name: string): Action => ({ label: "Skip", command: `acpctl upgrade skip ${word(name)}`, method: "POST", path: "/v1/upgrade/skip", body: { name }, scope: "admin" });
+export const rollBackUpgrade = (version: string): Action => ({
+  label: "Roll back", command: "acpctl --yes upgrade back", method: "POST", path: "/v1/upgrade/back", scope: "admin",
+  ask: { title: `Roll back ${version}?`, about: "One node after the other installs the previous version of ACP. Guests keep running." },
+});
 export const arm = (): Action => act("armFailover", "Resume failover", {});
 export const disarm = (hours: number): Action => act("disarmFailover", "Pause failover", { for_ms: hours * 3_600_000 });
 /** Confirms that a node that does not respond is switched off. */

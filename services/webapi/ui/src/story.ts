@@ -107,6 +107,11 @@ const ACCOUNT_CHANGES: Record<string, string> = {
 const MAINTENANCE_STEPS: Record<string, string> = { down: "host goes down", check: "host has booted", restore: "systems are brought back" };
 const maintenanceChange = ({ maintenance, maintenance_failure }: Json): string =>
   maintenance_failure ?? (!maintenance ? "maintenance ended" : maintenance.action ? `${maintenance.action} begins` : (MAINTENANCE_STEPS[maintenance.step] ?? "maintenance continues"));
+function upgradeChange({ started_ms, work, nodes, state, reason }: Json): string {
+  if (started_ms) return work?.back ? "rollback started" : "started";
+  const turns = Object.entries<Json>(nodes ?? {}).filter(([, node]) => node?.state).map(([name, node]) => `${name}: ${node.state}`);
+  return [...turns, state, reason].filter(Boolean).join("; ") || "continues";
+}
 const accountChange = ({ change, what, session }: Json): string => `${what ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
 
 type Names = (uid: string) => string | undefined;
@@ -125,6 +130,7 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
     case "create":
       // Alarms have pages of their own, and names for machines.
       if (action.kind === "alarm") return told(action.spec.object, action.spec.text, { kind: "alarm", uid: action.uid, internal: true });
+      if (action.kind === "upgrade") return told("Upgrade", upgradeChange(action.spec));
       return told(action.name, `${action.kind} created`, { kind: action.kind, uid: action.uid });
     case "rename":
       return told(action.name, `${action.kind} renamed`, { kind: action.kind, uid: action.uid });
@@ -135,6 +141,7 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
         ? changes.map(changeInWords)
         : differences({}, action.patch).map(({ field, is }) => `${field} ${is}`);
       if (action.kind === "alarm") return told(called(action.uid), alarmChange(action.patch), { kind: "alarm", uid: action.uid, internal: true });
+      if (action.kind === "upgrade") return told("Upgrade", upgradeChange(action.patch));
       if (action.kind === "node" && "maintenance" in action.patch) return told(called(action.uid), maintenanceChange(action.patch), { kind: "node", uid: action.uid });
       return told(called(action.uid), fields.join(", ") || "not changed", { kind: action.kind, uid: action.uid });
     }

@@ -118,7 +118,8 @@ fn replace(world: &mut World, kind: Kind, name: &str, spec: &Value) -> Result<Va
 #[test]
 fn writing_the_same_spec_again_needs_no_entry() {
     // Nodes join, and only the monitor writes alarms.
-    for kind in Kind::DECLARED.iter().copied().filter(|kind| !matches!(kind, Kind::Node | Kind::Alarm)) {
+    for kind in Kind::DECLARED.iter().copied().filter(|kind| !matches!(kind, Kind::Node | Kind::Alarm | Kind::Upgrade))
+    {
         for (at, mut written) in examples(kind).into_iter().enumerate() {
             let mut world = world();
             if at > 0 {

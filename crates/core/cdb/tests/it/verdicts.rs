@@ -73,7 +73,7 @@ fn below_its_level_nothing_of_it_occurs() {
     let mut world = World::of_two();
     let action = verdict(2, NodeStanding::Down);
     let refusal = world.state().may_occur(&action).expect_err("an earlier version would stall");
-    assert!(refusal.message.ends_with("the cluster is at 0: acpctl cluster upgrade"), "{refusal}");
+    assert!(refusal.message.ends_with("the cluster is at 0: acpctl upgrade finish"), "{refusal}");
     assert_eq!(world.state().may_propose(uid(1), &action).expect_err("nor proposed").code, refusal.code);
     assert_eq!(decided(world.order(action)).expect_err("nor applied").code, Code::FailedPrecondition);
     decided(world.order(Action::FeatureLevel { level: 1 })).expect("above");

@@ -1,8 +1,12 @@
-//! Nodes that an operator has rebooted or shut down, and maintenance that has failed.
+//! Nodes that an operator has rebooted or shut down, maintenance that has failed, and upgrades that are held up.
 
 use acp_base::WallTime;
 use acp_core_maintenance::is_cancellation;
-use acp_wire_model::maintenance::{MaintenanceAction, MaintenanceStep};
+use acp_wire_model::{
+    Kind,
+    maintenance::{MaintenanceAction, MaintenanceStep},
+    upgrade::{UpgradeNodeState, UpgradeState},
+};
 
 use super::{AWAY, Finding, Rule, RuleInput, Strength, is_online, of_node, rule};
 use crate::remedy;
@@ -12,6 +16,39 @@ const SHUT_DOWN: Rule = rule("shutdown", 0, [1, 5]);
 
 /// The last maintenance of a node has failed.
 const FAILED: Rule = rule("maintenance", 0, [2, 10]);
+
+/// An upgrade is paused. The nodes run different versions meanwhile.
+const PAUSED: Rule = rule("upgrade", 0, [2, 10]);
+
+/// An upgrade has been waiting for a week.
+const WAITING: Rule = rule("upgrade", 7 * 86_400, [1, 5]);
+
+/// Returns a finding if the upgrade needs an operator.
+pub(super) fn upgrade(known: &RuleInput<'_>) -> Option<Finding> {
+    let (subject, spec) = known.subjects.values().find_map(|subject| Some((subject, subject.upgrade.as_ref()?)))?;
+    let (title, reason) = (spec.work.title(), spec.reason.as_deref().unwrap_or_default());
+    let (rule, text, remedy) = match spec.state {
+        UpgradeState::Paused => (PAUSED, format!("the {title} is paused: {reason}"), vec![remedy::resume_upgrade()]),
+        UpgradeState::Waiting => {
+            let skips = spec.nodes_in(UpgradeNodeState::Waiting).into_iter().take(1).map(remedy::skip_upgrade);
+            (WAITING, format!("the {title} is waiting: {reason}"), skips.collect())
+        }
+        UpgradeState::Running | UpgradeState::Aborted | UpgradeState::Done => return None,
+    };
+    Some(Finding {
+        rule,
+        strength: Strength::Raises,
+        kind: Kind::Upgrade,
+        name: subject.name.clone(),
+        uid: subject.uid,
+        node: None,
+        text,
+        since_ms: None,
+        about: None,
+        lies_on: Vec::new(),
+        remedy,
+    })
+}
 
 /// Minutes that a host may be down without a finding. Large servers test their memory for several minutes.
 const DOWN_MINUTES: u64 = 15;
@@ -24,14 +61,15 @@ pub(super) fn with_downtimes(wall: WallTime, known: &RuleInput<'_>, mut found: V
             continue;
         };
         let name = &node.node.name;
-        let failure =
-            spec.maintenance_failure.as_ref().filter(|why| spec.maintenance.is_none() && !is_cancellation(why));
+        // The upgrade reports the failure of a turn.
+        let is_own = spec.maintenance.is_none() && spec.ended_turn.is_none();
+        let failure = spec.maintenance_failure.as_ref().filter(|why| is_own && !is_cancellation(why));
         found.extend(failure.map(|why| Finding {
             lies_on: Vec::new(),
             remedy: vec![remedy::undrain(name)],
             ..of_node(FAILED, Strength::Raises, (node.node.uid, name), format!("{why}; try again, or dismiss this"))
         }));
-        let is_down = |step| matches!(step, MaintenanceStep::Down | MaintenanceStep::Check);
+        let is_down = |step| matches!(step, MaintenanceStep::Install | MaintenanceStep::Down | MaintenanceStep::Check);
         let Some(maintenance) = spec.maintenance.as_ref().filter(|one| is_down(one.step)) else { continue };
         let by = &maintenance.by;
         let is_late = wall.0.saturating_sub(maintenance.since_ms) > DOWN_MINUTES * 60_000;
@@ -45,6 +83,9 @@ pub(super) fn with_downtimes(wall: WallTime, known: &RuleInput<'_>, mut found: V
             MaintenanceAction::Shutdown => {
                 let text = format!("{by} has shut it down; switch it on, or park it if it should stay off");
                 (SHUT_DOWN, text, vec![remedy::park(name)])
+            }
+            MaintenanceAction::Upgrade => {
+                (AWAY, "it went offline during its upgrade; look at its console".to_owned(), Vec::new())
             }
             _ => {
                 let text =

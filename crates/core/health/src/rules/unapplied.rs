@@ -24,10 +24,10 @@ pub(super) fn unapplied(known: &RuleInput<'_>) -> Vec<Finding> {
     declared.flat_map(|subject| of_object(known, subject, &units, &online)).collect()
 }
 
-/// Returns whether a service reports the active version of the object. That is not the case for nodes, elements and
+/// Returns whether a service reports the active version of the object. That is not the case for nodes, elements, upgrades and
 /// rules of the monitor.
 fn is_followed(subject: &Subject) -> bool {
-    subject.kind.is_declared() && !matches!(subject.kind, Kind::Node | Kind::Rule | Kind::Element)
+    subject.kind.is_declared() && !matches!(subject.kind, Kind::Node | Kind::Rule | Kind::Element | Kind::Upgrade)
 }
 
 fn of_object(known: &RuleInput<'_>, subject: &Subject, units: &Units<'_>, online: &[&Name]) -> Vec<Finding> {

@@ -7,18 +7,19 @@ use super::debian::{self, Machine};
 use crate::{command::workspace, dist, image, out};
 
 /// Supported Debian releases.
-const RELEASES: [&str; 2] = ["bookworm", "trixie"];
+pub(super) const RELEASES: [&str; 2] = ["bookworm", "trixie"];
 
 /// Fails with an explanation unless the guest's page is reachable at the guest's latest address.
-const PAGE: &str = "address=$(acpctl system log web | sed -n 's/.*web is up at \\([0-9.]*\\).*/\\1/p' | tail -n 1)
+pub(super) const PAGE: &str =
+    "address=$(acpctl system log web | sed -n 's/.*web is up at \\([0-9.]*\\).*/\\1/p' | tail -n 1)
     curl --silent --show-error --fail --max-time 5 \"http://$address/\"";
 
 /// Installs a package. First reads QEMU into the page cache, because the node's version query would otherwise time out
 /// here.
-const INSTALL: &str = "qemu-system-x86_64 --version; apt-get install --yes /mnt/acp_*";
+pub(super) const INSTALL: &str = "qemu-system-x86_64 --version; apt-get install --yes /mnt/acp_*";
 
 /// Succeeds when a new node is ready. This takes a while on an emulated processor.
-const USABLE: &str = "test -e /var/lib/acp/has-defaults; systemctl is-active acp.service; acpctl status";
+pub(super) const USABLE: &str = "test -e /var/lib/acp/has-defaults; systemctl is-active acp.service; acpctl status";
 
 /// Checks the REST API of a single node, the manual pages and the shell completion.
 const HANDY: &str = r#"test -s /usr/share/man/man1/acpctl-system-create.1
@@ -44,7 +45,7 @@ const REMOVED: &str = "not pgrep --list-full 'acp-|qemu|dnsmasq'
 pub(super) fn soak(release: Option<&str>) -> Result<()> {
     let (programs, guest) = (workspace().join("target/debug"), image::path());
     let packages = out::step("two packages", |_note| {
-        Ok([dist::pack(&programs, "0.1.0~soak1")?, dist::pack(&programs, "0.1.0~soak2")?])
+        Ok([dist::pack(&programs, "0.1.0~soak1", &keys())?, dist::pack(&programs, "0.1.0~soak2", &keys())?])
     })?;
     let [first, second] = &packages;
     for release in release.map_or_else(|| RELEASES.to_vec(), |release| vec![release]) {
@@ -53,6 +54,11 @@ pub(super) fn soak(release: Option<&str>) -> Result<()> {
         story(&machine)?;
     }
     Ok(())
+}
+
+/// Returns the directory of the keys that sign test packages.
+pub(super) fn keys() -> std::path::PathBuf {
+    workspace().join("target/dist/test-keys")
 }
 
 fn story(machine: &Machine) -> Result<()> {

@@ -191,8 +191,8 @@ fn render(seen: StatusReplies<'_>, problems: &[String], now_ms: u64) -> String {
 /// Describes whether the cluster can be raised to the newest feature level, with the command.
 fn upgrade(plan: &UpgradePlan) -> String {
     match plan.clashes.len() {
-        0 => format!("the programs of all nodes know feature level {}; raise it: acpctl cluster upgrade", plan.to),
-        _ => format!("feature level {} is not possible yet; see: acpctl cluster upgrade --plan", plan.to),
+        0 => format!("the programs of all nodes know feature level {}; raise it: acpctl upgrade finish", plan.to),
+        _ => format!("feature level {} is not possible yet; see: acpctl upgrade finish --plan", plan.to),
     }
 }
 
@@ -364,10 +364,10 @@ mod tests {
             )
         };
         let text = told(&[]);
-        let wanted = "Upgrade:     the programs of all nodes know feature level 2; raise it: acpctl cluster upgrade\n";
+        let wanted = "Upgrade:     the programs of all nodes know feature level 2; raise it: acpctl upgrade finish\n";
         assert!(text.contains(wanted), "{text}");
         let text = told(&["node n2 runs hub with level 1"]);
-        let wanted = "Upgrade:     feature level 2 is not possible yet; see: acpctl cluster upgrade --plan\n";
+        let wanted = "Upgrade:     feature level 2 is not possible yet; see: acpctl upgrade finish --plan\n";
         assert!(text.contains(wanted), "{text}");
     }
 }

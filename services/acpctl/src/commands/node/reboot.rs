@@ -195,6 +195,7 @@ impl<'a> Watcher<'a> {
                     let there = self.acp.on(Some(node));
                     moving(node, &there.call::<GetDrain>(CLUSTER, GetDrainRequest::default()).await.unwrap_or_default())
                 }
+                Some(MaintenanceStep::Install) => format!("waiting for the upgrade of {node}"),
                 Some(MaintenanceStep::Down) => format!("waiting for {node} to reboot"),
                 Some(MaintenanceStep::Check) => format!("waiting for the services of {node}"),
                 Some(MaintenanceStep::Restore) => format!("bringing back the systems of {node}"),

@@ -50,19 +50,19 @@ async fn voters_are_shown_with_how_far_each_is() {
 #[tokio::test]
 async fn the_level_is_raised_when_nobody_is_older_and_somebody_agrees() {
     let bench = Bench::new(Cluster::Here, true);
-    let refused = bench.run("cluster upgrade --yes").await;
+    let refused = bench.run("upgrade finish --yes").await;
     assert_eq!((refused.status, refused.err.as_str()), (Some(4), "error: node n2 runs hub with level 1\n"));
-    let plan = bench.run("cluster upgrade --plan").await.success();
+    let plan = bench.run("upgrade finish --plan").await.success();
     assert_eq!(
         plan,
         "the cluster's feature level would be raised from 1 to 2\n  programs that only support level 1 can no longer \
          join this cluster\n"
     );
-    let asked = bench.run("cluster upgrade").await;
+    let asked = bench.run("upgrade finish").await;
     assert_eq!(asked.status, Some(64), "{asked:?}");
     assert!(asked.err.contains("can no longer join") && asked.err.contains("from 1 to 2"), "{}", asked.err);
     assert_eq!(bench.heard.take(), [], "nothing was done yet");
-    let raised = bench.run("cluster upgrade --yes").await;
+    let raised = bench.run("upgrade finish --yes").await;
     assert_eq!((raised.status, raised.out.as_str()), (Some(0), "the cluster is at feature level 2\n"));
     assert_eq!(bench.heard.take(), [(hub::Upgrade::NAME, json!({}))]);
 }

@@ -10,6 +10,7 @@ import { Glyph } from "../parts/glyph";
 import { Page } from "../parts/page";
 import { WhatIf } from "../parts/places";
 import { useMemberLook } from "../parts/score";
+import { Upgrades } from "../parts/upgrade";
 import type { Search } from "../router";
 import { maintenanceWord } from "../parts/reboot";
 import { memberLook } from "../states";
@@ -103,6 +104,7 @@ export function NodesPage() {
       </div>
       {members.length > 1 && <FailoverPart />}
       {members.length > 1 && <WhatIf key={show} change={show} set={(change) => void navigate({ to: ".", search: { show: change || undefined } })} />}
+      <Upgrades />
       <Elements />
     </Page>
   );

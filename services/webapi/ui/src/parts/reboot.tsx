@@ -11,8 +11,8 @@ import { spread } from "./places";
 
 export interface Maintenance {
   by: string;
-  action: "drain" | "reboot" | "shutdown";
-  step: "migrate" | "down" | "check" | "restore";
+  action: "drain" | "reboot" | "shutdown" | "upgrade";
+  step: "install" | "migrate" | "down" | "check" | "restore";
 }
 interface Plan {
   goes: Going[];
@@ -23,7 +23,7 @@ interface Plan {
 
 /** The state of a node in maintenance, as `acpctl node list` shows it. */
 export const maintenanceWord = ({ action, step }: Maintenance): string =>
-  step === "restore" ? "returning" : action === "drain" ? "drained" : action === "reboot" || step === "check" ? "rebooting" : "shutdown";
+  step === "restore" ? "returning" : action === "drain" ? "drained" : action === "upgrade" ? "upgrading" : action === "reboot" || step === "check" ? "rebooting" : "shutdown";
 
 export const askToGoDown = (node: string, action: "reboot" | "shutdown", isAlone: boolean): Question =>
   ask({
@@ -61,6 +61,7 @@ function Effects({ node, moveAll }: { node: string; moveAll: boolean }) {
 /** Progress of a reboot, of a shutdown, or of the end of a drain. */
 export function Progress({ name, maintenance: { by, action, step } }: { name: string; maintenance: Maintenance }) {
   const text = {
+    install: "Packages are being installed. Systems keep running.",
     migrate: "Systems are being migrated to other nodes.",
     down: action === "reboot" ? "The host is rebooting." : "The host is shutting down or off. Switch it on to end this.",
     check: "The host has booted, and its services are starting.",

@@ -1,4 +1,4 @@
-//! `acpctl cluster upgrade`: raises the feature level once all nodes run a version that supports it.
+//! `acpctl upgrade finish`: raises the feature level once all nodes run a version that supports it.
 
 use acp_base::{Code, Failure};
 use acp_wire_api::{
@@ -6,8 +6,7 @@ use acp_wire_api::{
     hub::{PlanUpgrade, Upgrade, UpgradePlan},
 };
 
-use super::HUB;
-use crate::{error, output::to_value, session::Session};
+use crate::{commands::cluster::HUB, error, output::to_value, session::Session};
 
 /// Exit status of a plan that cannot be carried out.
 const NOT_YET: u8 = Code::FailedPrecondition.exit_status();

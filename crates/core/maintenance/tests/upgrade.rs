@@ -1,0 +1,304 @@
+//! Runs upgrades on a model of the log: with two coordinators whose replicas lag, installations that fail, new errors, power
+//! failures, and operators who drain, pause, abort and roll back at any moment.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use acp_base::{BootInstant, Name, WallTime};
+use acp_core_maintenance::{
+    Facts as NodeFacts, Installation, Next, begin, end, finish, next,
+    upgrade::{self, Coordinator, Decision, Facts, HealthError, NodePackages, Options, plan},
+};
+use acp_core_place::{Node, View};
+use acp_wire_model::{
+    entry::NodeStanding,
+    maintenance::{Maintenance, MaintenanceAction},
+    node::NodeSpec,
+    upgrade::{RebootPolicy, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeWork},
+};
+
+const NODES: usize = 5;
+const VOTERS: usize = 3;
+const NOW: WallTime = WallTime(0);
+
+/// State of the log after an entry: each object with its version.
+#[derive(Clone)]
+struct Entry {
+    upgrade: (UpgradeSpec, usize),
+    nodes: [(NodeSpec, usize); NODES],
+}
+
+#[derive(Clone, Default)]
+struct Host {
+    boot: u32,
+    is_off: bool,
+    is_new: bool,
+    /// Index of the last entry in its replica.
+    applied: usize,
+    /// Its last turn, with the state of the installation.
+    install: Option<(u64, Installation)>,
+    /// The last turn in which it has rebooted.
+    rebooted: Option<u64>,
+    has_error: bool,
+    coordinator: Coordinator,
+}
+
+struct World {
+    log: Vec<Entry>,
+    hosts: [Host; NODES],
+    random: u64,
+    seconds: u64,
+    has_power_failures: bool,
+    /// Whether installations may fail.
+    is_hostile: bool,
+}
+
+fn name(node: usize) -> Name {
+    format!("n{node}").parse().expect("a name")
+}
+
+fn view(nodes: &[(NodeSpec, usize); NODES], hosts: &[Host; NODES]) -> View {
+    let mut view = View::default();
+    for (node, ((spec, _version), host)) in nodes.iter().zip(hosts).enumerate() {
+        let standing = if host.is_off { NodeStanding::Down } else { NodeStanding::Online };
+        let (drained, is_going_down, is_controller) = (spec.is_drained(), spec.is_going_down(), node < VOTERS);
+        let one = Node { standing, parked: false, drained, is_going_down, is_controller, host: None };
+        view.set_node(name(node), one);
+    }
+    view
+}
+
+impl World {
+    fn new(seed: u64, reboot: RebootPolicy) -> Self {
+        let (nodes, hosts) = Default::default();
+        let packages = NodePackages { installed: "1".into(), updates: 0, needs_reboot: false };
+        let found = (0..NODES).map(|node| (name(node), Ok(packages.clone()))).collect();
+        let work = UpgradeWork { version: Some("2".into()), reboot, ..UpgradeWork::default() };
+        let options = Options { by: "anna", work, watch_s: 600, first: None, leader: Some(&name(0)), skip: &[] };
+        let upgrade = (plan(&view(&nodes, &hosts), &found, options, NOW).upgrade, 0);
+        let log = vec![Entry { upgrade, nodes }];
+        Self { log, hosts, random: seed, seconds: 0, has_power_failures: false, is_hostile: false }
+    }
+
+    fn below(&mut self, limit: usize) -> usize {
+        self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        usize::try_from(self.random >> 33).expect("it fits") % limit
+    }
+
+    fn newest(&self) -> Entry {
+        self.log.last().expect("it is never empty").clone()
+    }
+
+    fn upgrade(&self) -> UpgradeSpec {
+        self.newest().upgrade.0
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.hosts[..VOTERS].iter().filter(|host| !host.is_off).count() * 2 > VOTERS
+    }
+
+    fn write_node(&mut self, node: usize, version: usize, spec: NodeSpec) {
+        let mut entry = self.newest();
+        if self.has_quorum() && entry.nodes[node].1 == version {
+            entry.nodes[node] = (spec, self.log.len());
+            let has_turn =
+                |(spec, _): &&(NodeSpec, usize)| spec.maintenance.as_ref().is_some_and(|one| one.turn.is_some());
+            assert!(entry.nodes.iter().filter(has_turn).count() <= 1, "two nodes have a turn");
+            self.log.push(entry);
+        }
+    }
+
+    fn write_upgrade(&mut self, version: usize, spec: UpgradeSpec) {
+        if self.has_quorum() && self.newest().upgrade.1 == version {
+            self.log.push(Entry { upgrade: (spec, self.log.len()), ..self.newest() });
+        }
+    }
+
+    /// Performs one round of the coordinator on a voter, based on its own replica.
+    fn coordinate(&mut self, voter: usize) {
+        let Entry { upgrade: (upgrade, version), nodes } = self.log[self.hosts[voter].applied].clone();
+        let specs: BTreeMap<_, _> =
+            nodes.iter().enumerate().map(|(node, (spec, _))| (name(node), spec.clone())).collect();
+        let error =
+            |node| HealthError { key: format!("pool {node}"), node: Some(name(node)), text: "pool a: gone".into() };
+        let errors: Vec<_> = (0..NODES).filter(|node| self.hosts[*node].has_error).map(error).collect();
+        let (view, instant) = (view(&nodes, &self.hosts), BootInstant::from_millis(self.seconds * 1_000));
+        let facts =
+            Facts { version: version as u64, specs: &specs, view: &view, errors: Some(&errors), now: NOW, instant };
+        match self.hosts[voter].coordinator.next(&upgrade, &facts) {
+            Some(Decision::Upgrade(spec)) => self.write_upgrade(version, *spec),
+            Some(Decision::Node(of, spec)) => {
+                let node = (0..NODES).find(|node| name(*node) == of).expect("it is a node");
+                self.write_node(node, nodes[node].1, *spec);
+            }
+            None => {}
+        }
+    }
+
+    /// Performs one action of a node's maintenance, based on its own replica.
+    fn step(&mut self, node: usize) {
+        if self.log[self.hosts[node].applied].nodes[node].0.maintenance.is_none() {
+            return;
+        }
+        let (host, fails) = (self.hosts[node].clone(), self.is_hostile && self.below(8) == 0);
+        let nodes = self.log[host.applied].nodes.clone();
+        let (spec, version) = nodes[node].clone();
+        let Some(maintenance) = spec.maintenance.clone().filter(|_| !host.is_off) else { return };
+        let turn = maintenance.turn.as_ref().map(|turn| turn.number);
+        let installation = host.install.filter(|(number, _)| Some(*number) == turn).map(|(_, state)| state);
+        let facts = NodeFacts {
+            node: &name(node),
+            view: &view(&nodes, &self.hosts),
+            boot: Ok(&host.boot.to_string()),
+            now: NOW,
+            waited: Duration::ZERO,
+            remaining: Some(&[]),
+            unready: None,
+            installation: &installation.unwrap_or(Installation::New),
+        };
+        match (next(&maintenance, &facts), maintenance.turn.clone()) {
+            (Next::Write(spec), _) => self.write_node(node, version, spec),
+            (Next::Restore, _) => self.write_node(node, version, finish(&spec, &[], NOW)),
+            (Next::Install, Some(turn)) if fails => {
+                self.hosts[node].install = Some((turn.number, Installation::Failed("it does not start".into())));
+            }
+            (Next::Install, Some(turn)) => {
+                self.hosts[node].is_new = !turn.work.back;
+                self.hosts[node].install = Some((turn.number, Installation::Done { needs_reboot: false }));
+            }
+            (Next::GoDown, _) => {
+                assert_ne!(std::mem::replace(&mut self.hosts[node].rebooted, turn), turn, "a turn has rebooted twice");
+                self.hosts[node].is_off = true;
+                assert!(self.has_power_failures || self.has_quorum(), "an upgrade has cost the quorum");
+            }
+            _ => {}
+        }
+    }
+
+    fn operate(&mut self, node: usize) {
+        let Entry { upgrade: (spec, version), nodes } = self.newest();
+        let ((own, own_version), is_online) = (nodes[node].clone(), !self.hosts[node].is_off);
+        let drain = Maintenance::new(MaintenanceAction::Drain, "bob".into(), 0);
+        let is_allowed = upgrade::may_maintain(&spec, &name(node), &own).is_ok();
+        let (upgrade, own) = match self.below(16) {
+            0 | 1 => (upgrade::pause(&spec, "bob").ok(), None),
+            2 => (upgrade::abort(&spec).ok(), None),
+            3 => (upgrade::back(&spec, "bob", NOW).ok(), None),
+            4 | 5 => (None, begin(&name(node), &own, is_online, drain).ok()),
+            // An operator who cancels the turn of an offline node declares that it stays off.
+            6..9 if is_online => (None, end(&name(node), &own, is_online, "bob", NOW).ok()),
+            _ => (upgrade::resume(&spec).ok(), None),
+        };
+        upgrade.into_iter().for_each(|spec| self.write_upgrade(version, spec));
+        own.into_iter().filter(|_| is_allowed).for_each(|spec| self.write_node(node, own_version, spec));
+    }
+
+    fn switch_on(&mut self, node: usize) {
+        let host = &mut self.hosts[node];
+        if host.is_off {
+            (host.boot, host.is_off, host.coordinator) = (host.boot + 1, false, Coordinator::default());
+        }
+    }
+
+    fn disturb(&mut self) {
+        let node = self.below(NODES);
+        self.seconds += 20;
+        match self.below(40) {
+            0 => self.operate(node),
+            1 | 2 => self.switch_on(node),
+            3 => self.hosts[node].is_off |= self.has_power_failures && self.below(8) == 0,
+            4 => self.hosts[node].has_error = self.below(4) == 0,
+            5..20 => self.hosts[node].applied = (self.hosts[node].applied + 1 + self.below(3)).min(self.log.len() - 1),
+            20..28 if !self.hosts[node % 2].is_off => self.coordinate(node % 2),
+            _ => self.step(node),
+        }
+    }
+
+    /// Runs for ten seconds without lag, with the hosts that are switched on.
+    fn tick(&mut self) {
+        self.seconds += 10;
+        for node in 0..NODES {
+            self.hosts[node].applied = self.log.len() - 1;
+            self.step(node);
+        }
+        self.hosts[0].applied = self.log.len() - 1;
+        self.coordinate(0);
+    }
+
+    fn run(&mut self, minutes: usize) -> UpgradeSpec {
+        (0..minutes * 6).for_each(|_tick| self.tick());
+        self.upgrade()
+    }
+
+    fn upgraded(&self) -> Vec<usize> {
+        (0..NODES).filter(|node| self.hosts[*node].is_new).collect()
+    }
+}
+
+#[test]
+fn one_node_has_a_turn_the_quorum_holds_and_all_nodes_end_with_one_version() {
+    let mut rollbacks = 0;
+    for seed in 0..1_000 {
+        let mut world = World::new(seed, if seed % 3 == 0 { RebootPolicy::Never } else { RebootPolicy::Always });
+        (world.has_power_failures, world.is_hostile) = (seed % 2 == 0, true);
+        (0..600).for_each(|_round| world.disturb());
+        world.is_hostile = false;
+        for node in (0..NODES).cycle().take(400) {
+            world.switch_on(node);
+            world.hosts[node].has_error = false;
+            let Entry { upgrade: (spec, version), nodes } = world.newest();
+            if spec.state == UpgradeState::Done {
+                break;
+            }
+            if matches!(spec.state, UpgradeState::Paused | UpgradeState::Aborted) {
+                world.write_upgrade(version, upgrade::resume(&spec).expect("it is not done"));
+            }
+            if nodes[node].0.is_drained() {
+                world.write_node(
+                    node,
+                    nodes[node].1,
+                    end(&name(node), &nodes[node].0, true, "bob", NOW).expect("a drain"),
+                );
+            }
+            world.tick();
+        }
+        let upgrade = world.upgrade();
+        assert_eq!(upgrade.state, UpgradeState::Done, "seed {seed}: {upgrade:?}");
+        assert_eq!(world.upgraded().len(), if upgrade.work.back { 0 } else { NODES }, "seed {seed}: {upgrade:?}");
+        rollbacks += u32::from(upgrade.work.back);
+    }
+    assert!((100..900).contains(&rollbacks), "{rollbacks} of the upgrades were rolled back");
+}
+
+#[test]
+fn the_first_node_is_watched_longest_and_only_new_errors_pause() {
+    let mut world = World::new(0, RebootPolicy::Never);
+    world.hosts[3].has_error = true;
+    world.run(10);
+    assert_eq!(world.upgraded(), [3], "a node that does not vote is the first");
+    world.run(2);
+    assert_eq!(world.upgraded(), [3, 4], "the old error has not held it up");
+    world.hosts[4].has_error = true;
+    let upgrade = world.run(20);
+    assert_eq!(upgrade.state, UpgradeState::Paused);
+    assert_eq!(upgrade.reason.as_deref(), Some("new error after the turn of n4: pool a: gone"));
+    assert_eq!(world.upgraded(), [3, 4]);
+    let skipped =
+        upgrade::skip(&upgrade, &name(4), true).and_then(|upgrade| upgrade::resume(&upgrade)).expect("allowed");
+    world.write_upgrade(world.newest().upgrade.1, skipped);
+    assert_eq!(world.run(10).nodes_in(UpgradeNodeState::Done), [3, 1, 2, 0].map(name).each_ref());
+}
+
+#[test]
+fn offline_nodes_follow_later_and_an_offline_voter_holds_back_the_other_voters() {
+    let mut world = World::new(0, RebootPolicy::Never);
+    (world.hosts[2].is_off, world.hosts[3].is_off) = (true, true);
+    let upgrade = world.run(30);
+    assert_eq!((upgrade.state, world.upgraded()), (UpgradeState::Waiting, vec![4]));
+    assert!(
+        upgrade.reason.is_some_and(|reason| reason.contains("n3 is offline; the quorum needs n1 until n2 is back"))
+    );
+    world.switch_on(2);
+    assert_eq!((world.run(10).state, world.upgraded()), (UpgradeState::Waiting, vec![0, 1, 2, 4]));
+    world.switch_on(3);
+    assert_eq!((world.run(3).state, world.upgraded().len()), (UpgradeState::Done, NODES));
+}

@@ -1,0 +1,117 @@
+//! Tests `acpctl upgrade` on Debian, with apt and systemd, while a guest runs: from an earlier version and back, with a
+//! faulty package, from a repository, with a power failure, and with an update of the host and a reboot.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Result, ensure};
+
+use super::{
+    debian::{self, Machine},
+    package::{INSTALL, PAGE, RELEASES, USABLE, keys},
+};
+use crate::{backup_worker, command::workspace, dist, image, out};
+
+/// Start of the command for an upgrade. Under emulation, services are slow enough to be reported for a moment.
+const START: &str = "acpctl --yes upgrade start --watch 10s";
+
+/// Adds the repository in `/mnt` and one with an update of a package that asks for a reboot. Removes Debian's sources,
+/// because the machine has no network.
+const SOURCES: &str = r#"rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
+    mkdir -p /srv/extra /tmp/extra/DEBIAN
+    for version in 1 2; do
+        printf 'Package: extra\nVersion: %s\nArchitecture: all\nMaintainer: a\nDescription: a\n' $version >/tmp/extra/DEBIAN/control
+        dpkg-deb --build /tmp/extra /srv/extra/$version.deb
+        printf '#!/bin/sh\ntouch /run/reboot-required\n' >/tmp/extra/DEBIAN/postinst
+        chmod +x /tmp/extra/DEBIAN/postinst
+    done
+    cd /srv/extra
+    dpkg --install 1.deb
+    { dpkg-deb --field 2.deb; echo "Filename: ./2.deb"; echo "Size: $(stat -c %s 2.deb)"; echo "SHA256: $(sha256sum <2.deb | cut -c -64)"; } >Packages
+    printf 'deb [signed-by=/mnt/acp.gpg] file:/mnt ./\ndeb [trusted=yes] file:/srv/extra ./\n' >/etc/apt/sources.list
+    echo '/dev/vda /mnt ext4 ro,nofail' >>/etc/fstab"#;
+
+/// Cuts the power as soon as dpkg has begun to unpack the package.
+const POWER_FAILURE: &str = "sync; systemd-run --quiet sh -c \
+    'timeout 1200 sh -c \"until test -e /usr/lib/acp/acp.dpkg-new; do sleep 0.1; done\" && echo b >/proc/sysrq-trigger'";
+
+/// Succeeds when the last upgrade has ended well.
+const DONE: &str = "acpctl upgrade show | grep 'is done$'";
+
+/// Runs the test on each release, or only on the given one. `earlier` contains the programs of the first package.
+pub(super) fn soak(release: Option<&str>, earlier: &Path) -> Result<()> {
+    let (programs, repository) = (workspace().join("target/debug"), workspace().join("target/dist/test-repository"));
+    let mut files = out::step("packages and their repository", |_note| {
+        drop(fs::remove_dir_all(&repository));
+        dist::publish(&dist::pack(&programs, "0.1.0~soak2", &keys())?, &repository, &keys())?;
+        Ok(vec![dist::pack(earlier, "0.1.0~soak1", &keys())?, dist::pack(&faulty(&programs)?, "0.1.0~soak3", &keys())?])
+    })?;
+    files.push(image::path());
+    files.extend(fs::read_dir(&repository)?.flatten().map(|entry| entry.path()));
+    let files: Vec<&Path> = files.iter().map(PathBuf::as_path).collect();
+    for release in release.map_or_else(|| RELEASES.to_vec(), |release| vec![release]) {
+        let disk = out::step(&format!("disk of {release}"), |note| debian::disk(release, note))?;
+        story(&out::step(&format!("{release} boots"), |_note| Machine::boot(&disk, &files))?)?;
+    }
+    Ok(())
+}
+
+/// Returns a directory with these programs, of which `acp-shim` does not work. It is the guard, so the whole node fails.
+fn faulty(programs: &Path) -> Result<PathBuf> {
+    let dir = workspace().join("target/dist/faulty");
+    fs::create_dir_all(&dir)?;
+    for program in ["acp", "acpctl", backup_worker::PROGRAM] {
+        fs::copy(programs.join(program), dir.join(program))?;
+    }
+    fs::copy("/usr/bin/false", dir.join("acp-shim"))?;
+    Ok(dir)
+}
+
+fn story(machine: &Machine) -> Result<()> {
+    let step = |name: &str, script: &str| out::step(name, |_note| machine.run(script));
+    let wait = |name: &str, script: &str| out::step(name, |_note| machine.wait_until(name, script));
+    step(
+        "the earlier version is installed",
+        &format!("{INSTALL}~soak1_amd64.deb; echo '# mine' >>/etc/acp/framework.toml"),
+    )?;
+    wait("the node is usable", USABLE)?;
+    let create = "acpctl image import demo /mnt/demo.qcow2
+        acpctl system create web --image demo --network default
+        acpctl system start web
+        acpctl system snapshot web before";
+    step("a guest is created", create)?;
+    wait("it runs", PAGE)?;
+    let guest = machine.run("pgrep qemu-system")?;
+    let has = |version: &str| {
+        let script = format!(
+            "dpkg-query --show --showformat='${{Version}} ${{db:Status-Status}}' acp | grep -x '0.1.0~{version} installed'
+            acpctl service outdated | not grep -v -e STAYS -e yes
+            grep mine /etc/acp/framework.toml
+            acpctl snapshot list | grep before"
+        );
+        step(&format!("all services run {version}, with their data"), &script)?;
+        wait("the guest answers", PAGE).map(drop)
+    };
+    step("upgraded from a file", &format!("{START} --package /mnt/acp_0.1.0~soak2_amd64.deb"))?;
+    has("soak2")?;
+    step("the new version writes data", "acpctl system snapshot web after; acpctl system create new")?;
+    step("rolled back", "acpctl --yes upgrade back; acpctl snapshot list | grep after; acpctl system show new")?;
+    has("soak1")?;
+    let said = step("a faulty package", &format!("not {START} --package /mnt/acp_0.1.0~soak3_amd64.deb 2>&1"))?;
+    ensure!(said.contains("version 0.1.0~soak1 runs again"), "the faulty package was not rolled back: {said}");
+    has("soak1")?;
+    ensure!(machine.run("pgrep qemu-system")? == guest, "an upgrade has restarted the guest");
+    step("package sources are added", &format!("acpctl upgrade abort; {SOURCES}"))?;
+    let interrupted = format!("{POWER_FAILURE}; {START} --no-wait");
+    out::step("the power fails during an upgrade from apt", |_note| machine.reboot(&interrupted))?;
+    wait("the upgrade ends by itself", DONE)?;
+    machine.run("acpctl system start web")?;
+    has("soak2")?;
+    out::step("the host is updated and rebooted", |_note| {
+        machine.reboot(&format!("{START} --host --reboot needed --no-wait"))
+    })?;
+    wait("the update ends", &format!("{DONE}; dpkg-query --show extra | grep 2"))?;
+    has("soak2")
+}

@@ -1,0 +1,178 @@
+//! Rolling upgrades, in a lab of their own. Each node has its own programs and its own dpkg database. `deploy/host` and dpkg
+//! are the real ones; scripts take the place of apt and systemd, which `soak upgrade` tests. A package contains only a
+//! script that puts fresh links to the programs in place.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use acp_dev_testkit::{node, signing, wait_for};
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{Cluster, NodeId, plan},
+    harness::{Case, Stage as _},
+    world::{BOOT_LIMIT, LIMIT},
+};
+
+const NAME: &str = "nodes::s9_upgrade_rolls_forward_and_back_while_a_guest_runs";
+
+/// Cases of this scenario.
+pub(crate) const CASES: &[Case<Cluster>] = &[Case { name: NAME, run: in_own_lab }];
+
+/// Replacements for the tools of a host.
+const TOOLS: [(&str, &str); 3] = [
+    (
+        "apt-get",
+        "case $* in *--simulate*) exit ;; esac\nfor file; do :; done\n\
+         exec dpkg --force-script-chrootless --log=/dev/null --install $file",
+    ),
+    ("systemd-run", "while [ $1 != flock ]; do shift; done\nsetsid \"$@\" </dev/null >/dev/null 2>&1 &"),
+    ("systemctl", ""),
+];
+
+/// The script of each package. Version 3 has a program that does not start on n2.
+const POSTINST: &str = r#"cd "$BIN"
+    rm acp acp-dns
+    ln ../acp acp
+    ln -s acp acp-dns
+    if [ "$(cat "$DPKG_ROOT/version")-${BIN##*/}" = 3-n2 ]; then
+        rm acp-dns
+        printf '#!/bin/sh\nexit 78\n' >acp-dns
+        chmod +x acp-dns
+    fi"#;
+
+fn in_own_lab(_shared: &Cluster) -> Result<()> {
+    let dir = PathBuf::from(format!("/tmp/acp-upgrade-{}", std::process::id()));
+    let plan = plan(&dir, 3)?;
+    for at in NodeId::ALL {
+        install_host(&dir, at)?;
+    }
+    let cluster = Cluster::start_in(dir.clone(), plan)?;
+    let result = upgrades(&cluster, &dir).with_context(|| cluster.evidence(NAME));
+    result.and(cluster.end())
+}
+
+fn upgrades(cluster: &Cluster, dir: &Path) -> Result<()> {
+    let guest = cluster.started_guest()?;
+    let start = |package: &Path, more: &[&str]| {
+        let package = package.to_string_lossy();
+        let words = [&["--yes", "upgrade", "start", "--watch", "2s", "--package", &package], more].concat();
+        cluster.acpctl(NodeId::N1, &words).map(|output| output.stdout + &output.stderr)
+    };
+    let says = |said: String, wanted: &str| {
+        ensure!(said.contains(wanted), "the output is {said:?}, without {wanted:?}");
+        Ok(())
+    };
+    let has = |wanted: [&str; 3]| {
+        let versions = NodeId::ALL
+            .map(|at| fs::read_to_string(dir.join("root").join(at.name()).join("version")).unwrap_or_default());
+        ensure!(versions == wanted, "the versions are {versions:?}, not {wanted:?}");
+        for at in NodeId::ALL {
+            let outdated = cluster.json(at, &["service", "outdated"])?;
+            ensure!(outdated.as_array().is_some_and(|all| all.iter().all(|one| one["is_kept"] == true)), "{outdated}");
+        }
+        Ok(())
+    };
+    says(start(&package(dir, "2", "stranger")?, &[])?, "not signed by a key")?;
+    says(start(&package(dir, "0", "key")?, &[])?, "older than the installed 1")?;
+    says(start(&package(dir, "1", "key")?, &[])?, "all nodes are up to date")?;
+
+    // The leader coordinates, and is killed meanwhile.
+    let (second, leader) = (package(dir, "2", "key")?, cluster.leader()?);
+    says(start(&second, &["--no-wait"])?, "is running")?;
+    says(start(&second, &[])?, "is in progress")?;
+    let uid = cluster.json(NodeId::N1, &["object", "list", "upgrade"])?[0]["uid"].take();
+    let patch = json!({ "kind": "upgrade", "uid": uid, "patch": { "state": "done" } });
+    says(
+        format!("{:?}", cluster.call(NodeId::N1, "cluster", "acp.cluster.Update", patch)),
+        "cannot be changed directly",
+    )?;
+    wait_until(cluster, "a node to work", |upgrade| upgrade.to_string().contains("working"))?;
+    cluster.unit(leader, "cluster")?.signal(Signal::KILL)?;
+    wait_until(cluster, "the upgrade to end", |upgrade| upgrade["state"] == "done")?;
+    has(["2"; 3])?;
+
+    // n3 accepts the faulty version. n2 rolls back by itself, and n1 is left alone.
+    let said = start(&package(dir, "3", "key")?, &["--first", "n3", "--skip", "n1"])?;
+    says(said.clone(), "is paused: n2: the upgrade has failed: version 3 does not start")?;
+    says(said, "version 2 runs again")?;
+    has(["2", "2", "3"])?;
+    wait_for("health to report the pause", LIMIT, || {
+        let health = cluster.acpctl(NodeId::N1, &["health"]).map_err(|error| format!("{error:#}"))?.stdout;
+        if health.contains("acpctl upgrade resume") { Ok(()) } else { Err(health) }
+    })?;
+    says(cluster.run(NodeId::N1, &["--yes", "upgrade", "back"])?, "the rollback of 3 is done")?;
+    has(["2"; 3])?;
+
+    // The quorum needs both other nodes while n3 is offline. It gets the package from them when it is back.
+    cluster.kill(NodeId::N3)?;
+    let said = wait_for("n3 to count as offline", BOOT_LIMIT, || {
+        let said =
+            package(dir, "4", "key").and_then(|fourth| start(&fourth, &[])).map_err(|error| format!("{error:#}"))?;
+        if said.contains("is waiting") { Ok(said) } else { Err(said) }
+    })?;
+    says(said, "the quorum needs n1 until n3 is back")?;
+    cluster.start_again(NodeId::N3)?;
+    wait_until(cluster, "the upgrade to end", |upgrade| upgrade["state"] == "done")?;
+    has(["4"; 3])?;
+    guest.is_unaffected(cluster)
+}
+
+fn wait_until(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
+    wait_for(what, BOOT_LIMIT * 2, || {
+        let upgrade = cluster.json(NodeId::N1, &["upgrade", "show"]).map_err(|error| format!("{error:#}"))?;
+        if holds(&upgrade) { Ok(()) } else { Err(upgrade.to_string()) }
+    })
+}
+
+/// Gives a node its own programs, and version 1 of the package.
+fn install_host(dir: &Path, at: NodeId) -> Result<()> {
+    let (bin, root, tools) = (dir.join("bin").join(at.name()), dir.join("root").join(at.name()), dir.join("tools"));
+    node::install(&dir.join("bin"), &bin)?;
+    for (name, text) in TOOLS {
+        script(&tools.join(name), text)?;
+    }
+    fs::create_dir_all(root.join("var/lib/dpkg"))?;
+    fs::write(bin.join("package-keys"), signing::public_key(&dir.join("key"))?)?;
+    let (own, root, tools) = (bin.display(), root.display(), tools.display());
+    let variables =
+        format!("export BIN={own} DPKG_ROOT={root} DPKG_ADMINDIR={root}/var/lib/dpkg PATH={tools}:{own}:$PATH");
+    let host = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/host");
+    script(&bin.join("host"), &format!("{variables}\nexec {host} \"$@\""))?;
+    run(&format!("{variables}\napt-get install {}", package(dir, "1", "key")?.display()))
+}
+
+/// Builds a package that is signed with this key.
+fn package(dir: &Path, version: &str, key: &str) -> Result<PathBuf> {
+    let (tree, package, key) = (dir.join("tree"), dir.join(format!("{version}.deb")), dir.join(key));
+    script(&tree.join("DEBIAN/postinst"), POSTINST)?;
+    let fields = "Architecture: all\nMaintainer: a\nInstalled-Size: 1\nAcp-Levels: 1-1\nDescription: a";
+    fs::write(tree.join("DEBIAN/control"), format!("Package: acp\nVersion: {version}\n{fields}\n"))?;
+    fs::write(tree.join("version"), version)?;
+    // It makes the package longer than one part of an upload.
+    run(&format!(
+        "head -c 300000 /dev/urandom >{0}/filling; dpkg-deb --build {0} {1}",
+        tree.display(),
+        package.display()
+    ))?;
+    signing::public_key(&key)?;
+    signing::sign(&package, &key).map(|()| package)
+}
+
+fn script(path: &Path, text: &str) -> Result<()> {
+    fs::create_dir_all(path.parent().context("a file is in a directory")?)?;
+    fs::write(path, format!("#!/bin/sh\n{text}\n"))?;
+    Ok(fs::set_permissions(path, fs::Permissions::from_mode(0o755))?)
+}
+
+fn run(script: &str) -> Result<()> {
+    let output = Command::new("sh").args(["-ec", script]).output()?;
+    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
