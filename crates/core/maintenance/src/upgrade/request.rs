@@ -37,7 +37,7 @@ pub fn may_maintain(upgrade: &UpgradeSpec, name: &Name, spec: &NodeSpec) -> Resu
 /// Pauses an upgrade.
 ///
 /// # Errors
-/// It has ended.
+/// The upgrade has ended.
 pub fn pause(upgrade: &UpgradeSpec, by: &str) -> Result<UpgradeSpec, Failure> {
     match upgrade.state {
         UpgradeState::Paused => Ok(upgrade.clone()),
@@ -49,7 +49,7 @@ pub fn pause(upgrade: &UpgradeSpec, by: &str) -> Result<UpgradeSpec, Failure> {
 /// Continues an upgrade. Nodes that have failed wait for another turn.
 ///
 /// # Errors
-/// It is done.
+/// The upgrade is done.
 pub fn resume(upgrade: &UpgradeSpec) -> Result<UpgradeSpec, Failure> {
     if upgrade.state == UpgradeState::Done {
         return Err(has_ended(upgrade));
@@ -63,7 +63,7 @@ pub fn resume(upgrade: &UpgradeSpec) -> Result<UpgradeSpec, Failure> {
 /// Ends an upgrade early.
 ///
 /// # Errors
-/// It is done.
+/// The upgrade is done.
 pub fn abort(upgrade: &UpgradeSpec) -> Result<UpgradeSpec, Failure> {
     if upgrade.state == UpgradeState::Done {
         return Err(has_ended(upgrade));
@@ -94,7 +94,7 @@ pub fn skip(upgrade: &UpgradeSpec, name: &Name, is_online: bool) -> Result<Upgra
 /// Turns an upgrade into its rollback. The nodes that may have the new version go back, the last one first.
 ///
 /// # Errors
-/// It has not changed ACP's package, it is a rollback itself, or a node has its turn.
+/// The upgrade has not changed ACP's package, it is a rollback itself, or a node has its turn.
 pub fn back(upgrade: &UpgradeSpec, by: &str, now: WallTime) -> Result<UpgradeSpec, Failure> {
     let title = upgrade.work.title();
     if upgrade.work.back {
