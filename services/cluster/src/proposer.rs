@@ -59,6 +59,10 @@ const ORDER_MAX: Duration = Duration::from_secs(10);
 /// Pause before the hubs are tried again after none of them could process the batch.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
+/// Time that must be left for another round. A round that runs into the deadline would replace the reason for the refusal
+/// with a timeout, whose outcome is unknown.
+const ROUND_MIN: Duration = Duration::from_secs(1);
+
 /// A proposal and its caller.
 #[derive(Debug)]
 pub(crate) struct PendingProposal {
@@ -150,7 +154,7 @@ impl Hubs {
             if let Some(hopeless) = hopeless {
                 return Err(hopeless);
             }
-            if Instant::now() + ROUND_PAUSE >= deadline {
+            if Instant::now() + ROUND_PAUSE + ROUND_MIN >= deadline {
                 return Err(failure);
             }
             sleep(ROUND_PAUSE).await;
