@@ -131,6 +131,9 @@ fn declared(kind: Kind) -> Option<KindExample> {
         Kind::Element => {
             (&["--type", "ups"], &["--serves", "n1"], || (json!({"type": "ups"}), json!({"serves": ["n1"]})))
         }
+        Kind::Window => (&["--at", "02:00", "--does", "balance", "--paused"], &["--days", "sat,sun"], || {
+            (json!({"at": "02:00", "does": ["balance"], "paused": true}), json!({"days": ["sat", "sun"]}))
+        }),
         Kind::Issuer => (&[], &["--url", "https://alike/"], || (json!({}), json!({"url": "https://alike/"}))),
         Kind::User => (&["--may", "read"], &["--disabled"], || (json!({"may": "read"}), json!({"disabled": true}))),
         Kind::Grant => (&["--groups", "none", "--may", "read"], &["--may", "write"], || {

@@ -1,6 +1,7 @@
 //! Communication between nodes. S1 to S7 are the scenarios in docs/operations/drills.md.
 
 mod backups;
+mod balance;
 mod bulk;
 mod frames;
 mod full_disk;
@@ -51,6 +52,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         overlay::CASES,
         stacks::CASES,
         placing::CASES,
+        balance::CASES,
         people::CASES,
         s1_agents::CASES,
         maintenance::CASES,

@@ -84,6 +84,7 @@ impl Objects<'_> {
             Kind::Node
             | Kind::Element
             | Kind::Upgrade
+            | Kind::Window
             | Kind::Manifest
             | Kind::Registry
             | Kind::Issuer

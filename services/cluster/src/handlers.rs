@@ -1,5 +1,6 @@
 //! Handlers of the interface `acp.cluster`. They convert requests and replies, and make no decisions.
 
+mod balance;
 mod conditions;
 mod domain;
 mod failover;
@@ -126,6 +127,8 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::ListLeases, _>(leases::list);
     routes.once::<api::RankNodes, _>(placement::rank);
     routes.once::<api::WhatIf, _>(placement::ask_what_if);
+    routes.once::<api::PlanBalance, _>(balance::plan);
+    routes.once::<api::BalanceSystem, _>(balance::migrate);
     routes.once::<api::DrainNode, _>(maintenance::drain);
     routes.once::<api::UndrainNode, _>(maintenance::undrain);
     routes.once::<api::RebootNode, _>(maintenance::reboot);

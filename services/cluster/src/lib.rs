@@ -27,6 +27,7 @@ mod replica;
 mod service;
 mod source;
 mod upgrade;
+mod windows;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -61,6 +62,7 @@ use crate::{
     replica::Replica,
     service::{Announcer, Handle, Service, Snapshots},
     upgrade::Upgrader,
+    windows::WindowRunner,
 };
 
 /// Maximum number of waiting `JoinLog` and `LeaveLog` calls. A node makes one at a time.
@@ -204,7 +206,9 @@ fn start(
     let specs = NodeSpecs { database: database.clone(), proposals: proposals.clone() };
     let packages = Packages::new(&context.paths.state);
     let maintainer = Maintainer::new(context.client.clone(), specs, placer.clone(), packages, peers.clone());
-    tasks.spawn("upgrades", Upgrader { node: maintainer.clone() }.run(drain.clone()));
+    let upgrader = Upgrader { node: maintainer.clone() };
+    tasks.spawn("windows", WindowRunner::new(upgrader.clone()).run(drain.clone()));
+    tasks.spawn("upgrades", upgrader.run(drain.clone()));
     tasks.spawn("maintenance", maintainer.clone().run(drain.clone()));
     let app = App {
         database: database.clone(),

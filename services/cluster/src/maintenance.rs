@@ -236,7 +236,7 @@ impl Maintainer {
         self.client.own("framework")
     }
 
-    fn hypervisor(&self) -> ServiceClient {
+    pub(crate) fn hypervisor(&self) -> ServiceClient {
         self.client.own("hypervisor").by(&self.actor())
     }
 }

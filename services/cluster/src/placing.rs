@@ -19,6 +19,7 @@ use acp_wire_model::{
     Kind,
     entry::NodeStanding,
     node::{NodeStats, NodeStatus},
+    notes::Notes,
     object::Facet,
     pool::{PoolState, PoolStatus},
     system::{DiskSpec, PowerIntent, SystemSpec},
@@ -214,6 +215,7 @@ fn add(view: &mut View, members: &Members, object: &Object) {
         Spec::Node(spec) => {
             let alone = (NodeStanding::Online, false, false);
             let (standing, parked, is_controller) = members.get(&record.uid).copied().unwrap_or(alone);
+            view.set_tags(name.clone(), Notes::of(&record.value).tags);
             view.set_node(
                 name,
                 Node {

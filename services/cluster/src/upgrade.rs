@@ -30,6 +30,7 @@ use crate::{
     failover::order,
     maintenance::{FETCH_LIMIT, Maintainer, NodeRecord, difference, read_node},
     proposer::ProposalOutcome,
+    windows::open_windows,
 };
 
 /// Interval at which an open upgrade is looked at.
@@ -99,7 +100,8 @@ impl Upgrader {
         let (errors, view) = (self.errors().await, self.node.placer.view().await?);
         let specs = nodes.iter().map(|(name, node)| (name.clone(), node.spec.clone())).collect();
         let (version, now, instant) = (upgrade.version, wall_now(), boot_now());
-        let facts = Facts { version, specs: &specs, view: &view, errors: errors.as_deref(), now, instant };
+        let windows = &self.node.database.look(open_windows).await?;
+        let facts = Facts { version, specs: &specs, view: &view, errors: errors.as_deref(), windows, now, instant };
         match coordinator.next(&upgrade.spec, &facts) {
             Some(Decision::Upgrade(spec)) => self.write(Some(&upgrade), &spec, self.node.actor()).await?,
             Some(Decision::Node(name, spec)) => self.node.specs.write(&nodes[&name], &spec, self.node.actor()).await?,

@@ -403,6 +403,8 @@ impl StepContext {
             fds.push(fd);
         }
         let limit = limits::memory_limit(self.system.spec.memory_bytes, parts.accelerator);
+        let cpu_percent =
+            self.system.spec.cpu_max_percent.filter(|_| self.purpose != Purpose::Copy).map(|most| most.get());
         let request = SpawnUnitRequest {
             template: QEMU.to_owned(),
             instance: self.system.uid.simple(),
@@ -410,7 +412,7 @@ impl StepContext {
             fds: names,
             // All other files are passed as open descriptors.
             devices: (parts.accelerator == Accelerator::Kvm).then(|| "/dev/kvm".to_owned()).into_iter().collect(),
-            limits: framework::Limits { memory_bytes: Some(limit.0), ..framework::Limits::default() },
+            limits: framework::Limits { memory_bytes: Some(limit.0), cpu_percent, tasks: None },
             ..SpawnUnitRequest::default()
         };
         (request, fds)

@@ -2,13 +2,13 @@
 
 use std::{path::Path, sync::Arc};
 
-use acp_base::{Code, Failure, Mutex};
+use acp_base::{Code, Failure, Mutex, Uid};
 use acp_io_client::Client;
 use acp_io_daemon::{Health, wall_now};
 use acp_io_series::{Sample, SeriesQuery, Store, StoreError};
 use acp_wire_api::{
     cluster::{Get, GetRequest},
-    monitor::{FieldSeries, Series, SeriesRequest},
+    monitor::{AVERAGES_MAX, CpuAverages, FieldSeries, Series, SeriesRequest},
 };
 use acp_wire_model::Kind;
 
@@ -20,6 +20,10 @@ const FILE: &str = "series.sqlite";
 /// Maximum and default number of points in an answer. The default is about the width of a chart in pixels.
 const POINTS_MAX: u32 = 2_000;
 const POINTS_DEFAULT: u32 = 700;
+
+/// Time over which the processor time of a system is averaged, in seconds, and the number of its parts.
+const AVERAGE_S: u64 = 3_600;
+const AVERAGE_POINTS: u32 = 20;
 
 /// Store of the history, or the reason why it is not available. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -48,6 +52,28 @@ impl History {
             Ok(Err(error)) => tracing::warn!(reason = reason(&error), "cannot store measurements"),
             Err(error) => tracing::warn!(%error, "cannot store measurements"),
         }
+    }
+
+    pub(crate) async fn cpu_averages(&self, systems: Vec<Uid>) -> Result<CpuAverages, Failure> {
+        if systems.len() > AVERAGES_MAX {
+            return Err(Failure::invalid(format!(
+                "systems: there are {}; the maximum is {AVERAGES_MAX}",
+                systems.len()
+            )));
+        }
+        let store = self.store.clone().map_err(|reason| Failure::new(Code::FailedPrecondition, reason))?;
+        let now = wall_now().0 / 1_000;
+        let average = move |system: Uid| -> Result<f64, StoreError> {
+            let (object, fields) = (key(Kind::System, system, ""), vec!["cpu_percent".to_owned()]);
+            let (from, points) = (now.saturating_sub(AVERAGE_S), AVERAGE_POINTS.into());
+            let series = store.lock().read(&SeriesQuery { object, fields, from, to: now, points }, now)?;
+            let points = series.and_then(|series| series.fields.into_iter().next()).unwrap_or_default().1;
+            let sum = points.iter().filter_map(|[average, _largest]| *average).fold(0.0, |sum, one| sum + one);
+            Ok(sum / points.len().max(1) as f64)
+        };
+        let read = move || systems.into_iter().map(average).collect::<Result<Vec<f64>, StoreError>>();
+        let read = tokio::task::spawn_blocking(read).await.map_err(|error| Failure::internal(error.to_string()))?;
+        Ok(CpuAverages { percent: read.map_err(|error| Failure::internal(reason(&error)))? })
     }
 
     pub(crate) async fn read(&self, client: &Client, request: SeriesRequest) -> Result<Series, Failure> {

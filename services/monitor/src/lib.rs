@@ -19,7 +19,7 @@ use acp_io_client::{Client, Mirror};
 use acp_io_daemon::{Call, Context, Daemon, Fatal, Pace, Router, boot_now};
 use acp_wire_api::{
     Interface,
-    monitor::{self, GetScore, GetSeries, Score},
+    monitor::{self, GetCpuAverages, GetScore, GetSeries, Score},
 };
 use acp_wire_model::Kind;
 use tokio::sync::{mpsc, watch};
@@ -126,6 +126,9 @@ fn router(scores: &watch::Receiver<Option<Arc<Score>>>, client: &Client, history
     let mut routes = router.with(&(client.clone(), history.clone()));
     routes.once::<GetSeries, _>(|(client, history), call: Call<GetSeries>| async move {
         history.read(&client, call.request).await
+    });
+    routes.once::<GetCpuAverages, _>(|(_client, history), call: Call<GetCpuAverages>| async move {
+        history.cpu_averages(call.request.systems).await
     });
     router
 }

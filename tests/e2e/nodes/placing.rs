@@ -66,7 +66,7 @@ fn spread_and_leave(cluster: &Cluster) -> Result<()> {
 }
 
 /// Returns the node of a system.
-fn home(cluster: &Cluster, name: &str) -> Result<String> {
+pub(super) fn home(cluster: &Cluster, name: &str) -> Result<String> {
     let shown = objects::find(cluster.layout(NodeId::N1), "system", name)?.context("the system is declared")?;
     shown["spec"]["node"].as_str().map(str::to_owned).context("a system has a node")
 }

@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use super::balance::time_of_day;
 use crate::{
     cluster::{Cluster, NodeId, plan},
     harness::{Case, Stage as _},
@@ -29,7 +30,9 @@ pub(crate) const CASES: &[Case<Cluster>] = &[Case { name: NAME, run: in_own_lab 
 const TOOLS: [(&str, &str); 3] = [
     (
         "apt-get",
-        "case $* in *--simulate*) exit ;; esac\nfor file; do :; done\n\
+        "case $* in\n*--simulate*' upgrade '*) cat $DPKG_ROOT/updates || :; exit ;;\n\
+         *--simulate* | *--download-only*' upgrade '* | *' update'*) exit ;;\n\
+         *' upgrade '*) exec rm $DPKG_ROOT/updates ;;\nesac\nfor file; do :; done\n\
          exec dpkg --force-script-chrootless --log=/dev/null --install $file",
     ),
     ("systemd-run", "while [ $1 != flock ]; do shift; done\nsetsid \"$@\" </dev/null >/dev/null 2>&1 &"),
@@ -120,6 +123,16 @@ fn upgrades(cluster: &Cluster, dir: &Path) -> Result<()> {
     says(said, "the quorum needs n1 until n3 is back")?;
     cluster.start_again(NodeId::N3)?;
     wait_until(cluster, "the upgrade to end", |upgrade| upgrade["state"] == "done")?;
+    has(["4"; 3])?;
+
+    // A window installs the update that only n2 needs, and keeps the version of ACP.
+    let updates = dir.join("root/n2/updates");
+    fs::write(&updates, "Inst extra\n")?;
+    cluster.run(NodeId::N1, &["window", "create", "night", "--at", &time_of_day()?, "--does", "updates"])?;
+    wait_until(cluster, "the window to update n2", |upgrade| {
+        upgrade["by"] == "window night" && upgrade["nodes"]["n2"]["state"] == "watching"
+    })?;
+    ensure!(!updates.exists(), "the update is not installed");
     has(["4"; 3])?;
     guest.is_unaffected(cluster)
 }

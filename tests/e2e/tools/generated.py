@@ -29,6 +29,8 @@ SPECS = {
     "rule": {"of": "system", "when": "state=paused"},
     "repository": {"location": "/srv/generated"},
     "schedule": {"systems": "none-*"},
+    "element": {"type": "ups"},
+    "window": {"at": "02:00", "does": ["balance"], "paused": True},
 }
 
 with urlopen(f"{URL}/v1/openapi.json") as response:

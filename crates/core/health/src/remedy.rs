@@ -107,6 +107,14 @@ pub(crate) fn resume_upgrade() -> Step {
     step("upgrade resume".to_owned(), "upgrade/resume")
 }
 
+pub(crate) fn plan_host_upgrade() -> Step {
+    Step { command: "acpctl upgrade plan --keep-version --host --reboot needed".to_owned(), host: None, post: None }
+}
+
+pub(crate) fn move_system(system: &str) -> Step {
+    Step { command: format!("acpctl system move {system}"), host: None, post: None }
+}
+
 pub(crate) fn skip_upgrade(node: &Name) -> Step {
     Step { command: format!("acpctl upgrade skip {node}"), host: None, post: None }
 }

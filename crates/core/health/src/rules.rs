@@ -4,6 +4,7 @@ mod backups;
 mod declared;
 mod elements;
 mod maintenance;
+mod placement;
 mod replicas;
 mod roles;
 mod silent;
@@ -205,6 +206,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(unused(known));
     found.extend(declared(known));
     found.extend(backups(wall, known));
+    found.extend(placement::misplaced(known));
     found.extend(maintenance::upgrade(known));
     elements::with_elements(wall, known, maintenance::with_downtimes(wall, known, found))
 }

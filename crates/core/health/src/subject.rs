@@ -7,8 +7,9 @@ use acp_wire_model::{
     Kind, Object,
     element::ElementSpec,
     node::NodeSpec,
+    notes::Notes,
     object::{Facet, Slot},
-    resource::{Claim, Home, Resource},
+    resource::{Claim, Home, Named, Resource},
     system::{ExitReason, PowerIntent, SystemState, SystemStatus},
     unit::{REPEATED, UnitExit, UnitState, UnitStatus},
     upgrade::UpgradeSpec,
@@ -48,6 +49,10 @@ pub struct Subject {
     pub(crate) element: Option<Box<ElementSpec>>,
     /// The spec, if the object is a node.
     pub(crate) node_spec: Option<Box<NodeSpec>>,
+    /// The tags, if the object is a node.
+    pub(crate) tags: Named<String>,
+    /// Conditions on the tags of its node, if the object is a system.
+    pub(crate) only: Option<Box<str>>,
     /// The spec, if the object is an upgrade.
     pub(crate) upgrade: Option<Box<UpgradeSpec>>,
     pub(crate) complaints: Vec<Complaint>,
@@ -107,6 +112,7 @@ impl Subject {
                 | Kind::Primary
                 | Kind::User
                 | Kind::Grant
+                | Kind::Window
         ) {
             return None;
         }
@@ -137,6 +143,8 @@ impl Subject {
             is_reported: said.clone().next().is_some(),
             element: (object.kind == Kind::Element).then(|| object.spec_as().ok()).flatten(),
             node_spec: (object.kind == Kind::Node).then(|| object.spec_as().ok()).flatten(),
+            tags: if object.kind == Kind::Node { Notes::of(&object.spec).tags } else { Named::default() },
+            only: object.spec["only"].as_str().filter(|_| object.kind == Kind::System).map(Box::from),
             upgrade: (object.kind == Kind::Upgrade).then(|| object.spec_as().ok()).flatten(),
             complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),
             accidents: said.filter_map(|slot| accident(object.kind, slot)).collect(),

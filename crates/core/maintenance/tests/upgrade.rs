@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{BootInstant, Name, WallTime};
 use acp_core_maintenance::{
-    Facts as NodeFacts, Installation, Next, begin, end, finish, next,
+    Facts as NodeFacts, Installation, Next, OpenWindows, automatic_upgrade, begin, end, finish, next,
     upgrade::{self, Coordinator, Decision, Facts, HealthError, NodePackages, Options, plan},
 };
 use acp_core_place::{Node, View};
@@ -13,7 +13,9 @@ use acp_wire_model::{
     entry::NodeStanding,
     maintenance::{Maintenance, MaintenanceAction},
     node::NodeSpec,
+    resource::BoundedU32,
     upgrade::{RebootPolicy, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeWork},
+    window::{WindowSpec, WindowTask},
 };
 
 const NODES: usize = 5;
@@ -50,6 +52,7 @@ struct World {
     has_power_failures: bool,
     /// Whether installations may fail.
     is_hostile: bool,
+    windows: OpenWindows,
 }
 
 fn name(node: usize) -> Name {
@@ -76,7 +79,15 @@ impl World {
         let options = Options { by: "anna", work, watch_s: 600, first: None, leader: Some(&name(0)), skip: &[] };
         let upgrade = (plan(&view(&nodes, &hosts), &found, options, NOW).upgrade, 0);
         let log = vec![Entry { upgrade, nodes }];
-        Self { log, hosts, random: seed, seconds: 0, has_power_failures: false, is_hostile: false }
+        Self {
+            log,
+            hosts,
+            random: seed,
+            seconds: 0,
+            has_power_failures: false,
+            is_hostile: false,
+            windows: OpenWindows::default(),
+        }
     }
 
     fn below(&mut self, limit: usize) -> usize {
@@ -122,8 +133,8 @@ impl World {
             |node| HealthError { key: format!("pool {node}"), node: Some(name(node)), text: "pool a: gone".into() };
         let errors: Vec<_> = (0..NODES).filter(|node| self.hosts[*node].has_error).map(error).collect();
         let (view, instant) = (view(&nodes, &self.hosts), BootInstant::from_millis(self.seconds * 1_000));
-        let facts =
-            Facts { version: version as u64, specs: &specs, view: &view, errors: Some(&errors), now: NOW, instant };
+        let (errors, windows) = (Some(errors.as_slice()), &self.windows);
+        let facts = Facts { version: version as u64, specs: &specs, view: &view, errors, windows, now: NOW, instant };
         match self.hosts[voter].coordinator.next(&upgrade, &facts) {
             Some(Decision::Upgrade(spec)) => self.write_upgrade(version, *spec),
             Some(Decision::Node(of, spec)) => {
@@ -301,4 +312,53 @@ fn offline_nodes_follow_later_and_an_offline_voter_holds_back_the_other_voters()
     assert_eq!((world.run(10).state, world.upgraded()), (UpgradeState::Waiting, vec![0, 1, 2, 4]));
     world.switch_on(3);
     assert_eq!((world.run(3).state, world.upgraded().len()), (UpgradeState::Done, NODES));
+}
+
+/// Returns a window that opens every day at midnight, as it is when it opens for the nth time after [`NOW`].
+fn window(does: &[WindowTask], day: u64) -> OpenWindows {
+    let for_s = BoundedU32::new(3_600).expect("it is in range");
+    let spec = WindowSpec { at: "00:00".into(), for_s, days: Vec::new(), does: does.to_vec(), paused: false };
+    OpenWindows::at([(&name(0), &spec)], WallTime((NOW.0 / 86_400_000 + day) * 86_400_000))
+}
+
+/// Plans the upgrade of a window. Each node reports `found`.
+fn nightly(world: &World, found: &Result<NodePackages, String>, last: &UpgradeSpec) -> Option<UpgradeSpec> {
+    let found = (0..NODES).map(|node| (name(node), found.clone())).collect();
+    let work = UpgradeWork { host: true, reboot: RebootPolicy::Needed, ..UpgradeWork::default() };
+    let options = Options { by: "window night", work, watch_s: 60, first: None, leader: Some(&name(0)), skip: &[] };
+    automatic_upgrade(plan(&view(&world.newest().nodes, &world.hosts), &found, options, NOW), Some(last))
+}
+
+#[test]
+fn a_short_window_stops_after_the_current_node_and_reaches_every_node_in_turn() {
+    let mut world = World::new(0, RebootPolicy::Never);
+    let both = [WindowTask::Updates, WindowTask::Reboots];
+    assert_eq!(window(&both, 1).due_upgrade(Some(&world.upgrade())), None, "the upgrade of an operator is running");
+    world.run(30);
+    let (updates, mut turns) = (Ok(NodePackages { installed: "2".into(), updates: 3, needs_reboot: true }), Vec::new());
+    for day in 1..=NODES as u64 {
+        world.windows = window(&both, day);
+        assert!(world.windows.due_upgrade(Some(&world.upgrade())).is_some());
+        let upgrade = nightly(&world, &updates, &world.upgrade()).expect("there are updates");
+        world.write_upgrade(world.newest().upgrade.1, upgrade);
+        world.tick();
+        // The window that stays open allows no reboots.
+        world.windows = window(&[WindowTask::Updates], day);
+        let upgrade = world.run(10);
+        assert_eq!((upgrade.state, upgrade.earlier_version.as_deref()), (UpgradeState::Done, Some("2")));
+        assert_eq!(window(&both, 0).due_upgrade(Some(&upgrade)), None, "a window starts one upgrade");
+        turns.extend(upgrade.nodes_in(UpgradeNodeState::Done).into_iter().cloned());
+    }
+    assert_eq!(turns, [3, 4, 1, 2, 0].map(name));
+}
+
+#[test]
+fn an_obstacle_is_recorded_until_a_later_window_finds_none() {
+    let mut world = World::new(0, RebootPolicy::Never);
+    let (last, current) = (world.run(30), Ok(NodePackages { installed: "2".into(), updates: 0, needs_reboot: false }));
+    assert_eq!(nightly(&world, &current, &last), None, "the last upgrade stays visible");
+    let refused = nightly(&world, &Err("apt cannot update".into()), &last).expect("it is recorded");
+    assert!(refused.is_refused() && refused.nodes_in(UpgradeNodeState::Waiting).is_empty());
+    assert!(nightly(&world, &current, &refused).is_some_and(|upgrade| !upgrade.is_refused()));
+    assert!(!upgrade::abort(&refused).expect("it dismisses the warning").is_refused());
 }

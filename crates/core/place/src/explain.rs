@@ -27,9 +27,12 @@ pub fn explain(ranked: &[RankedNode]) -> Vec<String> {
 /// Describes the first criterion in which two nodes differ.
 fn criterion(own: &Share, (name, other): (&Name, &Share), is_better: bool) -> String {
     let word = |better, worse| if is_better { better } else { worse };
-    if own.together != other.together {
-        let (fewer, here, there) = (word("fewer", "more"), own.together, other.together);
+    if own.apart != other.apart {
+        let (fewer, here, there) = (word("fewer", "more"), own.apart, other.apart);
         format!("it has {fewer} systems of the same --apart group ({here} against {there})")
+    } else if own.together != other.together {
+        let (more, here, there) = (word("more", "fewer"), own.together, other.together);
+        format!("it has {more} systems of the same --together group ({here} against {there})")
     } else if own.is_emulated != other.is_emulated {
         format!("it has {} and {name} {}", word("KVM", "no KVM"), word("does not", "does"))
     } else if own.fullness() == other.fullness() {
@@ -55,6 +58,7 @@ mod tests {
     use crate::RejectReason;
 
     const HALF: Share = Share {
+        apart: 0,
         together: 0,
         is_emulated: false,
         memory: ByteSize(500),
@@ -74,7 +78,7 @@ mod tests {
     fn the_first_criterion_that_differs_is_the_reason() {
         let worse = Share { is_emulated: true, cpus: 3, ..HALF };
         assert_eq!(
-            reasons(&[Ok(worse), Ok(Share { together: 1, ..HALF })]),
+            reasons(&[Ok(worse), Ok(Share { apart: 1, ..HALF })]),
             [
                 "ranks before n2 because it has fewer systems of the same --apart group (0 against 1)",
                 "ranks behind n1 because it has more systems of the same --apart group (1 against 0)",

@@ -1,5 +1,5 @@
-//! Placement: selects the node for a system. The same ranking is used for new systems, draining, failover and what-if
-//! questions.
+//! Placement: selects the node for a system. The same ranking is used for new systems, draining, failover,
+//! rebalancing and what-if questions.
 //!
 //! A [`View`] is built from the log (specs, members) and from slots (memory, processors, problems). [`rank`] returns
 //! all nodes, each with its usage after placing the system, or with the reason why it is not suitable. This crate does
@@ -8,6 +8,7 @@
 //! **Invariants**: the same view always gives the same ranking. The memory of the running systems on a node never
 //! exceeds the memory that the node has for systems.
 
+mod balance;
 mod explain;
 mod rank;
 mod reject_reason;
@@ -17,6 +18,7 @@ mod what_if;
 #[cfg(test)]
 mod tests;
 
+pub use balance::{BalanceFacts, Balancer, Migration, NodeLoad};
 pub use explain::explain;
 pub use rank::{RankedNode, best, rank, refusals, turn};
 pub use reject_reason::{RejectReason, Share};

@@ -21,10 +21,12 @@ pub type RankedNode = (Name, Result<Share, RejectReason>);
 const REFUSALS_MAX: usize = 16;
 
 /// Returns all nodes, starting with the best one for the system; unsuitable nodes are last. Nodes are compared by the
-/// number of systems with the same anti-affinity group, then KVM before emulation, then the lowest usage of memory or
-/// processors, then the name. If the system is already on a node, its resources are only counted once.
+/// number of systems with the same anti-affinity group, then with the same affinity group, then KVM before emulation,
+/// then the lowest usage of memory or processors, then the name. If the system is already on a node, its resources are only
+/// counted once.
 pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
-    let (needs, together) = (system.needs(), together(view, system));
+    let needs = system.needs();
+    let (apart, together) = (members(view, system, |spec| &spec.apart), members(view, system, |spec| &spec.together));
     let there = view.system(&system.name);
     // Disks cannot be copied from a node that is offline.
     let is_away = |node: &&Name| view.node(node).is_some_and(|node| node.standing != NodeStanding::Online);
@@ -32,19 +34,22 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     let judged = view.loads().map(|(name, node, load)| {
         let own = there.filter(|there| there.spec.node == *name);
         let load = own.map_or(load, |there| load.minus(there));
-        let together = together.get(name).copied().unwrap_or_default();
+        let [apart, together] = [&apart, &together].map(|counts| counts.get(name).copied().unwrap_or_default());
         // The disks of a floating system are in shared pools, so they need no space on the new node.
         let brings_disks = own.is_none() && there.is_none_or(|there| !there.spec.floating);
         let needs = (&needs, brings_disks);
         let share = match stranded {
             Some(home) if home != name => Err(RejectReason::Disks(home.clone())),
-            _ => judge(view, system, needs, (name, node, load)).map(|share| Share { together, ..share }),
+            _ => judge(view, system, needs, (name, node, load)).map(|share| Share { apart, together, ..share }),
         };
         (name.clone(), share)
     });
     let mut ranked: Vec<RankedNode> = judged.collect();
     ranked.sort_by_cached_key(|(name, share)| {
-        let place = share.as_ref().ok().map(|share| (share.together, share.is_emulated, share.fullness()));
+        let place = share
+            .as_ref()
+            .ok()
+            .map(|share| (share.apart, Reverse(share.together), share.is_emulated, share.fullness()));
         (place.is_none(), place, name.clone())
     });
     ranked
@@ -73,14 +78,15 @@ pub fn refusals(ranked: &[RankedNode]) -> Vec<String> {
     reasons.chain((more > 0).then(|| format!("and {more} more nodes are not suitable"))).collect()
 }
 
-/// Counts the systems on each node that are in the same anti-affinity group as this one.
-fn together<'a>(view: &'a View, system: &System) -> BTreeMap<&'a Name, usize> {
-    let mut together = BTreeMap::new();
-    let Some(word) = &system.spec.apart else { return together };
-    for other in view.systems().filter(|other| other.spec.apart.as_ref() == Some(word) && other.name != system.name) {
-        *together.entry(&other.spec.node).or_default() += 1;
+/// Counts the other systems on each node that are in the same group as this one.
+fn members<'a>(view: &'a View, system: &System, group: fn(&SystemSpec) -> &Option<Name>) -> BTreeMap<&'a Name, usize> {
+    let (mut counts, own) = (BTreeMap::new(), group(&system.spec));
+    if own.is_some() {
+        for other in view.systems().filter(|other| group(&other.spec) == own && other.name != system.name) {
+            *counts.entry(&other.spec.node).or_default() += 1;
+        }
     }
-    together
+    counts
 }
 
 fn judge(
@@ -95,6 +101,9 @@ fn judge(
         Node { is_going_down: true, .. } => return Err(RejectReason::GoingDown),
         Node { drained: true, .. } => return Err(RejectReason::Drained(name.clone())),
         _ => {}
+    }
+    if let Some(why) = view.mismatch(system, name) {
+        return Err(RejectReason::Tags(why));
     }
     for needed in needs {
         let Some(thing) = view.thing(needed) else { continue };
@@ -128,5 +137,5 @@ fn fits(system: &System, host: Host, load: Load) -> Result<Share, RejectReason> 
     }
     let is_emulated = host.accelerator == Accelerator::Tcg && !system.spec.is_container();
     let (memory, memory_most, cpus, cpus_most) = (with.asked, host.memory, with.cpus, host.cpus);
-    Ok(Share { together: 0, is_emulated, memory, memory_most, cpus, cpus_most })
+    Ok(Share { apart: 0, together: 0, is_emulated, memory, memory_most, cpus, cpus_most })
 }

@@ -9,6 +9,8 @@ use acp_wire_model::{Kind, entry::NodeStanding, machine_type::MachineType};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// Number of systems in the same anti-affinity group on the node.
+    pub apart: usize,
+    /// Number of systems in the same affinity group on the node.
     pub together: usize,
     /// Whether the processors would be emulated, which is many times slower.
     pub is_emulated: bool,
@@ -33,7 +35,7 @@ impl Share {
 
 impl fmt::Display for Share {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { together, is_emulated, memory, memory_most, cpus, cpus_most } = self;
+        let Self { apart, together, is_emulated, memory, memory_most, cpus, cpus_most } = self;
         let processors = if *cpus == 1 { "processor" } else { "processors" };
         write!(
             f,
@@ -42,11 +44,14 @@ impl fmt::Display for Share {
         if *is_emulated {
             f.write_str(", which are emulated")?;
         }
-        match together {
-            0 => Ok(()),
-            1 => f.write_str(", and it has 1 system of the same --apart group"),
-            more => write!(f, ", and it has {more} systems of the same --apart group"),
+        for (count, flag) in [(apart, "--apart"), (together, "--together")] {
+            match count {
+                0 => {}
+                1 => write!(f, ", and it has 1 system of the same {flag} group")?,
+                more => write!(f, ", and it has {more} systems of the same {flag} group")?,
+            }
         }
+        Ok(())
     }
 }
 
@@ -63,6 +68,8 @@ pub enum RejectReason {
     GoingDown,
     /// The disks of the system are on this other node, which is offline.
     Disks(Name),
+    /// The tags of the node do not match the field `only` of the system. Contains the text.
+    Tags(String),
     /// The node has not reported its resources.
     Silent,
     /// The node does not have an object that the system refers to.
@@ -95,6 +102,7 @@ impl fmt::Display for RejectReason {
             Self::GoingDown => f.write_str("is being upgraded, rebooted or shut down"),
             Self::Drained(node) => write!(f, "is drained (acpctl node undrain {node})"),
             Self::Disks(node) => write!(f, "does not have its disks, which are on {node}, and {node} is offline"),
+            Self::Tags(why) => f.write_str(why),
             Self::Silent => f.write_str("has not reported its resources: its hypervisor is starting or not running"),
             Self::Lacks(kind, name) => write!(f, "has no {kind} {name}"),
             Self::Broken(kind, name, why) => write!(f, "cannot use {kind} {name}: {why}"),

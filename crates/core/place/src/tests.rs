@@ -1,3 +1,5 @@
+mod balance;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

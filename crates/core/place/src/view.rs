@@ -8,7 +8,12 @@ use std::{
 use acp_base::{ByteSize, Name};
 use acp_core_system::{command_line::Accelerator, limits::memory_limit};
 use acp_wire_model::{
-    Kind, entry::NodeStanding, machine_type::MachineType, resource::Resource as _, system::SystemSpec,
+    Kind,
+    entry::NodeStanding,
+    machine_type::MachineType,
+    node_filter,
+    resource::{Named, Resource as _},
+    system::SystemSpec,
 };
 
 /// Resources of a node for systems, as reported by its hypervisor.
@@ -135,6 +140,7 @@ impl Load {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct View {
     nodes: BTreeMap<Name, (Node, Load)>,
+    tags: BTreeMap<Name, Named<String>>,
     things: BTreeMap<(Kind, Name), Prerequisite>,
     systems: BTreeMap<Name, System>,
 }
@@ -144,6 +150,16 @@ impl View {
     pub fn set_node(&mut self, name: Name, node: Node) {
         let load = self.nodes.remove(&name).map(|(_node, load)| load).unwrap_or_default();
         self.nodes.insert(name, (node, load));
+    }
+
+    /// Sets the tags of a node.
+    pub fn set_tags(&mut self, node: Name, tags: Named<String>) {
+        self.tags.insert(node, tags);
+    }
+
+    /// Returns why the tags of a node do not match the field `only` of a system. The text follows the name of the node.
+    pub(crate) fn mismatch(&self, system: &System, node: &Name) -> Option<String> {
+        node_filter::mismatch(system.spec.only.as_ref()?, self.tags.get(node).unwrap_or(&Named::default()))
     }
 
     /// Adds or replaces an object that systems refer to. Unknown objects count as present on every node.

@@ -156,7 +156,7 @@ fn drain(mut view: View, name: &Name) -> Result<Outcome, String> {
 
 /// Returns why a system cannot be moved, as far as its spec tells. Its hypervisor may know further reasons; the plan of
 /// a real drain includes them.
-fn tied(system: &System) -> Option<&'static str> {
+pub(crate) fn tied(system: &System) -> Option<&'static str> {
     let spec = &system.spec;
     let has_others_volume = || !spec.floating && spec.disks.0.values().any(|disk| disk.size_bytes.is_none());
     if spec.is_container() && !spec.floating {

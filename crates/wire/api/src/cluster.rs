@@ -1,5 +1,6 @@
 //! `acp.cluster`: the cluster database.
 
+mod balance;
 mod domain;
 mod failover;
 mod history;
@@ -17,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use zlink::introspect::Type;
 
-use crate::{Empty, daemons::OWNERS, framework::HostPackages};
+use crate::{Empty, daemons::OWNERS, framework::HostPackages, hypervisor::MoveSystemRequest};
 
+pub use balance::{BALANCE_REASON, BalanceMove, BalancePlan, NodeLoad, PlanBalanceRequest};
 pub use domain::{
     AskRelayRequest, DatagramRoute, Domain, DomainLink, DomainPeer, RejectedDatagrams, RelayPosition, RelayReply,
     RelayRequest,
@@ -96,6 +98,10 @@ interface! {
     /// Simulates the loss or the drain of a node, or additional systems, and returns what would happen. Changes
     /// nothing.
     Once WhatIf(WhatIfRequest) -> WhatIfReply, Read, [], cluster => POST askWhatIf "/what-if";
+    /// Returns migrations that satisfy placement rules or relieve busy nodes, each with its reason. Changes nothing.
+    Once PlanBalance(PlanBalanceRequest) -> BalancePlan, Read, [], cluster => POST planBalance "/balance/plan";
+    /// Migrates a floating system of this node while a window with the task `balance` is open. Replies when that is done.
+    Once BalanceSystem(MoveSystemRequest) -> Empty, Internal, ["cluster", "node"];
     /// Drains a node: it migrates all its systems to other nodes, and gets no new ones. The reply does not wait for the
     /// systems.
     Once DrainNode(DrainNodeRequest) -> MaintenanceReply, Write, [], node node => POST drainNode "/nodes/{node}/drain";

@@ -55,7 +55,7 @@ interface! {
     Once MoveSystem(MoveSystemRequest) -> StartedJob, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
     /// Returns everything that prevents the migration of a system to another node. Changes nothing. Fails if the system is busy with an operation
     /// that can take hours.
-    Once PlanMove(MoveSystemRequest) -> PlanMoveReply, Read, [], system name => POST planMove "/systems/{name}/move-plan";
+    Once PlanMove(MoveSystemRequest) -> PlanMoveReply, Read, ["node"], system name => POST planMove "/systems/{name}/move-plan";
     /// Prepares this node for a system that is migrated to it. The first reply lists obstacles. The second one says
     /// that the disks, and the memory of a running guest, can be sent. If the caller disconnects before [`KeepSystem`]
     /// has replied, the received data is deleted.

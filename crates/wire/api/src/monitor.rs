@@ -14,6 +14,26 @@ interface! {
     Once GetScore(ScoreRequest) -> Score, Read, [], cluster;
     /// Returns measurements of an object over time, for a chart.
     Once GetSeries(SeriesRequest) -> Series, Read, [], object name;
+    /// Returns the processor time that systems have used in the last hour. Time without measurements counts as idle.
+    Once GetCpuAverages(CpuAveragesRequest) -> CpuAverages, Read, ["node"], cluster;
+}
+
+/// Maximum number of systems in a [`CpuAveragesRequest`].
+pub const AVERAGES_MAX: usize = 500;
+
+/// See [`GetCpuAverages`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct CpuAveragesRequest {
+    /// At most 500 systems.
+    pub systems: Vec<Uid>,
+}
+
+/// See [`GetCpuAverages`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+pub struct CpuAverages {
+    /// One value for each system of the request, in its order. 100 is one processor.
+    pub percent: Vec<f64>,
 }
 
 /// See [`GetSeries`].

@@ -29,6 +29,13 @@ pub struct Notes {
     pub tags: Named<String>,
 }
 
+impl Notes {
+    /// Returns the notes in a spec.
+    pub fn of(spec: &Value) -> Self {
+        Self::deserialize(&spec[NOTES]).unwrap_or_default()
+    }
+}
+
 /// Returns a spec without its notes, as the type of its kind reads it.
 pub fn without_notes(spec: &Value) -> Cow<'_, Value> {
     if spec.get(NOTES).is_none() {

@@ -58,13 +58,18 @@ impl ScheduleSpec {
 
     /// Returns the minute of the day, if the schedule has a time.
     pub fn minute(&self) -> Option<u32> {
-        let (hour, minute) = self.at.split_once(':')?;
-        let read = |text: &str, most: u32| {
-            let is_plain = text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
-            text.parse().ok().filter(|number: &u32| is_plain && *number <= most)
-        };
-        Some(read(hour, 23)? * 60 + read(minute, 59)?)
+        minute_of_day(&self.at)
     }
+}
+
+/// Parses a time like `02:30`.
+pub(crate) fn minute_of_day(at: &str) -> Option<u32> {
+    let (hour, minute) = at.split_once(':')?;
+    let read = |text: &str, most: u32| {
+        let is_plain = text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
+        text.parse().ok().filter(|number: &u32| is_plain && *number <= most)
+    };
+    Some(read(hour, 23)? * 60 + read(minute, 59)?)
 }
 
 /// Status of a schedule on a node.

@@ -19,11 +19,14 @@ pub const UPGRADE: &str = "cluster";
 pub struct UpgradeSpec {
     /// User or maintenance window that has started it.
     pub by: String,
+    /// Whether a maintenance window has started it. Then nodes begin their turns only while a window is open.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub automatic: bool,
     /// Start, in milliseconds since the Unix epoch.
     pub started_ms: u64,
     /// Its state.
     pub state: UpgradeState,
-    /// Why it is paused, or what it waits for; absent: nothing holds it up.
+    /// Why it is paused, waits, or has ended early; absent: nothing holds it up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The work of each node.
@@ -49,7 +52,7 @@ pub enum UpgradeState {
     Waiting,
     /// An operator has paused it, or a node has failed. It continues only when an operator resumes it.
     Paused,
-    /// An operator has ended it early.
+    /// An operator has ended it early, or a maintenance window could not start it.
     Aborted,
     /// All nodes are done or skipped.
     Done,
@@ -170,6 +173,14 @@ impl UpgradeSpec {
     /// Returns the version of ACP that a rollback would replace.
     pub fn reversible_version(&self) -> Option<&String> {
         self.work.version.as_ref().or(self.earlier_version.as_ref()).filter(|_| !self.work.back)
+    }
+
+    /// Returns whether a maintenance window could not start it. `reason` names the obstacles.
+    pub fn is_refused(&self) -> bool {
+        self.automatic
+            && self.state == UpgradeState::Aborted
+            && self.reason.is_some()
+            && self.nodes.0.values().all(|node| node.turn.is_none())
     }
 
     /// Returns the nodes in their order.

@@ -126,6 +126,7 @@ fn flag_name(field: &Field<'_>) -> String {
         "node" => "on".to_owned(),
         "until" => "for".to_owned(),
         "stop" => "stop-time".to_owned(),
+        "cpu_max_percent" => "cpu-max".to_owned(),
         "aliases" => "alias".to_owned(),
         _ => name.replace('_', "-"),
     }
@@ -188,6 +189,7 @@ fn value_name(name: &str, ty: &Type<'_>) -> String {
     match bare(ty) {
         Type::Int if name.ends_with("_bytes") => "SIZE".to_owned(),
         Type::Int if name.ends_with("_s") || name.ends_with("_ms") => "TIME".to_owned(),
+        Type::Int if name.ends_with("_percent") => "N%".to_owned(),
         Type::Int | Type::Float => "N".to_owned(),
         Type::Bool => "yes|no".to_owned(),
         Type::Enum(_) if choices(bare(ty)).len() <= CHOICES_IN_USAGE_MAX => choices(bare(ty)).join("|"),
@@ -223,6 +225,12 @@ pub(super) fn read(name: &str, ty: &Type<'_>, text: &str) -> Result<Value, Strin
         },
         Type::Int if name == UNTIL => Ok(json!(now_ms().saturating_add(text.parse::<Span>()?.millis()))),
         Type::Int if name.ends_with("_ms") => Ok(json!(text.parse::<Span>()?.millis())),
+        Type::Int if name.ends_with("_percent") => {
+            let percent = text.strip_suffix('%').unwrap_or(text).parse::<u64>();
+            percent
+                .map(Value::from)
+                .map_err(|_error| "use whole percent, like 150% for one and a half processors".to_owned())
+        }
         Type::Int => text.parse::<u64>().map(Value::from).map_err(|_error| "this is not a whole number".to_owned()),
         Type::Enum(_) => {
             let known = choices(ty);
@@ -422,6 +430,10 @@ mod tests {
                    "data": {"size_bytes": 1_u64 << 30}}, "nics": {"lan": {"slot": 1}, "dmz": {"slot": 2, "address": "10.0.0.9"}}})
         );
         assert_eq!(
+            spec("system set db --cpu-max 150% --balance=no"),
+            json!({"cpu_max_percent": 150, "balance": false})
+        );
+        assert_eq!(
             spec("network set lan --nat=no --dhcp --unset nodes"),
             json!({"nat": false, "dhcp": true, "nodes": null})
         );
@@ -461,7 +473,7 @@ mod tests {
             ("system set web --unset disk", "say which one, like disk.NAME"),
             ("system set web --unset tag", "say which one, like tag.NAME"),
             ("system set web --tag =x", "a tag is like prod or rack=12"),
-            ("system set web --unset colour", "a system has no \"colour\"; it has on, type, cpus, memory, disk"),
+            ("system set web --unset colour", "a system has no \"colour\"; it has on, type, cpus, cpu-max, memory"),
             ("system set web", "nothing to change"),
             ("system set web --cpus 300", "this is not between 1 and 255"),
             ("network set lan --nat=perhaps", "use yes or no"),

@@ -59,6 +59,15 @@ pub enum NodeVerb {
     Reboot(RebootArgs),
     /// Power off hosts; floating systems are migrated first, the others are shut down and start with their host
     Shutdown(RebootArgs),
+    /// Show migrations that satisfy placement rules or relieve busy nodes, each with its reason
+    Balance {
+        /// Carry them out, one after the other
+        #[arg(long)]
+        apply: bool,
+        /// Also migrate pinned systems, with their disks
+        #[arg(long)]
+        disks: bool,
+    },
     /// Change the description and the tags of nodes; `node list --where zone=a` finds nodes by them
     #[command(override_usage = "acpctl node set [OPTIONS] <NAME>... [TAG=VALUE]...")]
     Set {

@@ -1,5 +1,6 @@
 //! `acpctl node`: manages the members of the cluster.
 
+mod balance;
 mod drain;
 mod join;
 mod join_request;
@@ -48,6 +49,7 @@ pub(super) async fn run(session: &mut Session, verb: NodeVerb) -> Result<u8, Fai
         NodeVerb::Undrain(nodes) => in_turn(session, Kind::Node, &nodes.names, drain::end).await,
         NodeVerb::Reboot(how) => reboot::run(session, MaintenanceAction::Reboot, how).await,
         NodeVerb::Shutdown(how) => reboot::run(session, MaintenanceAction::Shutdown, how).await,
+        NodeVerb::Balance { apply, disks } => balance::run(session, apply, disks).await,
         NodeVerb::Set { words, notes } => set(session, words, notes.0).await,
         NodeVerb::Park { nodes, drain, stop } => {
             if drain {

@@ -29,7 +29,7 @@ impl Column {
             "state" => Style::State,
             "nodes" => Style::Nodes,
             "replicate" | "told" | "takes" | "served_by" | "units" | "requires" | "bootstrap" => Style::Joined,
-            "groups" | "users" | "servers" | "serves" => Style::Joined,
+            "groups" | "users" | "servers" | "serves" | "days" | "does" => Style::Joined,
             "until_ms" | "expires_ms" => Style::Until,
             "sha256" => Style::Digest,
             "age_ms" => Style::Age,

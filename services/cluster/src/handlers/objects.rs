@@ -54,6 +54,7 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteRep
     let CreateRequest { kind, name, uid, mut spec } = call.request.clone();
     check_spec_keys(kind, &spec)?;
     check_size(&spec)?;
+    app.check_only(kind, &spec).await?;
     if kind == Kind::System && spec.is_object() && spec["node"].is_null() {
         spec["node"] = json!(app.node_for(&name, &spec).await?);
     }
@@ -257,6 +258,7 @@ impl App {
     ) -> Result<(), Failure> {
         check_size(patch)?;
         check_first_boot(kind, patch)?;
+        self.check_only(kind, patch).await?;
         let mut disks = patch["disks"].as_object().into_iter().flatten();
         if let Some((name, _disk)) = disks.find(|(_name, disk)| disk.get("restoring").is_some())
             && caller.daemon() != Some("backup")

@@ -1,19 +1,21 @@
 //! Handlers for placement and what-if questions.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use acp_base::{Failure, Name, Uid, by_reason};
 use acp_core_cdb::{State, decode};
-use acp_core_place::{self as place, Change, what_if};
+use acp_core_place::{self as place, Change, RejectReason, what_if};
 use acp_io_daemon::Call;
 use acp_wire_api::cluster::{
     Outcome, PastMove, PlannedMove, RankNodes, RankNodesReply, RankedNode, UnplaceableSystems, WhatIf, WhatIfReply,
 };
-
 use acp_wire_model::{
     Kind,
     entry::{Action, Entry},
+    node_filter,
+    notes::Notes,
 };
+use serde_json::Value;
 
 use super::App;
 use crate::error::read_failure;
@@ -44,26 +46,59 @@ async fn moves(app: &App, name: &Name) -> Result<Vec<PastMove>, Failure> {
     let named = name.clone();
     let uid = app.database.look(move |state| state.find(Kind::System, named.as_str()).map(|system| system.uid)).await?;
     let Some(uid) = uid else { return Ok(Vec::new()) };
-    let (newest, anchor) = (app.stored(0).await?, app.store.anchor().await.map_err(|error| read_failure(&error))?);
-    let (mut next, mut found) = (newest.saturating_sub(LOOKED_AT_MAX).max(anchor.index) + 1, VecDeque::new());
-    while next <= newest {
-        let page = app.store.read(next, newest).await.map_err(|error| read_failure(&error))?;
-        let Some(last) = page.rows.last() else { break };
-        next = last.index + 1;
-        let done = page.rows.iter().filter(|row| row.refused.is_none());
-        let entries = done.filter_map(|row| decode(&row.bytes, row.index).ok());
-        found.extend(entries.filter(|entry| is_move_of(uid, entry)));
-        while found.len() > MOVES_MAX {
-            found.pop_front();
-        }
-    }
+    let mut found = app.logged_moves().await?;
+    found.retain(|entry| matches!(entry.action, Action::Move { system, .. } if system == uid));
+    let found = found.split_off(found.len().saturating_sub(MOVES_MAX));
     app.database.look(move |state| found.into_iter().filter_map(|entry| to_past_move(state, entry)).collect()).await
 }
 
-/// Returns whether the entry moves this system. A `Move` to the current node is not counted: it confirms that the
+impl App {
+    /// Returns the recent entries that have moved a system to another node, the oldest one first.
+    pub(super) async fn logged_moves(&self) -> Result<Vec<Entry>, Failure> {
+        let (newest, anchor) =
+            (self.stored(0).await?, self.store.anchor().await.map_err(|error| read_failure(&error))?);
+        let (mut next, mut found) = (newest.saturating_sub(LOOKED_AT_MAX).max(anchor.index) + 1, Vec::new());
+        while next <= newest {
+            let page = self.store.read(next, newest).await.map_err(|error| read_failure(&error))?;
+            let Some(last) = page.rows.last() else { break };
+            next = last.index + 1;
+            let done = page.rows.iter().filter(|row| row.refused.is_none());
+            found.extend(done.filter_map(|row| decode(&row.bytes, row.index).ok()).filter(is_move));
+        }
+        Ok(found)
+    }
+
+    /// Rejects the field `only` in a spec or patch if the node named there does not match it, or if no node does. Otherwise
+    /// a typo would go unnoticed until a failover finds no node.
+    pub(super) async fn check_only(&self, kind: Kind, spec: &Value) -> Result<(), Failure> {
+        let Some(only) = spec["only"].as_str().filter(|_| kind == Kind::System).map(str::to_owned) else {
+            return Ok(());
+        };
+        node_filter::check(&only).map_err(|why| Failure::invalid(format!("only: {why}")))?;
+        let named = spec["node"].as_str().map(str::to_owned);
+        let refusals = move |state: &State| {
+            let nodes =
+                state.objects(Kind::Node).filter(|node| named.as_ref().is_none_or(|named| node.name.as_str() == named));
+            let refusals = nodes
+                .map(|node| Some((node.name.clone(), node_filter::mismatch(&only, &Notes::of(&node.value).tags)?)));
+            refusals.collect::<Option<Vec<_>>>().unwrap_or_default()
+        };
+        // The tag may have been set on another node a moment ago.
+        if !self.database.look(refusals.clone()).await?.is_empty() {
+            self.reach(Some(self.hubs.read_index().await?)).await?;
+        }
+        let refusals = self.database.look(refusals).await?;
+        let Some((first, _why)) = refusals.first().cloned() else { return Ok(()) };
+        let ranked: Vec<_> = refusals.into_iter().map(|(node, why)| (node, Err(RejectReason::Tags(why)))).collect();
+        let why = place::refusals(&ranked).join("; ");
+        Err(Failure::precondition(format!("only: {why}; to tag a node: acpctl node set {first} --tag TAG=VALUE")))
+    }
+}
+
+/// Returns whether the entry moves a system. A `Move` to the current node is not counted: it confirms that the
 /// system stays there.
-fn is_move_of(uid: Uid, entry: &Entry) -> bool {
-    matches!(&entry.action, Action::Move { system, from, to, .. } if *system == uid && from != to)
+fn is_move(entry: &Entry) -> bool {
+    matches!(&entry.action, Action::Move { from, to, .. } if from != to)
 }
 
 fn to_past_move(state: &State, entry: Entry) -> Option<PastMove> {

@@ -108,6 +108,7 @@ impl App {
             spec.as_object_mut().map(|fields| fields.remove("node"));
         }
         check_size(spec)?;
+        self.check_only(step.kind, spec).await?;
         check_conditions(step.kind, spec)?;
         check_first_boot(step.kind, spec)?;
         self.check_host(step.kind, spec).await.map(drop)

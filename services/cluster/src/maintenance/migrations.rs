@@ -274,7 +274,7 @@ impl Maintainer {
     }
 
     /// Waits for the end of a job, without a time limit. Operators can cancel it.
-    pub(super) async fn ended(&self, started: StartedJob) -> Result<(), Failure> {
+    pub(crate) async fn ended(&self, started: StartedJob) -> Result<(), Failure> {
         let Some(id) = started.job else { return Ok(()) };
         match until_end(&self.hypervisor(), id, |_news| {}).await {
             Ok(job) => outcome(&job),

@@ -6,8 +6,8 @@ use acp_wire_api::{
     hypervisor::ReceiveSystemRequest,
 };
 use acp_wire_model::{
-    Kind, Object, image::ImageSpec, node::NodeSpec, pool::PoolSpec, resource::Resource as _, share::ShareSpec,
-    system::SystemSpec,
+    Kind, Object, image::ImageSpec, node::NodeSpec, node_filter, notes::Notes, pool::PoolSpec, resource::Resource as _,
+    share::ShareSpec, system::SystemSpec,
 };
 use tokio::sync::oneshot;
 
@@ -36,6 +36,12 @@ impl IncomingMigrations {
             obstacles.push(format!(
                 "{here} is drained, and would migrate new systems away; first: acpctl node undrain {here}"
             ));
+        }
+        // The declared spec counts, not the one with which the guest was started.
+        if let Some(why) =
+            object.spec["only"].as_str().and_then(|only| node_filter::mismatch(only, &Notes::of(&own.spec).tags))
+        {
+            obstacles.push(format!("{here} {why}"));
         }
         if self.shared.live.lock().contains_key(&request.system) {
             obstacles.push(format!("{here} is still removing data of an earlier migration of {name}: try again"));

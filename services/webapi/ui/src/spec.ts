@@ -17,7 +17,7 @@ export function patchBack(was: Json, is: Json): Json {
 export const word = (text: string): string => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`);
 
 /** Without its unit, a system's `node` is `on`, and an end time is `for`. */
-const flagOf = (field: string): string => (field === "node" ? "on" : field === "until_ms" ? "for" : field.replace(/_(bytes|s)$/, "").replaceAll("_", "-"));
+const flagOf = (field: string): string => (field === "node" ? "on" : field === "until_ms" ? "for" : field.replace(/_(bytes|s)$|(?<=_max)_percent$/, "").replaceAll("_", "-"));
 
 function written(field: string, value: Json): string {
   if (typeof value === "boolean") return value ? "yes" : "no";

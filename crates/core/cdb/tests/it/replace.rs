@@ -38,6 +38,7 @@ fn fullest_system() -> Value {
     json!({
         "node": "n2", "cpus": 4, "memory_bytes": 64 << 20, "firmware": "uefi", "clock": "local", "autostart": true,
         "start_order": 3, "floating": true, "apart": "web", "shares": {"files": {"read_only": true}},
+        "together": "shop", "only": "ssd zone=a", "balance": false, "cpu_max_percent": 150,
         "disks": {"root": {"image": "base", "bus": "sata"}, "data": {"size_bytes": 1 << 20, "volume": "v", "slot": 7}},
         "nics": {
             "lan": {"mac": "52:54:00:AA:BB:CC", "firewall": "open", "trusted": false, "forwards": {"ssh": "2222:22/tcp"}},
@@ -87,6 +88,8 @@ fn examples(kind: Kind) -> Vec<Value> {
         Kind::Registry => json!([{"host": "a"}, {"host": "a:1", "user": "b", "password": "c", "insecure": true}]),
         Kind::Element => json!([{"type": "ups"}, {"type": "switch", "model": "a", "serial": "b", "place": "c",
             "url": "https://10.0.0.2/", "support_until": "2028-02-29", "serves": ["n1"], "source": "d@n1"}]),
+        Kind::Window => json!([{"at": "02:00", "does": ["balance"]},
+            {"at": "23:00", "for_s": 7200, "days": ["sun", "sat"], "does": ["reboots", "updates"], "paused": true}]),
         Kind::Issuer => json!([{}, {"url": "https://ca.example.org/directory", "key": "a"}]),
         Kind::Certificate => {
             json!([{"host": "example.org", "issued_by": "a", "chain": "b", "key": "c", "renew_ms": 1, "expires_ms": 2}])

@@ -20,6 +20,9 @@ const FAILED: Rule = rule("maintenance", 0, [2, 10]);
 /// An upgrade is paused. The nodes run different versions meanwhile.
 const PAUSED: Rule = rule("upgrade", 0, [2, 10]);
 
+/// A maintenance window could not start its upgrade. The hosts get no updates meanwhile.
+const REFUSED: Rule = rule("upgrade", 0, [2, 10]);
+
 /// An upgrade has been waiting for a week.
 const WAITING: Rule = rule("upgrade", 7 * 86_400, [1, 5]);
 
@@ -32,6 +35,9 @@ pub(super) fn upgrade(known: &RuleInput<'_>) -> Option<Finding> {
         UpgradeState::Waiting => {
             let skips = spec.nodes_in(UpgradeNodeState::Waiting).into_iter().take(1).map(remedy::skip_upgrade);
             (WAITING, format!("the {title} is waiting: {reason}"), skips.collect())
+        }
+        UpgradeState::Aborted if spec.is_refused() => {
+            (REFUSED, format!("{} could not start the {title}: {reason}", spec.by), vec![remedy::plan_host_upgrade()])
         }
         UpgradeState::Running | UpgradeState::Aborted | UpgradeState::Done => return None,
     };

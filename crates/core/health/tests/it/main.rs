@@ -4,6 +4,7 @@ mod alarms;
 mod backups;
 mod elements;
 mod nodes;
+mod placement;
 mod transcripts;
 mod unnamed;
 mod world;

@@ -12,7 +12,7 @@ use acp_wire_model::{
 };
 
 use super::request::paused;
-use crate::{plan::missing_voters, procedure::with};
+use crate::{OpenWindows, plan::missing_voters, procedure::with};
 
 /// Maximum time for which a node other than the first is watched.
 const LATER_WATCH: Duration = Duration::from_secs(60);
@@ -52,6 +52,8 @@ pub struct Facts<'a> {
     pub view: &'a View,
     /// Current errors; `None` if no monitor answers.
     pub errors: Option<&'a [HealthError]>,
+    /// The maintenance windows that are open.
+    pub windows: &'a OpenWindows,
     /// Current time.
     pub now: WallTime,
     /// Current time of a clock that is never set.
@@ -182,8 +184,14 @@ fn choose(mut upgrade: UpgradeSpec, facts: &Facts<'_>) -> UpgradeSpec {
     if waiting.is_empty() {
         return UpgradeSpec { state: UpgradeState::Done, reason: None, ..upgrade };
     }
+    let skip_all =
+        |upgrade| waiting.iter().fold(upgrade, |upgrade, name| set(upgrade, name, UpgradeNodeState::Skipped));
+    if upgrade.automatic && !facts.windows.allows(&upgrade.work) {
+        let reason = Some("the maintenance window has closed; the next one continues".to_owned());
+        return UpgradeSpec { state: UpgradeState::Done, reason, ..skip_all(upgrade) };
+    }
     if upgrade.state == UpgradeState::Waiting && facts.now.0.saturating_sub(upgrade.started_ms) > WAITING_MS_MAX {
-        return waiting.iter().fold(upgrade, |upgrade, name| set(upgrade, name, UpgradeNodeState::Skipped));
+        return skip_all(upgrade);
     }
     let is_busy = |(name, spec): &(&Name, &NodeSpec)| {
         let is_working = spec.is_going_down() || (spec.maintenance.is_some() && !spec.is_drained());

@@ -87,6 +87,7 @@ pub fn plan(
     let (nodes, by) = (nodes.collect(), by.to_owned());
     let upgrade = UpgradeSpec {
         by,
+        automatic: false,
         started_ms: now.0,
         state: UpgradeState::Running,
         reason: None,

@@ -116,6 +116,7 @@ pub fn back(upgrade: &UpgradeSpec, by: &str, now: WallTime) -> Result<UpgradeSpe
     });
     Ok(UpgradeSpec {
         by: by.to_owned(),
+        automatic: false,
         started_ms: now.0,
         state: UpgradeState::Running,
         reason: None,

@@ -119,8 +119,8 @@ fn state(upgrade: &UpgradeSpec) -> String {
             format!("is paused{reason}\n  to continue: acpctl upgrade resume{}{back}", skip.unwrap_or_default())
         }
         UpgradeState::Done => match upgrade.nodes_in(UpgradeNodeState::Skipped).as_slice() {
-            [] => "is done".to_owned(),
-            skipped => format!("is done, except for {}", listed(skipped, NAMES_MAX)),
+            [] => format!("is done{reason}"),
+            skipped => format!("is done, except for {}{reason}", listed(skipped, NAMES_MAX)),
         },
     };
     format!("the {} {state}", upgrade.work.title())

@@ -3,6 +3,7 @@
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useMembers, useNow, useQuorum } from "../api/live";
 import { nodeOf, statusOf } from "../api/shapes";
+import { Balance } from "../parts/balance";
 import { Bar, Waiting } from "../parts/bits";
 import { Elements } from "../parts/elements";
 import { FailoverPart } from "../parts/failover";
@@ -11,6 +12,7 @@ import { Page } from "../parts/page";
 import { WhatIf } from "../parts/places";
 import { useMemberLook } from "../parts/score";
 import { Upgrades } from "../parts/upgrade";
+import { Windows } from "../parts/windows";
 import type { Search } from "../router";
 import { maintenanceWord } from "../parts/reboot";
 import { memberLook } from "../states";
@@ -104,7 +106,9 @@ export function NodesPage() {
       </div>
       {members.length > 1 && <FailoverPart />}
       {members.length > 1 && <WhatIf key={show} change={show} set={(change) => void navigate({ to: ".", search: { show: change || undefined } })} />}
+      {members.length > 1 && <Balance />}
       <Upgrades />
+      <Windows />
       <Elements />
     </Page>
   );

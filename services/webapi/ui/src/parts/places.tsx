@@ -12,7 +12,7 @@ import type { Going, Outcome } from "../failure";
 import { placementRows, verdict, type Ranked } from "../placement";
 import { reasonOf } from "../story";
 import { listed, some, span, upper } from "../words";
-import { ask, AskButton, type Question } from "./ask";
+import { ask, AskButton, YES_NO, type Question } from "./ask";
 import { Failed, Head, NodeLink, Waiting } from "./bits";
 import { Glyph } from "./glyph";
 
@@ -33,8 +33,14 @@ export const placing = (system: Thing): Question =>
     fields: {
       failed: { label: "If the node fails", choices: [WAITS, FLOATS], value: system.spec.floating ? FLOATS : WAITS },
       apart: { label: "Anti-affinity group", hint: "systems with the same word run on different nodes", value: system.spec.apart },
+      together: { label: "Affinity group", hint: "systems with the same word run on the same node", value: system.spec.together },
+      only: { label: "Only nodes with these tags", hint: "ssd zone=a,b", value: system.spec.only },
+      balance: { label: "Rebalancing may migrate it", choices: YES_NO, value: system.spec.balance === false ? "no" : "yes" },
     },
-    make: ({ failed, apart }) => declare("system", undefined, { floating: failed === FLOATS || (system.spec.floating && false), apart: apart || undefined }, system),
+    make: ({ failed, apart, together, only, balance }) => {
+      const rules = { apart: apart || undefined, together: together || undefined, only: only || undefined, balance: balance === "no" ? false : system.spec.balance || undefined };
+      return declare("system", undefined, { floating: failed === FLOATS || (system.spec.floating && false), ...rules }, system);
+    },
   });
 
 /** How the system came to its node, the criterion that decides the rank of this node now, and the other nodes. */

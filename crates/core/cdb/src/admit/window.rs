@@ -1,0 +1,23 @@
+//! Validates maintenance windows.
+
+use acp_wire_model::window::WindowSpec;
+
+use crate::refusal::Refusal;
+
+/// Checks the time and the tasks. Days and tasks keep their order, so that tools read back the spec that they wrote.
+pub(super) fn admit(spec: WindowSpec) -> Result<WindowSpec, Refusal> {
+    if spec.minute().is_none() {
+        return Err(Refusal::invalid(format!("at: {:?} is not a time of day; write it like 02:30, in UTC", spec.at)));
+    }
+    if spec.does.is_empty() {
+        return Err(Refusal::invalid("does: give one or more of updates, reboots and balance"));
+    }
+    once_each("days", &spec.days)?;
+    once_each("does", &spec.does)?;
+    Ok(spec)
+}
+
+fn once_each<T: PartialEq>(field: &str, all: &[T]) -> Result<(), Refusal> {
+    let is_repeated = all.iter().enumerate().any(|(at, one)| all[..at].contains(one));
+    if is_repeated { Err(Refusal::invalid(format!("{field}: a value is listed twice"))) } else { Ok(()) }
+}

@@ -1,0 +1,30 @@
+//! Placement rules and maintenance windows.
+
+use acp_wire_model::Kind;
+use serde_json::json;
+
+use crate::world::World;
+
+#[test]
+fn a_system_is_reported_while_its_node_lacks_its_tags() {
+    let mut world = World::new(3);
+    let status = json!({"state": "running", "intent": "on", "reason": "", "node": "n2"});
+    world.put(Kind::System, 50, "db-9", json!({"node": "n2", "only": "ssd"}), "hypervisor@n2", status);
+    world.put(Kind::Node, 2, "n2", json!({"notes": {"tags": {"ssd": ""}}}), "hypervisor@n2", json!({}));
+    assert!(!world.says(70).contains("misplaced"));
+    world.put(Kind::Node, 2, "n2", json!({}), "hypervisor@n2", json!({}));
+    let said = world.says(70);
+    assert!(said.contains("its node does not match --only ssd") && said.contains("acpctl system move db-9"), "{said}");
+}
+
+#[test]
+fn an_upgrade_that_a_window_could_not_start_is_reported() {
+    let mut world = World::new(3);
+    let spec = json!({
+        "by": "window night", "automatic": true, "started_ms": 1, "state": "aborted", "reason": "n2: its disk is full",
+        "work": {"host": true}, "watch_s": 600, "nodes": {},
+    });
+    world.put(Kind::Upgrade, 50, "cluster", spec, "monitor@n1", json!({}));
+    let said = world.says(10);
+    assert!(said.contains("window night could not start the update of the hosts: n2: its disk is full"), "{said}");
+}

@@ -1,0 +1,87 @@
+//! Decides what the cluster does by itself while maintenance windows are open.
+//!
+//! **Invariants**: a window never replaces an upgrade that is running or paused, or that an operator has started and that
+//! still waits. A window starts at most one upgrade each time it opens.
+
+use std::collections::BTreeSet;
+
+use acp_base::{Name, WallTime, listed};
+use acp_wire_model::{
+    upgrade::{RebootPolicy, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeWork},
+    window::{WindowSpec, WindowTask},
+};
+
+use crate::upgrade::{Plan, may_start};
+
+/// Maximum number of obstacles in the reason of an upgrade.
+const OBSTACLES_MAX: usize = 3;
+
+/// The tasks of all windows that are open at one instant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OpenWindows {
+    tasks: BTreeSet<WindowTask>,
+    /// The window with updates or reboots that has opened last, with that time in milliseconds since the Unix epoch.
+    newest: Option<(u64, Name)>,
+}
+
+impl OpenWindows {
+    /// Selects the windows that are open at this time.
+    pub fn at<'a>(windows: impl IntoIterator<Item = (&'a Name, &'a WindowSpec)>, now: WallTime) -> Self {
+        let mut open = Self::default();
+        for (name, window) in windows {
+            let Some(opened_ms) = window.opened_ms(now.0) else { continue };
+            open.tasks.extend(&window.does);
+            if window.does.iter().any(|task| *task != WindowTask::Balance) {
+                open.newest = open.newest.take().max(Some((opened_ms, name.clone())));
+            }
+        }
+        open
+    }
+
+    /// Returns whether an open window has this task.
+    pub fn does(&self, task: WindowTask) -> bool {
+        self.tasks.contains(&task)
+    }
+
+    /// Returns whether a node may begin this work of an automatic upgrade.
+    pub fn allows(&self, work: &UpgradeWork) -> bool {
+        (!work.host || self.does(WindowTask::Updates))
+            && (work.reboot == RebootPolicy::Never || self.does(WindowTask::Reboots))
+    }
+
+    /// Returns the window that should plan an upgrade now, with the time at which it has opened.
+    pub fn due_upgrade(&self, last: Option<&UpgradeSpec>) -> Option<&(u64, Name)> {
+        let may_replace = |last: &UpgradeSpec, opened_ms: u64| {
+            let is_over =
+                if last.automatic { last.started_ms < opened_ms } else { last.state != UpgradeState::Waiting };
+            is_over && may_start(last).is_ok()
+        };
+        self.newest.as_ref().filter(|(opened_ms, _name)| last.is_none_or(|last| may_replace(last, *opened_ms)))
+    }
+}
+
+/// Returns the upgrade that a window records for its plan, or `None` if there is nothing to record. A plan with obstacles
+/// is recorded as aborted, so that `health` reports it.
+pub fn automatic_upgrade(plan: Plan, last: Option<&UpgradeSpec>) -> Option<UpgradeSpec> {
+    let earlier_version = last.and_then(UpgradeSpec::reversible_version).cloned();
+    let mut upgrade = UpgradeSpec { automatic: true, earlier_version, ..plan.upgrade };
+    if !plan.obstacles.is_empty() {
+        upgrade.nodes.0.values_mut().for_each(|node| node.state = UpgradeNodeState::Skipped);
+        let reason = Some(listed(&plan.obstacles, OBSTACLES_MAX));
+        return Some(UpgradeSpec { state: UpgradeState::Aborted, reason, ..upgrade });
+    }
+    if upgrade.nodes_in(UpgradeNodeState::Waiting).is_empty() {
+        let reason = Some("no node had anything to do".to_owned());
+        let done = UpgradeSpec { state: UpgradeState::Done, reason, ..upgrade };
+        return last.is_some_and(UpgradeSpec::is_refused).then_some(done);
+    }
+    // Nodes that the last window has not reached come first. Otherwise a short window would never reach them.
+    let left =
+        last.filter(|last| last.automatic).map(|last| last.nodes_in(UpgradeNodeState::Skipped)).unwrap_or_default();
+    let mut names: Vec<Name> = upgrade.in_order().into_iter().map(|(name, _node)| name.clone()).collect();
+    names.sort_by_key(|name| left.iter().position(|one| *one == name).unwrap_or(usize::MAX));
+    for (name, order) in names.into_iter().zip(0..) {
+        upgrade.nodes.0.entry(name).and_modify(|node| node.order = order);
+    }
+    Some(upgrade)
+}

@@ -1,0 +1,39 @@
+//! Changes of a spec that take effect only after a restart.
+
+use super::SystemSpec;
+
+impl SystemSpec {
+    /// Lists the differences from the spec of the running guest that need a restart.
+    pub fn restart_reasons(&self, running: &Self) -> Vec<String> {
+        let (now, then) = (self, running);
+        let plain = [
+            ("cpus", now.cpus != then.cpus),
+            ("cpu-max", now.cpu_max_percent != then.cpu_max_percent),
+            ("memory", now.memory_bytes != then.memory_bytes),
+            ("firmware", now.firmware() != then.firmware()),
+            ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),
+            ("clock", now.clock.unwrap_or_default() != then.clock.unwrap_or_default()),
+            ("shares", now.shares != then.shares),
+            ("cloud", now.cloud != then.cloud),
+            ("command", now.command != then.command),
+            ("arguments", now.arguments != then.arguments),
+            ("env", now.env != then.env),
+            ("user", now.user != then.user),
+            ("workdir", now.workdir != then.workdir),
+            ("hostname", now.hostname != then.hostname),
+            ("hosts", now.hosts != then.hosts),
+            ("sysctls", now.sysctls != then.sysctls),
+            ("files", now.files != then.files),
+            ("tmpfs", now.tmpfs != then.tmpfs),
+            ("read-only", now.read_only != then.read_only),
+            ("check", now.health_check() != then.health_check()),
+            ("stop", (&now.stop_signal, now.stop_s) != (&then.stop_signal, then.stop_s)),
+            ("burst", (now.burst_memory, now.burst_cpus) != (then.burst_memory, then.burst_cpus)),
+            ("layered-disks", now.layered_disks != then.layered_disks),
+            ("hold", now.hold != then.hold),
+            ("restart", now.restart != then.restart),
+            ("init", now.init != then.init),
+        ];
+        plain.into_iter().filter(|(_, is_other)| *is_other).map(|(field, _)| field.to_owned()).collect()
+    }
+}

@@ -1,0 +1,113 @@
+//! Placement rules and rebalancing, in a lab of their own: a window migrates nothing while other cases have left errors.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use acp_dev_testkit::{objects, wait_for};
+use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
+
+use super::placing::home;
+use crate::{
+    cluster::{Cluster, NodeId, plan},
+    harness::{Case, Stage as _},
+    world::BOOT_LIMIT,
+};
+
+const NAME: &str = "nodes::balance_follows_the_rules_on_request_and_in_a_window";
+
+/// Cases of this scenario.
+pub(crate) const CASES: &[Case<Cluster>] = &[Case { name: NAME, run: in_own_lab }];
+
+fn in_own_lab(_shared: &Cluster) -> Result<()> {
+    let dir = PathBuf::from(format!("/tmp/acp-balance-{}", std::process::id()));
+    let cluster = Cluster::start_in(dir.clone(), plan(&dir, 3)?)?;
+    let result = on_request(&cluster).and_then(|()| in_a_window(&cluster)).with_context(|| cluster.evidence(NAME));
+    result.and(cluster.end())
+}
+
+fn on_request(cluster: &Cluster) -> Result<()> {
+    says(cluster, "node set n2 ssd=yes", "n2")?;
+    create(cluster, "db --only ssd=yes --together shop --cpu-max 50%")?;
+    create(cluster, "web --together shop")?;
+    ensure!([home(cluster, "db")?, home(cluster, "web")?] == ["n2"; 2], "they are not on n2");
+    says(
+        cluster,
+        "system create other --only ssd=yes --on n1",
+        "n1 does not match --only ssd=yes (it has no tag ssd)",
+    )?;
+    says(cluster, "system set db --only sdd=yes", "each of n1, n2, n3 does not match")?;
+    says(cluster, "system move db n1", "n1 does not match")?;
+    says(cluster, "node balance", "no migration is needed")?;
+
+    says(cluster, "node set n3 ssd=yes", "n3")?;
+    says(cluster, "node set n2 ssd=no", "n2")?;
+    says(
+        cluster,
+        "node balance",
+        "db: n2 -> n3, copies 64MiB of memory\n  n2 does not match --only ssd=yes (it has ssd=no)",
+    )?;
+    ensure!(home(cluster, "db")? == "n2", "a plan has migrated db");
+    cluster.run(NodeId::N1, &["node", "balance", "--apply"])?;
+    ensure!([home(cluster, "db")?, home(cluster, "web")?] == ["n3"; 2], "they are not on n3");
+    says(cluster, "why web", "from n2 to n3: rebalancing: the --together group shop is split")?;
+    let quota = cpu_quota(cluster, "db")?;
+    ensure!(quota.starts_with("50000"), "after its migration, the quota of db is {quota}");
+
+    says(cluster, "system set web --apart web", "web")?;
+    create(cluster, "web-2 --apart web --on n3 --balance=no")?;
+    says(cluster, "node balance", "web stays: rebalancing migrates it only once a day")
+}
+
+fn in_a_window(cluster: &Cluster) -> Result<()> {
+    // The leader has to ask another node.
+    let leader = cluster.leader()?;
+    let source = NodeId::ALL.into_iter().find(|at| *at != leader).context("there are three nodes")?;
+    for name in ["dns-1", "dns-2"] {
+        create(cluster, &format!("{name} --apart dns --on {}", source.name()))?;
+    }
+    says(cluster, &format!("window create night --at {} --does balance --paused", time_of_day()?), "night")?;
+    let request = json!({ "name": "dns-1", "to": leader.name() });
+    let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request));
+    ensure!(said.contains("while a window with balance is open"), "a closed window has allowed a migration: {said}");
+    says(cluster, "window set night --paused=no", "night")?;
+    wait_for("the window to separate the systems", BOOT_LIMIT, || {
+        let home = home(cluster, "dns-1").map_err(|error| format!("{error:#}"))?;
+        if home == source.name() { Err(home) } else { Ok(()) }
+    })?;
+    says(cluster, "why dns-1", "several systems of the --apart group dns")
+}
+
+/// Returns the current time as the field `at` of a window.
+pub(super) fn time_of_day() -> Result<String> {
+    let minutes = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 60;
+    Ok(format!("{:02}:{:02}", minutes / 60 % 24, minutes % 60))
+}
+
+/// Creates and starts a floating system without disks.
+fn create(cluster: &Cluster, words: &str) -> Result<()> {
+    let line = format!("system create {words} --floating --memory 64MiB --start");
+    cluster.run(NodeId::N1, &line.split(' ').collect::<Vec<_>>()).map(drop)
+}
+
+fn says(cluster: &Cluster, line: &str, wanted: &str) -> Result<()> {
+    let output = cluster.acpctl(NodeId::N1, &line.split(' ').collect::<Vec<_>>())?;
+    let said = output.stdout + &output.stderr;
+    ensure!(said.contains(wanted), "{line}: the output is {said:?}, without {wanted:?}");
+    Ok(())
+}
+
+/// Returns the processor time per 100 ms that the kernel allows a guest, in microseconds.
+fn cpu_quota(cluster: &Cluster, name: &str) -> Result<String> {
+    let shown = objects::find(cluster.layout(NodeId::N1), "system", name)?.context("the system is declared")?;
+    let groups = fs::read_to_string(format!("/proc/{}/cgroup", shown["status"]["pid"]))?;
+    let quota = groups.lines().find_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+        let folder = Path::new("/sys/fs/cgroup").join(controllers).join(group);
+        ["cpu.max", "cpu.cfs_quota_us"].into_iter().find_map(|file| fs::read_to_string(folder.join(file)).ok())
+    });
+    quota.context("the guest has no control group with a quota")
+}
