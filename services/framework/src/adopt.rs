@@ -116,7 +116,14 @@ impl Service {
                 .and_then(|(pid, start)| open(name, pid, start)),
         };
         let shim = started.as_ref().and_then(|started| open(name, started.shim_pid, started.shim_start));
+        let limits = self.limits(name);
         let Some(unit) = self.units.get_mut(name) else { return };
+        // On Debian 12, limits are lost when the guard dies; see `release_controllers` in `deploy/host`.
+        if main.is_some()
+            && let Err(error) = unit.group.limit(&limits)
+        {
+            tracing::warn!(unit = %name, error = sentence(&error), "cannot restore the limits of a unit");
+        }
         self.generations += 1;
         unit.generation = self.generations;
         let main = main.map(Arc::new);

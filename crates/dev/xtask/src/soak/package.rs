@@ -40,6 +40,11 @@ const REMOVED: &str = "not pgrep --list-full 'acp-|qemu|dnsmasq'
     not nft list table bridge acp
     test -d /var/lib/acp/storage";
 
+/// Succeeds when a second guard runs, and the guest has its memory limit.
+const GUARDED: &str = "test $(systemctl show --value --property NRestarts acp) -ge 1
+    systemctl is-active acp
+    grep -x '[0-9]*' /sys/fs/cgroup/system.slice/acp.service/acp/qemu@*/memory.max";
+
 /// Runs the test on each release, or only on the given one. Uses the debug build, because upgraded daemons detect that
 /// their files were replaced.
 pub(super) fn soak(release: Option<&str>) -> Result<()> {
@@ -78,6 +83,8 @@ fn story(machine: &Machine) -> Result<()> {
     page("the guest has restarted")?;
     out::step("the reboot is over", |_note| machine.wait_until("the end of the maintenance", REBOOTED))?;
     let guest = step("the guest's process", "pgrep qemu-system")?;
+    step("the guard is killed", "systemctl kill --kill-whom main --signal KILL acp")?;
+    out::step("systemd restarts it", |_note| machine.wait_until("a new guard", GUARDED))?;
     step("upgraded", &format!("{INSTALL}~soak2_amd64.deb"))?;
     ensure!(machine.run("pgrep qemu-system")? == guest, "the guest was restarted by the upgrade");
     step(
