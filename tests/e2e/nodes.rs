@@ -3,6 +3,7 @@
 mod backups;
 mod balance;
 mod bulk;
+mod events;
 mod frames;
 mod full_disk;
 mod images;
@@ -53,6 +54,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         stacks::CASES,
         placing::CASES,
         balance::CASES,
+        events::CASES,
         people::CASES,
         s1_agents::CASES,
         maintenance::CASES,

@@ -143,6 +143,25 @@ impl EventFormatter {
         }
     }
 
+    /// Returns the object that an entry is about, with its name. Call it after [`Self::describe_event`].
+    pub async fn subject(&mut self, entry: &Entry) -> Option<(Kind, Uid, String)> {
+        let (kind, uid) = match &entry.action {
+            Action::Create { kind, uid, name, .. } => return Some((*kind, *uid, name.to_string())),
+            Action::Update { kind, uid, .. }
+            | Action::Rename { kind, uid, .. }
+            | Action::Delete { kind, uid }
+            | Action::Note { kind, uid, .. } => (*kind, *uid),
+            Action::Lease { system, .. } | Action::Move { system, .. } => (Kind::System, *system),
+            Action::Verdict { node, .. } | Action::Arming { act: ArmingAct::Vouch { node } } => (Kind::Node, *node),
+            Action::Membership { command } => (Kind::Node, membership::node_named(command)?),
+            Action::Account { user, .. } => (Kind::User, *user),
+            Action::Genesis { .. } | Action::Arming { .. } | Action::Horizon { .. } | Action::FeatureLevel { .. } => {
+                return None;
+            }
+        };
+        Some((kind, uid, self.name(kind, uid, entry.index).await))
+    }
+
     async fn changed(&mut self, entry: &Entry, kind: Kind, uid: Uid, patch: &Value, is_done: bool) -> String {
         let known = self.look_up(kind, uid, entry.index.saturating_sub(1)).await;
         let name = known.as_ref().map_or_else(|| uid.tail(ID_DIGITS), |known| known.name.clone());

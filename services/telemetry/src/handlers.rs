@@ -117,20 +117,20 @@ impl Handlers {
 }
 
 /// Delivers messages, and splits a batch that is rejected: many chat services limit the length of a text or the rate of
-/// messages. If only some messages are rejected, all count as accepted, because a retry would send the accepted ones
-/// again.
-async fn in_parts(
+/// messages. If only some messages are rejected, returns their number and no error, because a retry would send the
+/// accepted ones again.
+pub(crate) async fn in_parts(
     pipeline: &Pipeline,
     target: &Target,
     messages: Vec<Message>,
     within: Duration,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     // The other node splits the batch itself.
     if matches!(target, Target::Elsewhere(..)) {
-        return target.deliver(pipeline, messages, within).await;
+        return target.deliver(pipeline, messages, within).await.map(|()| 0);
     }
     let until = Instant::now() + within;
-    let (mut parts, mut is_taken, mut rejected) = (vec![messages], false, None);
+    let (mut parts, mut is_taken, mut rejected, mut count) = (vec![messages], false, None, 0);
     while let Some(mut part) = parts.pop() {
         let Err(failure) = target.deliver(pipeline, part.clone(), within).await else {
             is_taken = true;
@@ -148,11 +148,11 @@ async fn in_parts(
             }
             Refusal::Rejected => {
                 tracing::warn!(pipeline = %pipeline.name, %failure, "skipping a message that the receiver has rejected");
-                rejected = Some(failure);
+                (rejected, count) = (Some(failure), count + 1);
             }
         }
     }
-    rejected.filter(|_| !is_taken).map_or(Ok(()), Err)
+    rejected.filter(|_| !is_taken).map_or(Ok(count), Err)
 }
 
 async fn hand_over(
@@ -164,7 +164,7 @@ async fn hand_over(
     let is_here = !matches!(target, Target::Elsewhere(..));
     let delivered = tokio::time::timeout(within, in_parts(pipeline, &target, messages, within)).await;
     let reason = match delivered {
-        Ok(Ok(())) => String::new(),
+        Ok(Ok(_rejected)) => String::new(),
         Ok(Err(failure)) => failure.message,
         Err(_late) => format!("it did not take them within {} s", within.as_secs()),
     };

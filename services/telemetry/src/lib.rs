@@ -3,6 +3,7 @@
 mod config;
 mod dashboard;
 mod deduplicator;
+mod events;
 mod handlers;
 mod intake;
 mod measurements;

@@ -8,7 +8,7 @@ use std::{
 use acp_base::{Failure, Name, Uid};
 use acp_io_client::Mirror;
 use acp_wire_model::{
-    message::{ALARM, ALIVE, Message, SYSTEM_METRICS},
+    message::{ALARM, ALIVE, EVENT, Message, SYSTEM_METRICS},
     object::DeclaredObject,
     pipeline::PipelineSpec,
 };
@@ -28,12 +28,13 @@ impl Pipeline {
         self.spec.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
     }
 
-    /// Returns whether the pipeline takes this message. The filter for alarms does not apply to heartbeats, since the
-    /// pipeline requests them separately.
+    /// Returns whether the pipeline takes this message from a queue or from another node. Events never come that way, so
+    /// that nobody can forge them. The filter for alarms does not apply to heartbeats, since the pipeline
+    /// requests them separately.
     pub(crate) fn takes(&self, message: &Message) -> bool {
         let is_sign = message.r#type.as_str() == ALARM && message.body["state"] == ALIVE;
         let is_chosen = || self.spec.only.as_ref().is_none_or(|only| only.holds(message));
-        self.spec.takes.contains(&message.r#type) && (is_sign || is_chosen())
+        message.r#type.as_str() != EVENT && self.spec.takes.contains(&message.r#type) && (is_sign || is_chosen())
     }
 }
 
@@ -60,6 +61,7 @@ pub(crate) fn check_type(known: &PipelineMap, r#type: &Name) -> Result<(), Failu
     let of = match r#type.as_str() {
         ALARM => Some("the monitor"),
         SYSTEM_METRICS => Some("the nodes themselves"),
+        EVENT => Some("the cluster log"),
         _ => None,
     };
     if let Some(of) = of {
@@ -70,7 +72,7 @@ pub(crate) fn check_type(known: &PipelineMap, r#type: &Name) -> Result<(), Failu
         return Ok(());
     }
     let names: Vec<&str> =
-        types.iter().map(|name| name.as_str()).filter(|name| ![ALARM, SYSTEM_METRICS].contains(name)).collect();
+        types.iter().map(|name| name.as_str()).filter(|name| ![ALARM, EVENT, SYSTEM_METRICS].contains(name)).collect();
     let names =
         if names.is_empty() { "there are none yet".to_owned() } else { format!("there are {}", names.join(", ")) };
     Err(Failure::invalid(format!(
@@ -93,6 +95,8 @@ mod tests {
         check_type(&known, &"b".parse().expect("a name")).expect("taken");
         let refused = check_type(&known, &"a".parse().expect("a name")).expect_err("not known").message;
         assert!(refused.contains("there are b"), "{refused}");
-        assert!(check_type(&known, &"alarm".parse().expect("a name")).is_err());
+        for own in [ALARM, EVENT] {
+            assert!(check_type(&known, &own.parse().expect("a name")).is_err_and(|why| why.message.contains("alone")));
+        }
     }
 }

@@ -33,6 +33,9 @@ pub(crate) struct Progress {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Record {
     pipelines: BTreeMap<Uid, Progress>,
+    /// Cursor of the last log entry that each pipeline has got as an event.
+    #[serde(default)]
+    cursors: BTreeMap<Uid, String>,
 }
 
 /// Progress of all pipelines. Cheap to clone.
@@ -95,8 +98,26 @@ impl Progresses {
         *progress
     }
 
+    /// Returns the position of a pipeline in the cluster log.
+    pub(crate) fn cursor(&self, uid: Uid) -> Option<String> {
+        self.record.lock().cursors.get(&uid).cloned()
+    }
+
+    /// Sets or removes the position of a pipeline in the cluster log.
+    pub(crate) fn set_cursor(&self, uid: Uid, cursor: Option<&str>) {
+        let cursors = &mut self.record.lock().cursors;
+        let old = match cursor {
+            Some(cursor) => cursors.insert(uid, cursor.to_owned()),
+            None => cursors.remove(&uid),
+        };
+        if old.as_deref() != cursor {
+            self.changed.notify_one();
+        }
+    }
+
     /// Removes the progress of a deleted pipeline.
     pub(crate) fn forget(&self, uid: Uid) {
+        self.set_cursor(uid, None);
         self.record.lock().pipelines.remove(&uid);
         self.changed.notify_one();
     }

@@ -19,6 +19,8 @@ pub(crate) enum Part {
     Receiver,
     /// Alarms, which the monitor delivers directly and not through the queue.
     Alarms,
+    /// Events, which are read from the cluster log.
+    Events,
 }
 
 #[derive(Debug, Default)]
@@ -26,6 +28,8 @@ struct PartStates {
     program: Option<(PipelineState, String)>,
     receiver: Option<(PipelineState, String)>,
     alarms: Option<(PipelineState, String)>,
+    events: Option<(PipelineState, String)>,
+    event_cursor: Option<String>,
     runs: u64,
 }
 
@@ -49,16 +53,23 @@ impl Report {
             Part::Program => &mut said.program,
             Part::Receiver => &mut said.receiver,
             Part::Alarms => &mut said.alarms,
+            Part::Events => &mut said.events,
         };
         *place = Some((state, reason.to_owned()));
-        let parts = [&said.program, &said.receiver, &said.alarms];
+        let parts = [&said.program, &said.receiver, &said.alarms, &said.events];
         let parts = || parts.into_iter().flatten();
         // The first part with a reason determines the status, or else a part that is running.
         let worst = parts().find(|(_, reason)| !reason.is_empty());
         let busiest = parts().max_by_key(|(state, _)| *state == PipelineState::Running);
         let (state, reason) = worst.or(busiest).cloned().unwrap_or_default();
-        let status = PipelineStatus { state, reason, observed: self.pipeline.version };
+        let status =
+            PipelineStatus { state, reason, event_cursor: said.event_cursor.clone(), observed: self.pipeline.version };
         self.reporter.put(Kind::Pipeline, self.pipeline.uid, None, Facet::Status, &status);
+    }
+
+    /// Sets the position in the cluster log that the next state is published with.
+    pub(crate) fn set_event_cursor(&self, cursor: &str) {
+        self.said.lock().event_cursor = Some(cursor.to_owned());
     }
 
     /// Sets the number of runs of the program.

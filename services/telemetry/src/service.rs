@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     dashboard::Dashboard,
+    events::EventSender,
     intake::Intake,
     pipelines::{Pipeline, PipelineMap, known},
     process::{self, Process},
@@ -159,6 +160,9 @@ impl Service {
         if !is_here {
             self.reporter.remove(Kind::Pipeline, uid);
         }
+        if !is_here || !pipeline.spec.takes_events() {
+            self.progress.set_cursor(uid, None);
+        }
         if !is_on || !is_here {
             self.leaving.insert(uid, false);
         }
@@ -197,6 +201,17 @@ impl Service {
                 report: report.clone(),
             };
             self.spawn("program", ended, giver.run());
+        }
+        if spec.takes_events() {
+            let sender = EventSender {
+                pipeline: Arc::clone(pipeline),
+                target: Target::Process(Arc::clone(&process)),
+                client: self.context.client.clone(),
+                intake: self.intake.clone(),
+                progress: self.progress.clone(),
+                report: report.clone(),
+            };
+            self.spawn("events", ended, sender.run(self.here.clone()));
         }
         if !spec.takes.is_empty() {
             self.receive(pipeline, Target::Process(process), report.clone(), from, !is_kept, ended);
@@ -263,6 +278,9 @@ impl Service {
         let pipeline = working.ok_or_else(|| Failure::not_found("there is no such pipeline"))?;
         if pipeline.spec.takes.is_empty() {
             return Err(Failure::precondition(format!("pipeline {} takes no messages", pipeline.name)));
+        }
+        if pipeline.spec.takes.len() == 1 && pipeline.spec.takes_events() {
+            return Err(Failure::precondition("events cannot be replayed; to read them again: acpctl event list"));
         }
         let segments = Arc::clone(&self.intake.segments.borrow());
         let found = tokio::task::spawn_blocking(move || {

@@ -7,7 +7,7 @@ use axum::{
     http::{HeaderName, HeaderValue, Response, StatusCode, header},
 };
 
-/// A tar archive of compressed files. The file `sources` contains the hash of their sources.
+/// A tar archive of compressed files. The file `sources.hash` contains the hash of their sources.
 const ARCHIVE: &[u8] = include_bytes!("../ui.tar");
 /// Block size of tar archives in bytes.
 const BLOCK: usize = 512;
@@ -130,7 +130,7 @@ mod tests {
             let response = assets.answer(path);
             response.headers().get(name).map(|value| value.to_str().expect("text").to_owned())
         };
-        for page in ["/", "/systems/web", "/index.html"] {
+        for page in ["/", "/systems/web", "/sources", "/index.html"] {
             assert_eq!(header(page, header::CONTENT_TYPE).as_deref(), Some("text/html; charset=utf-8"), "{page}");
             assert_eq!(header(page, header::CACHE_CONTROL).as_deref(), Some("no-cache"), "{page}");
         }
@@ -153,7 +153,7 @@ mod tests {
         lines.sort();
         let hash =
             lines.iter().fold(Sha256::new(), |hash, (path, digest)| hash.chain_update(format!("{path}\0{digest}\n")));
-        let sources = read(ARCHIVE).expect("it is whole").get("sources").expect("it says so").place.clone();
+        let sources = read(ARCHIVE).expect("it is whole").get("sources.hash").expect("it says so").place.clone();
         let built = String::from_utf8_lossy(&ARCHIVE[sources]);
         assert_eq!(built.trim(), hex(&hash.finalize()), "the interface was changed since: run `cargo xtask ui`");
     }

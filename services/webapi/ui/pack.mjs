@@ -1,4 +1,4 @@
-//! Packs `dist/` into `../ui.tar`: each file compressed once, and `sources`, the hash of what it was built from.
+//! Packs `dist/` into `../ui.tar`: each file compressed once, and `sources.hash`, the hash of what it was built from.
 //! The tar is the same whenever the files are: no times, no owners, names in their order.
 
 import { createHash } from "node:crypto";
@@ -53,7 +53,7 @@ const packed = files(dist).map((path) => {
   const options = { params: { [constants.BROTLI_PARAM_QUALITY]: 11, [constants.BROTLI_PARAM_SIZE_HINT]: content.length } };
   return entry(`${relative(dist, path)}.br`, brotliCompressSync(content, options));
 });
-const archive = Buffer.concat([entry("sources", Buffer.from(`${hashOfSources()}\n`)), ...packed, Buffer.alloc(2 * BLOCK)]);
+const archive = Buffer.concat([entry("sources.hash", Buffer.from(`${hashOfSources()}\n`)), ...packed, Buffer.alloc(2 * BLOCK)]);
 if (archive.length > SIZE_MAX) throw new Error(`${ARCHIVE} would have ${archive.length} bytes, and may have ${SIZE_MAX}`);
 writeFileSync(ARCHIVE, archive);
 console.log(`${relative(process.cwd(), ARCHIVE)}: ${archive.length} bytes, ${packed.length} files`);

@@ -10,7 +10,7 @@ from ova import choose, ova
 from tab import Tab, acpctl, browsers, expect, lab
 
 PAGES = ["/", "/systems", "/systems?show=web", "/systems/new", "/systems/web", "/nodes", "/nodes/n1", "/nodes/n1/park", "/nodes/n1/services/hub"]
-PAGES += ["/nodes/n1/pipelines", "/storage", "/storage/default", "/network", "/network/default", "/network?pair=n1,n2", "/events", "/events?at=5", "/jobs", "/changes", "/access"]
+PAGES += ["/nodes/n1/pipelines", "/storage", "/storage/default", "/network", "/network/default", "/network?pair=n1,n2", "/events", "/events?at=5", "/jobs", "/sources", "/changes", "/access"]
 PAGES += ["/alarms", "/storage/default?show=n1", "/nodes?show=lose any", "/systems/web/move", "/systems/web?why=yes", "/systems/web/snapshots", "/systems/web?console=screen"]
 PAGES += ["/systems?group=flat&sort=-cpu", "/systems?group=tag", "/systems?view=screens", "/systems?view=screens&wall=yes", "/systems/web/console", "/?lose=n1", "/protection", "/protection?show=web"]
 PAGES += ["/systems/web/snapshots?show=axe", "/account", "/device"]

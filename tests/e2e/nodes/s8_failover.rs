@@ -136,6 +136,6 @@ fn has_something(cluster: &Cluster, at: NodeId) -> Result<Vec<String>> {
 }
 
 #[expect(clippy::print_stdout, reason = "a promise's figure is worth a line")]
-fn println_time(what: &str, took: Duration) {
+pub(super) fn println_time(what: &str, took: Duration) {
     println!("    {what} after {:.1} s", took.as_secs_f64());
 }

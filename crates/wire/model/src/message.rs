@@ -47,6 +47,9 @@ pub const ALARM: &str = "alarm";
 /// Value of `state` in the body of a heartbeat, which has the type of an alarm.
 pub const ALIVE: &str = "alive";
 
+/// Message type of the entries of the cluster log.
+pub const EVENT: &str = "event";
+
 /// Message type of measurements of nodes and systems.
 pub const SYSTEM_METRICS: &str = "system_metrics";
 

@@ -6,7 +6,7 @@ use zlink::introspect::Type;
 
 use crate::{
     Kind,
-    message::Filter,
+    message::{EVENT, Filter},
     resource::{BoundedU32, Home, Named, Resource, Secret},
 };
 
@@ -31,7 +31,7 @@ pub struct PipelineSpec {
     /// Whether to drop output that has not changed.
     #[serde(default)]
     pub changed_only: bool,
-    /// Types of the messages that it receives, for example `alarm`.
+    /// Types of the messages that it receives, for example `alarm` or `event`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub takes: Vec<Name>,
     /// Filter for these messages, for example `severity=error`. Default: all.
@@ -126,6 +126,13 @@ pub enum Restart {
     Never,
 }
 
+impl PipelineSpec {
+    /// Returns whether it takes the entries of the cluster log.
+    pub fn takes_events(&self) -> bool {
+        self.takes.iter().any(|r#type| r#type.as_str() == EVENT)
+    }
+}
+
 /// State of a pipeline on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -154,6 +161,9 @@ pub struct PipelineStatus {
     /// The problem, as a sentence; empty if there is none.
     #[serde(default)]
     pub reason: String,
+    /// Cursor of the last log entry that this node has sent as an `event`, for the node that takes over; absent: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event_cursor: Option<String>,
     /// Latest applied version of the spec.
     #[serde(default)]
     pub observed: u64,

@@ -99,6 +99,7 @@ const DevicePage = later("Device sign-in", () => import("./pages/device").then((
 const NetworkPage = later("Network", () => import("./pages/network").then((pages) => pages.NetworkPage));
 const StoragePage = later("Storage", () => import("./pages/storage").then((pages) => pages.StoragePage));
 const PipelinesPage = later("Pipelines", () => import("./pages/pipelines").then((pages) => pages.PipelinesPage));
+const SourcesPage = later("Sources", () => import("./pages/sources").then((pages) => pages.SourcesPage));
 const ChangesPage = later("Your changes as a script", () => import("./pages/changes").then((pages) => pages.ChangesPage));
 const ProtectionPage = later("Protection", () => import("./pages/protection").then((pages) => pages.ProtectionPage));
 const SnapshotsPage = later("Snapshots", () => import("./pages/snapshots").then((pages) => pages.SnapshotsPage));
@@ -123,6 +124,7 @@ const routes = root.addChildren([
   page("/network/$name", NetworkPage),
   page("/events", EventsPage),
   page("/jobs", JobsPage),
+  page("/sources", SourcesPage),
   page("/changes", ChangesPage),
   page("/alarms", AlarmsPage),
   page("/access", AccessPage),

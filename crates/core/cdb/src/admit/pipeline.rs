@@ -1,6 +1,9 @@
 //! Validation of pipelines: each has something to do, and its fields do not contradict each other.
 
-use acp_wire_model::{message::ALARM, pipeline::PipelineSpec};
+use acp_wire_model::{
+    message::{ALARM, EVENT},
+    pipeline::PipelineSpec,
+};
 
 use crate::{
     limits::{COMMAND_BYTES_MAX, SECRET_BYTES_MAX, TYPES_MAX},
@@ -22,6 +25,9 @@ pub(super) fn admit(spec: PipelineSpec) -> Result<PipelineSpec, Refusal> {
     }
     if spec.gives.is_some() && !run {
         return refuse("gives: only a program can produce messages; set one with `run`".to_owned());
+    }
+    if spec.gives.as_ref().is_some_and(|gives| gives.as_str() == EVENT) {
+        return refuse(format!("gives: only the cluster log produces {EVENT}; give your messages a type of their own"));
     }
     if spec.every_s.is_some() && (takes || !run) {
         return refuse("every_s: only a program that receives no messages can run periodically".to_owned());
@@ -51,6 +57,9 @@ pub(super) fn admit(spec: PipelineSpec) -> Result<PipelineSpec, Refusal> {
             return refuse(
                 "to: a mail address must be at the end, like smtp://relay.example.org:587/ops@example.org".to_owned(),
             );
+        }
+        if to == "dashboard" && spec.takes_events() {
+            return refuse("takes: a dashboard cannot show events; see: acpctl event list".to_owned());
         }
         if to == "dashboard" && run {
             return refuse("to: a pipeline to the dashboard cannot run a program".to_owned());

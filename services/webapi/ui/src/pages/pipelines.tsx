@@ -155,7 +155,7 @@ function Incoming({ pipelines, sources, show }: { pipelines: Here[]; sources: Th
   };
   return (
     <section className="sec">
-      <Head title="Incoming" beside="sources of messages" />
+      <Head title="Incoming" beside="sources of messages" more={<Link to="/sources">sources of all nodes</Link>} />
       <div className="scroll" tabIndex={0}>
         <table className="flow incoming">
           <thead>

@@ -41,6 +41,7 @@ const PAGES: [string, string, string][] = [
   ["Protection", "/protection", "g p"],
   ["Events", "/events", "g e"],
   ["Jobs", "/jobs", "g j"],
+  ["Sources", "/sources", ""],
   ["Alarms", "/alarms", "g a"],
   ["Access", "/access", "g k"],
   ["Your account", "/account", ""],
