@@ -146,13 +146,13 @@ impl Five {
     }
 
     /// Makes a node the leader. A node that was just started may need two attempts, because the others have no
-    /// connection to it yet.
+    /// connection to it yet. They may also start their own election while the transfer waits for it.
     pub(crate) fn hand_over_to(&self, number: usize) -> Result<()> {
-        wait_for(&format!("n{number} to be asked to lead"), LIMIT, || {
-            self.run(1, &["hub", "transfer", &format!("n{number}")]).map_err(|error| format!("{error:#}"))
-        })?;
-        ensure!(self.leader()? == number, "n{number} does not lead");
-        Ok(())
+        wait_for(&format!("n{number} to lead"), LIMIT, || {
+            let leader = self.run(1, &["hub", "transfer", &format!("n{number}")]).and_then(|_said| self.leader());
+            let leader = leader.map_err(|error| format!("{error:#}"))?;
+            if leader == number { Ok(()) } else { Err(format!("n{leader} leads")) }
+        })
     }
 
     /// Kills everything of a node.
