@@ -4,6 +4,8 @@
 //!
 //! **Invariant**: values of these types are always valid. Invalid input is rejected when it is parsed.
 
+pub mod lenient;
+
 mod failure;
 mod id;
 mod mutex;

@@ -4,6 +4,8 @@
 //! than the reader supports, the error contains the file and a remedy. [`write()`] and [`replace()`] replace a file as a
 //! whole.
 //!
+//! Unknown fields are ignored, so a new optional field needs no new format version.
+//!
 //! **Invariant**: a rejected file is not used, moved or overwritten.
 
 mod replace;
@@ -119,7 +121,7 @@ pub fn read<T: DeserializeOwned>(path: &Path, known: u64) -> Result<Option<T>, R
     if found > known {
         return Err(RecordError::Newer { path: path.to_owned(), found, known });
     }
-    serde_json::from_value(content).map(Some).map_err(damaged)
+    acp_base::lenient::read(&content).map(Some).map_err(damaged)
 }
 
 /// Reads all records in a directory, which is created if it does not exist. Damaged files are renamed to
@@ -191,6 +193,20 @@ mod tests {
         }
         fs::remove_file(&path).expect("removed");
         assert_eq!(read::<Record>(&path, 2).expect("no error"), None);
+    }
+
+    #[test]
+    fn fields_of_a_newer_version_are_ignored() {
+        #[derive(Debug, PartialEq, serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Strict {
+            sizes: BTreeMap<String, Option<u32>>,
+        }
+        let directory = tempfile::tempdir().expect("a directory");
+        let content = r#"{"a": [{"sizes": {"root": null}, "newer": true}]}"#;
+        fs::write(directory.path().join("a.json"), content).expect("written");
+        let read = read_all::<BTreeMap<String, Vec<Strict>>>(directory.path(), 1).expect("readable");
+        assert_eq!(read[0]["a"], [Strict { sizes: [("root".to_owned(), None)].into() }]);
     }
 
     #[test]
