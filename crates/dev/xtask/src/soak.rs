@@ -137,7 +137,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
     }
     match (options.what, options.programs) {
         (SoakKind::Seeds, _) => {}
-        (SoakKind::Package | SoakKind::Upgrade, _) => {
+        (SoakKind::Package, _) | (SoakKind::Upgrade, Programs::Debug) => {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
         }
@@ -180,14 +180,11 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         SoakKind::Package => return package::soak(options.release.as_deref()),
         SoakKind::Upgrade => {
             let commit = options.from.as_deref().unwrap_or("HEAD~");
-            let own = Build::Debug.dir();
-            if commit == "HEAD" {
-                return upgrade::soak(options.release.as_deref(), &own);
-            }
-            let earlier = out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(commit))?;
-            // The worker is in a workspace of its own, and no step of this test runs it.
-            fs::copy(own.join(backup_worker::PROGRAM), earlier.join(backup_worker::PROGRAM))?;
-            return upgrade::soak(options.release.as_deref(), &earlier);
+            let before = match commit {
+                "HEAD" => build.dir(),
+                _ => out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(commit))?,
+            };
+            return upgrade::soak(options.release.as_deref(), &before, &build.dir());
         }
         SoakKind::Backup => {
             let seed = options.seed.unwrap_or_else(drawn);

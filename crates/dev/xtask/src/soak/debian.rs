@@ -151,6 +151,8 @@ impl Machine {
         let mut ssh = command("timeout", &[COMMAND_LIMIT_S, "ssh", "-F", "/dev/null", "-p", &self.port, "-i", "key"]);
         // The connection uses a local port of QEMU, so host keys need no check.
         ssh.args(["-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR"]);
+        // A machine that loses power does not close its connections.
+        ssh.args(["-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=12"]);
         ssh.args(["-o", "ConnectTimeout=30", "root@127.0.0.1", SHELL, script]);
         output(ssh.current_dir(&self.dir))
     }

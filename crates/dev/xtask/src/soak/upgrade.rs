@@ -12,7 +12,10 @@ use super::{
     debian::{self, Machine},
     package::{INSTALL, PAGE, RELEASES, USABLE, keys},
 };
-use crate::{backup_worker, command::workspace, dist, image, out};
+use crate::{backup_worker, command::workspace, dist, image, out, programs::Build};
+
+/// The program that the faulty package replaces. It is the guard, so the whole node fails.
+const SHIM: &str = "acp-shim";
 
 /// Start of the command for an upgrade. Under emulation, services are slow enough to be reported for a moment.
 const START: &str = "acpctl --yes upgrade start --watch 10s";
@@ -40,13 +43,15 @@ const POWER_FAILURE: &str = "sync; systemd-run --quiet sh -c \
 /// Succeeds when the last upgrade has ended well.
 const DONE: &str = "acpctl upgrade show | grep 'is done$'";
 
-/// Runs the test on each release, or only on the given one. `earlier` contains the programs of the first package.
-pub(super) fn soak(release: Option<&str>, earlier: &Path) -> Result<()> {
-    let (programs, repository) = (workspace().join("target/debug"), workspace().join("target/dist/test-repository"));
+/// Runs the test on each release, or only on the given one. The directories contain the programs of the two versions.
+pub(super) fn soak(release: Option<&str>, earlier: &Path, programs: &Path) -> Result<()> {
+    backup_worker::build_for(Build::Debug)?;
+    let repository = workspace().join("target/dist/test-repository");
     let mut files = out::step("packages and their repository", |_note| {
         drop(fs::remove_dir_all(&repository));
-        dist::publish(&dist::pack(&programs, "0.1.0~soak2", &keys())?, &repository, &keys())?;
-        Ok(vec![dist::pack(earlier, "0.1.0~soak1", &keys())?, dist::pack(&faulty(&programs)?, "0.1.0~soak3", &keys())?])
+        dist::publish(&pack(programs, &programs.join(SHIM), "0.1.0~soak2")?, &repository, &keys())?;
+        let faulty = pack(programs, Path::new("/usr/bin/false"), "0.1.0~soak3")?;
+        Ok(vec![pack(earlier, &earlier.join(SHIM), "0.1.0~soak1")?, faulty])
     })?;
     files.push(image::path());
     files.extend(fs::read_dir(&repository)?.flatten().map(|entry| entry.path()));
@@ -58,15 +63,15 @@ pub(super) fn soak(release: Option<&str>, earlier: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns a directory with these programs, of which `acp-shim` does not work. It is the guard, so the whole node fails.
-fn faulty(programs: &Path) -> Result<PathBuf> {
-    let dir = workspace().join("target/dist/faulty");
+/// Builds a package of these programs. No step runs the backup worker, so its debug build is used for all versions.
+fn pack(programs: &Path, shim: &Path, version: &str) -> Result<PathBuf> {
+    let dir = workspace().join("target/dist/programs");
     fs::create_dir_all(&dir)?;
-    for program in ["acp", "acpctl", backup_worker::PROGRAM] {
-        fs::copy(programs.join(program), dir.join(program))?;
+    for (from, program) in [(programs, "acp"), (programs, "acpctl"), (&Build::Debug.dir(), backup_worker::PROGRAM)] {
+        fs::copy(from.join(program), dir.join(program))?;
     }
-    fs::copy("/usr/bin/false", dir.join("acp-shim"))?;
-    Ok(dir)
+    fs::copy(shim, dir.join(SHIM))?;
+    dist::pack(&dir, version, &keys())
 }
 
 fn story(machine: &Machine) -> Result<()> {
