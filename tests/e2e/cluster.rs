@@ -121,6 +121,11 @@ impl Cluster {
         &self.members[at as usize]
     }
 
+    /// Returns all nodes of the lab, which may be more than three.
+    pub(crate) fn members(&self) -> &[Member] {
+        &self.members
+    }
+
     /// Returns the directories of a node.
     pub(crate) fn layout(&self, at: NodeId) -> &Layout {
         &self.member(at).layout

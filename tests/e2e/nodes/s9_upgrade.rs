@@ -6,12 +6,14 @@ use std::{
     fs,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Child, Command, Stdio},
+    time::Duration,
 };
 
+use acp_dev_lab::Member;
 use acp_dev_testkit::{node, signing, wait_for};
 use anyhow::{Context as _, Result, ensure};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::balance::time_of_day;
@@ -22,9 +24,17 @@ use crate::{
 };
 
 const NAME: &str = "nodes::s9_upgrade_rolls_forward_and_back_while_a_guest_runs";
+const OF_FIVE: &str = "nodes::s9_guests_of_five_nodes_answer_every_ping_during_an_upgrade";
 
 /// Cases of this scenario.
-pub(crate) const CASES: &[Case<Cluster>] = &[Case { name: NAME, run: in_own_lab }];
+pub(crate) const CASES: &[Case<Cluster>] = &[
+    Case { name: NAME, run: |_shared| in_own_lab(NAME, 3, upgrades) },
+    Case { name: OF_FIVE, run: |_shared| in_own_lab(OF_FIVE, 5, guests_answer) },
+];
+
+/// Longest time without an answer of a guest. It is far more than the pause of a migration, because five nodes and their
+/// emulated guests share the processors of one host.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// Replacements for the tools of a host.
 const TOOLS: [(&str, &str); 3] = [
@@ -50,15 +60,78 @@ const POSTINST: &str = r#"cd "$BIN"
         chmod +x acp-dns
     fi"#;
 
-fn in_own_lab(_shared: &Cluster) -> Result<()> {
+fn in_own_lab(name: &str, nodes: u8, case: fn(&Cluster, &Path) -> Result<()>) -> Result<()> {
     let dir = PathBuf::from(format!("/tmp/acp-upgrade-{}", std::process::id()));
-    let plan = plan(&dir, 3)?;
-    for at in NodeId::ALL {
-        install_host(&dir, at)?;
+    let plan = plan(&dir, nodes)?;
+    for number in 1..=nodes {
+        install_host(&dir, &format!("n{number}"))?;
     }
     let cluster = Cluster::start_in(dir.clone(), plan)?;
-    let result = upgrades(&cluster, &dir).with_context(|| cluster.evidence(NAME));
+    let result = case(&cluster, &dir).with_context(|| cluster.evidence(name));
     result.and(cluster.end())
+}
+
+/// Pings a guest on each node while all nodes are upgraded.
+#[expect(clippy::print_stdout, reason = "the output contains the test results")]
+fn guests_answer(cluster: &Cluster, dir: &Path) -> Result<()> {
+    let addresses = cluster.members().iter().map(|member| booted_guest(cluster, member)).collect::<Result<Vec<_>>>()?;
+    let output = |member: &Member| dir.join(format!("ping-{}", member.name));
+    let mut pings: Vec<Child> = Vec::new();
+    for (member, address) in cluster.members().iter().zip(addresses) {
+        let mut ping = Command::new("nsenter");
+        ping.arg(format!("--net={}", member.layout.namespace().path().display()));
+        ping.args(["ping", "-D", "-i", "0.02", "-w", "900", &address]).stdin(Stdio::null());
+        pings.push(ping.stdout(fs::File::create(output(member))?).spawn()?);
+    }
+    let upgraded = package(dir, "2", "key").and_then(|package| {
+        let package = package.to_string_lossy();
+        cluster.run(NodeId::N1, &["--yes", "upgrade", "start", "--watch", "2s", "--no-wait", "--package", &package])?;
+        for order in 1..=cluster.members().len() {
+            wait_until(cluster, "the next node", |upgrade| {
+                upgrade["nodes"].to_string().matches("\"done\"").count() >= order
+            })?;
+        }
+        wait_until(cluster, "the upgrade to end", |upgrade| upgrade["state"] == "done")
+    });
+    let has_failed = pings.iter_mut().any(|ping| !matches!(ping.try_wait(), Ok(None)));
+    for mut ping in pings {
+        if ping.try_wait()?.is_none() {
+            kill_process(Pid::from_child(&ping), Signal::INT)?;
+            ping.wait()?;
+        }
+    }
+    upgraded?;
+    ensure!(!has_failed, "ping has ended with an error");
+    for member in cluster.members() {
+        let (name, text) = (member.name, fs::read_to_string(output(member))?);
+        ensure!(fs::read_to_string(dir.join(format!("root/{name}/version")))? == "2", "{name} was not upgraded");
+        let answers: Vec<(f64, usize)> = text.lines().filter_map(ping_answer).collect();
+        let sent = answers.iter().map(|(_at, number)| *number).max().context("the guest has never answered")?;
+        let longest = Duration::from_secs_f64(answers.windows(2).map(|two| two[1].0 - two[0].0).fold(0.0, f64::max));
+        println!("the guest on {name} answered {} of {sent} pings; longest silence {longest:.0?}", answers.len());
+        ensure!(answers.len() == sent && longest <= SILENCE_MAX, "the guest on {name} was unreachable");
+        let last = text.lines().find_map(|line| line.split_once(" packets transmitted")?.0.parse::<usize>().ok());
+        ensure!(last.is_some_and(|last| last - sent < 100), "the guest on {name} has stopped answering");
+    }
+    Ok(())
+}
+
+/// Returns the time in seconds and the sequence number of an answer in the output of ping.
+fn ping_answer(line: &str) -> Option<(f64, usize)> {
+    let (at, rest) = line.strip_prefix('[')?.split_once("] 64 bytes")?;
+    Some((at.parse().ok()?, rest.split_once("icmp_seq=")?.1.split(' ').next()?.parse().ok()?))
+}
+
+/// Boots a guest on a node, and returns its address.
+fn booted_guest(cluster: &Cluster, member: &Member) -> Result<String> {
+    let (node, name) = (member.name.to_string(), format!("web-{}", member.name));
+    let create = ["system", "create", &name, "--on", &node, "--image", "demo", "--network", "default", "--start"];
+    cluster.run(NodeId::N1, &create)?;
+    wait_for("the guest to boot", BOOT_LIMIT, || {
+        let console = cluster.run(NodeId::N1, &["system", "log", &name]).map_err(|error| format!("{error:#}"))?;
+        let address = console.split_once(" is up at ").and_then(|(_before, rest)| rest.split_once(char::is_whitespace));
+        address.map(|(address, _rest)| address.to_owned()).ok_or(console)
+    })
 }
 
 fn upgrades(cluster: &Cluster, dir: &Path) -> Result<()> {
@@ -145,8 +218,8 @@ fn wait_until(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> 
 }
 
 /// Gives a node its own programs, and version 1 of the package.
-fn install_host(dir: &Path, at: NodeId) -> Result<()> {
-    let (bin, root, tools) = (dir.join("bin").join(at.name()), dir.join("root").join(at.name()), dir.join("tools"));
+fn install_host(dir: &Path, name: &str) -> Result<()> {
+    let (bin, root, tools) = (dir.join("bin").join(name), dir.join("root").join(name), dir.join("tools"));
     node::install(&dir.join("bin"), &bin)?;
     for (name, text) in TOOLS {
         script(&tools.join(name), text)?;

@@ -36,6 +36,7 @@ pub(crate) const IMAGE: &[&str] = &["syslinux", "dosfstools", "mtools", "qemu-ut
 /// between nodes, DNS queries, backups in a public format, and servers for backups.
 pub(crate) const TESTS: &[&str] = &[
     "strace",
+    "iputils-ping",
     "ovmf",
     "binutils",
     "e2fsprogs",
