@@ -14,6 +14,7 @@ mod overlay;
 mod peer;
 mod people;
 mod placing;
+mod priority;
 mod replicas;
 mod s1_agents;
 mod s2_refused;
@@ -54,6 +55,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         stacks::CASES,
         placing::CASES,
         balance::CASES,
+        priority::CASES,
         events::CASES,
         people::CASES,
         s1_agents::CASES,

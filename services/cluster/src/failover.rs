@@ -153,7 +153,13 @@ impl FailoverTask {
         };
         let (_at, view) = seen.insert(view);
         let Some(system) = view.system(&name).cloned() else { return Ok(()) };
-        let ranked = self.placer.rank(view.clone(), &system);
+        let mut ranked = self.placer.rank(view.clone(), &system);
+        let mut fit = "fits best";
+        if !ranked.iter().any(|(to, share)| *to != from && share.is_ok())
+            && let Some(emptier) = view.after_preemption(&system)
+        {
+            (ranked, fit) = (self.placer.rank(emptier, &system), "has room without its systems of low priority");
+        }
         let nodes = self.database.look(nodes).await?;
         let able = ranked.iter().filter_map(|(to, share)| Some((to, *nodes.get(to)?, share.as_ref().ok()?)));
         let mut able: Vec<_> = able.filter(|(_to, node, _share)| *node != one.node).collect();
@@ -162,7 +168,7 @@ impl FailoverTask {
         able.sort_by_key(|(_to, node, _share)| failover.recently_failed_on(one.system, *node));
         for (to, node, share) in able {
             let term = (one.term > 0).then_some(one.term);
-            let why = format!("{cause}; node {to} fits best: {share}");
+            let why = format!("{cause}; node {to} {fit}: {share}");
             let action =
                 Action::Move { system: one.system, from: one.node, to: node, version, term, replica: None, why };
             match self.order(&action).await? {

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, os::fd::OwnedFd, sync::Arc};
 
-use acp_base::{Code, Failure};
+use acp_base::{Code, Failure, sentence};
 use acp_core_supervise::{Input, Machine, UnitHistory};
 use acp_io_cgroup::Limits;
 use acp_io_daemon::Caller;
-use acp_wire_api::framework::SpawnUnitRequest;
+use acp_wire_api::framework::{CpuLimits, SpawnUnitRequest};
 use acp_wire_model::unit::UnitState;
 use rustix::process::Signal;
 
@@ -47,6 +47,8 @@ pub(crate) enum Command {
     Erase(UnitName, Caller, ReplySender),
     /// Send a signal. Answered immediately.
     Signal(UnitName, Signal, Caller, ReplySender),
+    /// Change processor limits. Answered immediately.
+    LimitCpu(Vec<CpuLimits>, Caller, ReplySender),
 }
 
 impl Service {
@@ -61,6 +63,11 @@ impl Service {
             Command::Signal(name, signal, caller, answer) => {
                 let result = self.signal(&name, signal, &caller);
                 reply(answer, result.map(|()| None));
+            }
+            Command::LimitCpu(units, caller, answer) => {
+                // One failure must not keep the other units from their limits.
+                let results = units.iter().map(|asked| self.limit_cpu(asked, &caller));
+                reply(answer, results.fold(Ok(()), Result::and).map(|()| None));
             }
         }
     }
@@ -199,6 +206,16 @@ impl Service {
         let main = unit.main.as_ref().filter(|_main| unit.machine.has_process());
         let main = main.ok_or_else(|| Failure::precondition(format!("{name} has no process")))?;
         main.signal(signal).map_err(|error| Failure::internal(format!("cannot send a signal to {name}: {error}")))
+    }
+
+    fn limit_cpu(&self, asked: &CpuLimits, caller: &Caller) -> Result<(), Failure> {
+        let name = asked.unit.parse()?;
+        let Some(unit) = self.units.get(&name).filter(|unit| unit.main.is_some()) else { return Ok(()) };
+        may(caller, &unit.template, &name)?;
+        let cpu_percent = tighter(unit.template.limits.cpu_percent, asked.percent);
+        let limits = Limits { cpu_percent, cpu_weight: Some(asked.weight), ..self.limits(&name) };
+        let failed = |error| Failure::unavailable(format!("cannot change the limits of {name}: {}", sentence(&error)));
+        unit.group.limit(&limits).map_err(failed)
     }
 
     /// Returns the stricter limits of template and request.

@@ -10,8 +10,8 @@ use acp_wire_api::{
     framework::{
         BeginInstall, BootId, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall, GetUnit, ListReplaced,
         ListReplacedReply, ListUnits, ListUnitsReply, PowerOffHost, ReadLog, ReadLogReply, RebootHost, RemoveUnit,
-        RemoveUnitReply, RestartFramework, RestartUnit, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit, UnitReply,
-        WatchUnits, WatchUnitsReply,
+        RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit,
+        UnitReply, WatchUnits, WatchUnitsReply,
     },
 };
 use rustix::process::{Signal, kill_process};
@@ -56,6 +56,7 @@ pub(crate) fn router(handle: &Handle) -> Router {
     routes.once::<RemoveUnit, _>(|own, call| own.remove(call));
     routes.once::<EraseUnit, _>(|own, call| own.erase(call));
     routes.once::<SignalUnit, _>(|own, call| own.signal(call));
+    routes.once::<SetCpuLimits, _>(|own, call| own.set_cpu_limits(call));
     routes.stream::<ReadLog, _>(|own, call, sink| own.read_log(call, sink));
     routes.once::<GetHost, _>(|own, _call| std::future::ready(Ok(own.site.host())));
     routes.once::<ListReplaced, _>(|own, _call| {
@@ -117,6 +118,11 @@ impl Handle {
     async fn erase(self, call: Call<EraseUnit>) -> Result<Empty, Failure> {
         let name = call.request.name.parse()?;
         self.ask(|answer| Command::Erase(name, call.caller, answer)).await?;
+        Ok(Empty {})
+    }
+
+    async fn set_cpu_limits(self, call: Call<SetCpuLimits>) -> Result<Empty, Failure> {
+        self.ask(|answer| Command::LimitCpu(call.request.units, call.caller, answer)).await?;
         Ok(Empty {})
     }
 

@@ -73,7 +73,6 @@ pub(crate) async fn request(
     let own = limits::memory_limit(spec.memory_bytes, Accelerator::Native).0;
     let node = rustix::system::sysinfo();
     let half_of_node = node.totalram.saturating_mul(node.mem_unit.into()) / 2;
-    let cpu_limits = [(!spec.burst_cpus).then(|| spec.cpus.get() * 100), spec.cpu_max_percent.map(|most| most.get())];
     let said = in_memory(&container).map_err(|error| Failure::internal(format!("a file in memory: {error}")))?;
     let request = SpawnUnitRequest {
         template: CONTAINER.to_owned(),
@@ -82,12 +81,17 @@ pub(crate) async fn request(
         fds: FDS.map(str::to_owned).into_iter().chain(names).collect(),
         limits: Limits {
             memory_bytes: Some(if spec.burst_memory { own.max(half_of_node) } else { own }),
-            cpu_percent: cpu_limits.into_iter().flatten().min(),
+            cpu_percent: cpu_limit(spec, spec.cpu_max_percent.map(|most| most.get())),
             tasks: None,
         },
         ..SpawnUnitRequest::default()
     };
     Ok((request, [image, said].into_iter().chain(files).collect()))
+}
+
+/// Returns the processor time that a container may use, in percent: that of its processors, but not more than `most`.
+pub(crate) fn cpu_limit(spec: &SystemSpec, most: Option<u32>) -> Option<u32> {
+    (!spec.burst_cpus).then(|| spec.cpus.get() * 100).into_iter().chain(most).min()
 }
 
 fn in_memory(container: &Container) -> io::Result<OwnedFd> {

@@ -45,9 +45,16 @@ pub(crate) struct OpenResources {
     pub(crate) accelerator: Option<Accelerator>,
     pub(crate) disks: Option<Vec<OpenDisk>>,
     pub(crate) nics: Option<Vec<OpenNic>>,
+    /// Attempt and accelerator of a start that waits for preempted systems to end.
+    pub(crate) awaits_memory: Option<(u32, Accelerator)>,
 }
 
 impl OpenResources {
+    /// Returns whether the disks and the network interfaces are open.
+    pub(crate) const fn has_devices(&self) -> bool {
+        self.disks.is_some() && self.nics.is_some()
+    }
+
     /// Returns everything once it is complete.
     pub(crate) fn take(&mut self) -> Option<Parts> {
         let gathered = std::mem::take(self);

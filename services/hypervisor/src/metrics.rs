@@ -16,6 +16,7 @@ pub(crate) fn exited(reason: ExitReason) {
         ExitReason::GuestPoweroff => "guest_poweroff",
         ExitReason::GuestReset => "guest_reset",
         ExitReason::NodeStopped => "node_stopped",
+        ExitReason::Preempted => "preempted",
         ExitReason::Stopped => "stopped",
         ExitReason::Killed => "killed",
         ExitReason::OutOfMemory => "out_of_memory",

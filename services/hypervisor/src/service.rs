@@ -9,6 +9,7 @@ mod hotplug;
 mod leases;
 mod migrations;
 mod objects;
+mod priority;
 mod publish;
 mod records;
 mod requests;
@@ -123,9 +124,9 @@ pub(crate) enum Message {
     PlanMove { name: Name, to: Name, reply: oneshot::Sender<Result<(MigrationPlan, Vec<String>), Failure>> },
     /// Result of a migration to another node.
     Moved { uid: Uid, end: End },
-    /// Asks whether this node has room for an incoming system. The reply is the obstacle, if there is one. `memory` is
-    /// set for a live migration.
-    AskRoom { uid: Uid, memory: Option<ByteSize>, reply: oneshot::Sender<Option<String>> },
+    /// Asks whether this node has room for an incoming system. The reply is the obstacle, if there is one. For a live
+    /// migration, `needs` has its memory and its reserved processor time.
+    AskRoom { uid: Uid, needs: Option<(ByteSize, u32)>, reply: oneshot::Sender<Option<String>> },
     /// All data of an incoming system has arrived, and the log has given the system to this node.
     Arrived { record: Box<Record>, reply: oneshot::Sender<Option<LeaseWatch>> },
     /// Change of a system's record. The operation continues after the reply, when the change is durable.
@@ -178,6 +179,7 @@ pub(crate) struct Owner {
     notes: AuditQueue,
     arrivals: IncomingMigrations,
     turns: start_order::StartOrderState,
+    cpu_limits: watch::Sender<priority::WantedLimits>,
     node_status: NodeStatus,
     node_stats: NodeStats,
     last_look: HostSample,
@@ -186,6 +188,8 @@ pub(crate) struct Owner {
 impl Owner {
     /// Creates the owner with the state found at the start of the service.
     pub(crate) fn new(context: &Context, setup: Setup, inbox: mpsc::Sender<Message>) -> Self {
+        let (cpu_limits, wanted) = watch::channel(priority::WantedLimits::default());
+        context.spawn("processor limits", priority::apply_limits(context.client.clone(), wanted));
         let mut owner = Self {
             client: context.client.clone(),
             context: context.clone(),
@@ -203,6 +207,7 @@ impl Owner {
             notes: setup.notes,
             arrivals: setup.arrivals,
             turns: start_order::StartOrderState::default(),
+            cpu_limits,
             node_status: NodeStatus::default(),
             node_stats: NodeStats::default(),
             last_look: HostSample::default(),
@@ -285,7 +290,7 @@ impl Owner {
             Message::PlanMove { name, to, reply } => drop(reply.send(self.plan_move(&name, to))),
             Message::Reverted { uid, outcome } => self.reverted(uid, &outcome),
             Message::Moved { uid, end } => self.moved(uid, end),
-            Message::AskRoom { uid, memory, reply } => drop(reply.send(self.lacks_room(uid, memory))),
+            Message::AskRoom { uid, needs, reply } => drop(reply.send(self.lacks_room(uid, needs))),
             Message::Arrived { record, reply } => self.arrived(*record, reply),
             Message::WriteDown { uid, change, reply } => drop(reply.send(self.persist_change(uid, change))),
             Message::Settled { uid } => self.settled(uid),
@@ -319,6 +324,7 @@ impl Owner {
         for uid in due {
             self.drive(uid, Input::Tick);
         }
+        self.continue_after_preemption();
         self.advance_start_order();
         self.refuse_late_calls();
     }

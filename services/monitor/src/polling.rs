@@ -117,15 +117,16 @@ pub(crate) async fn measurements(
     }
 }
 
-/// Returns for each node which systems would have no place if it were lost. Pinned systems do not count, since they are
-/// meant to wait for their node. Returns nothing if there is only one node.
+/// Returns for each node which systems would have no place if it were lost. Pinned systems and those of low priority do
+/// not count, since they are meant to wait.
+/// Returns nothing if there is only one node.
 async fn unplaceable_if_lost(client: &Client) -> Result<BTreeMap<Name, String>, Failure> {
     let request = WhatIfRequest { change: "lose any".to_owned() };
     let outcomes = client.service("cluster").call::<WhatIf>(request).await?.outcomes;
     let is_alone = outcomes.len() < 2;
     let told = |outcome: Outcome| {
         let node = outcome.change.strip_prefix("lose ")?.parse().ok()?;
-        let homeless = || outcome.stays.iter().filter(|stay| !stay.is_pinned);
+        let homeless = || outcome.stays.iter().filter(|stay| !stay.may_wait);
         let first = homeless().next()?;
         let others = match homeless().map(|stay| stay.systems.len()).sum::<usize>() {
             0 | 1 => String::new(),

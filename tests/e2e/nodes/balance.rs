@@ -22,6 +22,9 @@ const NAME: &str = "nodes::balance_follows_the_rules_on_request_and_in_a_window"
 /// Cases of this scenario.
 pub(crate) const CASES: &[Case<Cluster>] = &[Case { name: NAME, run: in_own_lab }];
 
+/// Files of cgroups v2 and v1 with the processor time per 100 ms, in microseconds.
+pub(super) const QUOTA: [&str; 2] = ["cpu.max", "cpu.cfs_quota_us"];
+
 fn in_own_lab(_shared: &Cluster) -> Result<()> {
     let dir = PathBuf::from(format!("/tmp/acp-balance-{}", std::process::id()));
     let cluster = Cluster::start_in(dir.clone(), plan(&dir, 3)?)?;
@@ -54,8 +57,7 @@ fn on_request(cluster: &Cluster) -> Result<()> {
     cluster.run(NodeId::N1, &["node", "balance", "--apply"])?;
     ensure!([home(cluster, "db")?, home(cluster, "web")?] == ["n3"; 2], "they are not on n3");
     says(cluster, "why web", "from n2 to n3: rebalancing: the --together group shop is split")?;
-    let quota = cpu_quota(cluster, "db")?;
-    ensure!(quota.starts_with("50000"), "after its migration, the quota of db is {quota}");
+    wait_for_cgroup(cluster, "db", QUOTA, &["50000"])?;
 
     says(cluster, "system set web --apart web", "web")?;
     create(cluster, "web-2 --apart web --on n3 --balance=no")?;
@@ -93,21 +95,27 @@ fn create(cluster: &Cluster, words: &str) -> Result<()> {
     cluster.run(NodeId::N1, &line.split(' ').collect::<Vec<_>>()).map(drop)
 }
 
-fn says(cluster: &Cluster, line: &str, wanted: &str) -> Result<()> {
+pub(super) fn says(cluster: &Cluster, line: &str, wanted: &str) -> Result<()> {
     let output = cluster.acpctl(NodeId::N1, &line.split(' ').collect::<Vec<_>>())?;
     let said = output.stdout + &output.stderr;
     ensure!(said.contains(wanted), "{line}: the output is {said:?}, without {wanted:?}");
     Ok(())
 }
 
-/// Returns the processor time per 100 ms that the kernel allows a guest, in microseconds.
-fn cpu_quota(cluster: &Cluster, name: &str) -> Result<String> {
-    let shown = objects::find(cluster.layout(NodeId::N1), "system", name)?.context("the system is declared")?;
-    let groups = fs::read_to_string(format!("/proc/{}/cgroup", shown["status"]["pid"]))?;
-    let quota = groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let folder = Path::new("/sys/fs/cgroup").join(controllers).join(group);
-        ["cpu.max", "cpu.cfs_quota_us"].into_iter().find_map(|file| fs::read_to_string(folder.join(file)).ok())
-    });
-    quota.context("the guest has no control group with a quota")
+/// Waits until one of these files in the control group of a guest begins with one of the values.
+pub(super) fn wait_for_cgroup(cluster: &Cluster, name: &str, files: [&str; 2], values: &[&str]) -> Result<()> {
+    let read = || {
+        let shown = objects::find(cluster.layout(NodeId::N1), "system", name)?.context("the system is declared")?;
+        let groups = fs::read_to_string(format!("/proc/{}/cgroup", shown["status"]["pid"]))?;
+        let content = groups.lines().find_map(|line| {
+            let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+            let folder = Path::new("/sys/fs/cgroup").join(controllers).join(group);
+            files.into_iter().find_map(|file| fs::read_to_string(folder.join(file)).ok())
+        });
+        content.context("the guest has no such control group")
+    };
+    wait_for(&format!("{files:?} of {name} to be {values:?}"), BOOT_LIMIT, || match read() {
+        Ok(content) if content.split_whitespace().next().is_some_and(|first| values.contains(&first)) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
 }

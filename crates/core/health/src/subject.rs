@@ -242,7 +242,11 @@ fn accident(kind: Kind, slot: &Slot) -> Option<UnplannedExit> {
                 ExitReason::Crashed => "it crashed",
                 ExitReason::Killed => "it was killed",
                 ExitReason::StartFailed => "it did not start",
-                ExitReason::GuestPoweroff | ExitReason::GuestReset | ExitReason::Stopped | ExitReason::NodeStopped => {
+                ExitReason::GuestPoweroff
+                | ExitReason::GuestReset
+                | ExitReason::Stopped
+                | ExitReason::NodeStopped
+                | ExitReason::Preempted => {
                     return None;
                 }
             };

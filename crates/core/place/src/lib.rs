@@ -6,7 +6,7 @@
 //! not propose log entries.
 //!
 //! **Invariants**: the same view always gives the same ranking. The memory of the running systems on a node never
-//! exceeds the memory that the node has for systems.
+//! exceeds the memory that the node has for systems. Only a failover disregards systems of low priority.
 
 mod balance;
 mod explain;

@@ -6,8 +6,12 @@ use std::{
 };
 
 use acp_base::{ByteSize, Name, by_reason, listed};
-use acp_core_system::command_line::Accelerator;
-use acp_wire_model::{Kind, entry::NodeStanding, system::SystemSpec};
+use acp_core_system::{command_line::Accelerator, priority::reservable_cpu};
+use acp_wire_model::{
+    Kind,
+    entry::NodeStanding,
+    system::{Priority, SystemSpec},
+};
 
 use crate::{
     reject_reason::{RejectReason, Share},
@@ -55,10 +59,10 @@ pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     ranked
 }
 
-/// Sort key for placing several systems when there may not be room for all: the lowest start order first, then the
-/// largest memory.
-pub fn turn(spec: &SystemSpec) -> (u32, Reverse<ByteSize>) {
-    (spec.start_order(), Reverse(spec.memory_bytes))
+/// Sort key for placing several systems when there may not be room for all: the highest priority first, then the lowest
+/// start order, then the largest memory.
+pub fn turn(spec: &SystemSpec) -> (Reverse<Priority>, u32, Reverse<ByteSize>) {
+    (Reverse(spec.priority()), spec.start_order(), Reverse(spec.memory_bytes))
 }
 
 /// Returns the first node of a ranking, if it is suitable.
@@ -129,6 +133,10 @@ fn fits(system: &System, host: Host, load: Load) -> Result<Share, RejectReason> 
     let wants = system.spec.cpus.get();
     if wants > host.cpus {
         return Err(RejectReason::Processors { has: host.cpus, wants });
+    }
+    let (free, wants) = (reservable_cpu(host.cpus, load.cpu_reserved), system.spec.cpu_reserve());
+    if system.is_on && u64::from(wants) > free {
+        return Err(RejectReason::CpuReserve { free, wants });
     }
     let (running, with) = (load.running(host), load.plus(system));
     if system.is_on && with.running(host) > host.memory {

@@ -85,6 +85,13 @@ pub enum RejectReason {
         /// Processors of the system.
         wants: u32,
     },
+    /// The running systems on the node have reserved too much processor time.
+    CpuReserve {
+        /// Processor time that can still be reserved, in percent of one processor.
+        free: u64,
+        /// Reservation of the system.
+        wants: u32,
+    },
     /// The running systems on the node leave too little memory.
     Memory {
         /// Free memory.
@@ -108,6 +115,9 @@ impl fmt::Display for RejectReason {
             Self::Broken(kind, name, why) => write!(f, "cannot use {kind} {name}: {why}"),
             Self::Machine(machine) => write!(f, "has a QEMU version that does not support {machine}"),
             Self::Processors { has, wants } => write!(f, "has {has} processors, but the system needs {wants}"),
+            Self::CpuReserve { free, wants } => {
+                write!(f, "has {free}% of processor time left to reserve, but this system reserves {wants}%")
+            }
             Self::Memory { free, takes } => write!(f, "has {free} free for systems, but this system needs {takes}"),
         }
     }

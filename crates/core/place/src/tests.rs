@@ -11,7 +11,7 @@ use acp_wire_model::{
     Kind,
     entry::NodeStanding,
     resource::BoundedU32,
-    system::{SystemSpec, SystemType},
+    system::{Priority, SystemSpec, SystemType},
 };
 
 use crate::{Change, Host, Node, Prerequisite, RejectReason, System, View, best, rank, refusals, what_if};
@@ -197,7 +197,7 @@ fn what_would_be_is_said_of_every_system() {
     let outcome = |words: &str| what_if(&view, &words.parse().expect("it reads")).expect("its node is there");
     let lost = outcome("lose n1").remove(0);
     assert_eq!(lost.goes, [(name("web"), name("n3"))]);
-    let stays: Vec<_> = lost.stays.iter().map(|stay| (stay.system.as_str(), stay.is_pinned)).collect();
+    let stays: Vec<_> = lost.stays.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
     assert_eq!(stays, [("db", false), ("local", true)]);
     assert!(lost.stays[0].why.contains("n2 has 3.8GiB free"), "{}", lost.stays[0].why);
     assert_eq!(outcome("lose any").len(), 3);
@@ -215,7 +215,7 @@ fn what_leaves_no_node_is_not_said_to_leave_one_that_is_drained() {
     view.put(system("web", "n1", 1));
     let drained = what_if(&view, &Change::Drain(name("n1"))).expect("it is there").remove(0);
     assert_eq!(drained.goes, [(name("web"), name("n2"))]);
-    let stays: Vec<_> = drained.stays.iter().map(|stay| (stay.system.as_str(), stay.is_pinned)).collect();
+    let stays: Vec<_> = drained.stays.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
     assert_eq!(stays, [("db", false)], "it waits for nothing");
 }
 
@@ -227,7 +227,7 @@ fn nothing_floats_without_a_majority_of_the_control_plane() {
     view.put(system("local", "n2", 1));
     let homeless = |view: &View, lost: &str| {
         let outcome = what_if(view, &Change::Lose(name(lost))).expect("it is there").remove(0);
-        let stays = outcome.stays.into_iter().filter(|stay| !stay.is_pinned);
+        let stays = outcome.stays.into_iter().filter(|stay| !stay.may_wait);
         stays.map(|stay| stay.system.to_string()).collect::<Vec<_>>()
     };
     view.node_mut(&name("n1")).expect("it is there").is_controller = true;
@@ -257,4 +257,36 @@ fn what_is_asked_in_other_words_is_told_which_there_are() {
         let error = words.parse::<Change>().expect_err(words);
         assert!(error.contains("lose any"), "{error}");
     }
+}
+
+#[test]
+fn a_failover_prefers_high_priority_and_preempts_only_low_priority() {
+    let mut view = view(&[("n1", 32), ("n2", 10)]);
+    let all = [
+        ("web", "n1", 6, Priority::Normal),
+        ("db", "n1", 5, Priority::High),
+        ("test", "n1", 4, Priority::Low),
+        ("build", "n2", 4, Priority::Low),
+        ("mail", "n2", 3, Priority::Normal),
+    ];
+    for (called, on, gib, priority) in all {
+        view.put(with(system(called, on, gib), |spec| (spec.floating, spec.priority) = (true, Some(priority))));
+    }
+    let lost = what_if(&view, &Change::Lose(name("n1"))).expect("n1 exists").remove(0);
+    assert_eq!(lost.goes, [(name("db"), name("n2"))]);
+    let stays: Vec<_> = lost.stays.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
+    assert_eq!(stays, [("build", true), ("web", false), ("test", true)]);
+    let drained = what_if(&view, &Change::Drain(name("n1"))).expect("n1 exists").remove(0);
+    assert_eq!(drained.goes, [], "a drain shuts down no other system");
+}
+
+#[test]
+fn reserved_processor_time_is_not_overcommitted() {
+    let mut view = view(&[("n1", 4)]);
+    let reserving = |called| with(system(called, "n1", 1), |spec| spec.cpu_reserve_percent = BoundedU32::new(200));
+    view.put(System { is_on: false, ..reserving("off") });
+    view.put(reserving("db"));
+    assert!(best(&rank(&view, &reserving("db"))).is_some());
+    let refused = refusals(&rank(&view, &reserving("web")));
+    assert_eq!(refused, ["n1 has 160% of processor time left to reserve, but this system reserves 200%"]);
 }

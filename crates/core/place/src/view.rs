@@ -6,14 +6,14 @@ use std::{
 };
 
 use acp_base::{ByteSize, Name};
-use acp_core_system::{command_line::Accelerator, limits::memory_limit};
+use acp_core_system::{command_line::Accelerator, limits::memory_limit, priority::to_preempt};
 use acp_wire_model::{
     Kind,
     entry::NodeStanding,
     machine_type::MachineType,
     node_filter,
     resource::{Named, Resource as _},
-    system::SystemSpec,
+    system::{Priority, SystemSpec},
 };
 
 /// Resources of a node for systems, as reported by its hypervisor.
@@ -92,6 +92,8 @@ pub(crate) struct Load {
     pub(crate) asked: ByteSize,
     /// Processors of all systems.
     pub(crate) cpus: u64,
+    /// Reserved processor time of the systems that run or should run, in percent of one processor.
+    pub(crate) cpu_reserved: u64,
 }
 
 impl Load {
@@ -104,6 +106,7 @@ impl Load {
             containers: if is_container { running } else { (0, ByteSize(0)) },
             asked: memory,
             cpus: system.spec.cpus.get().into(),
+            cpu_reserved: if system.is_on { system.spec.cpu_reserve().into() } else { 0 },
         }
     }
 
@@ -114,6 +117,7 @@ impl Load {
             containers: both(self.containers, other.containers),
             asked: ByteSize(sum(self.asked.0, other.asked.0)),
             cpus: sum(self.cpus, other.cpus),
+            cpu_reserved: sum(self.cpu_reserved, other.cpu_reserved),
         }
     }
 
@@ -194,6 +198,26 @@ impl View {
     pub fn put_on(&mut self, system: &System, node: &Name) {
         let spec = SystemSpec { node: node.clone(), ..SystemSpec::clone(&system.spec) };
         self.put(System { spec: Arc::new(spec), ..system.clone() });
+    }
+
+    /// Returns the view for a system that no node has room for in a failover: systems of low priority count as off.
+    /// Returns `None` if that would change nothing, or if the system has low priority itself.
+    pub fn after_preemption(&self, system: &System) -> Option<Self> {
+        let is_low = |system: &System| system.spec.priority() == Priority::Low;
+        let mut low = self.systems().filter(|other| other.is_on && is_low(other) && !is_low(system)).peekable();
+        low.peek()?;
+        let mut view = self.clone();
+        low.for_each(|other| view.put(System { is_on: false, ..other.clone() }));
+        Some(view)
+    }
+
+    /// Returns the systems that the hypervisor of a node would shut down, because the node has too little memory.
+    pub(crate) fn preempted_on(&self, node: &Name) -> Vec<System> {
+        let Some((Node { host: Some(host), .. }, load)) = self.nodes.get(node) else { return Vec::new() };
+        let missing = ByteSize(load.running(*host).0.saturating_sub(host.memory.0));
+        let running = self.systems_on(node).filter(|system| system.is_on);
+        let running = running.map(|system| (system.clone(), &*system.spec, Load::of(system).running(*host)));
+        to_preempt(missing, running).unwrap_or_default()
     }
 
     /// Returns a node.

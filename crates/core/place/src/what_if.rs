@@ -4,7 +4,10 @@
 use std::{fmt, str::FromStr, sync::Arc};
 
 use acp_base::{ByteSize, Name};
-use acp_wire_model::{entry::NodeStanding, system::SystemSpec};
+use acp_wire_model::{
+    entry::NodeStanding,
+    system::{Priority, SystemSpec},
+};
 
 use crate::{System, View, best, rank, refusals, turn};
 
@@ -70,8 +73,8 @@ pub struct StrandedSystem {
     pub system: Name,
     /// Reason, as a sentence.
     pub why: String,
-    /// Whether the system is pinned and waits for its node.
-    pub is_pinned: bool,
+    /// Whether the system is meant to wait for the lost node, because it is pinned or has low priority.
+    pub may_wait: bool,
 }
 
 /// Effect of a change on the affected systems.
@@ -112,7 +115,7 @@ fn lose(mut view: View, name: &Name) -> Result<Outcome, String> {
     outcome.stays.extend(pinned.into_iter().map(|system| StrandedSystem {
         why: format!("pinned to {name}, available again when {name} is back"),
         system: system.name,
-        is_pinned: true,
+        may_wait: true,
     }));
     Ok(outcome)
 }
@@ -132,7 +135,7 @@ fn outcome_without_quorum(view: &View, change: Change, lost: &Name) -> Outcome {
         why: format!(
             "without {lost} the control plane has no majority, and floating systems do not run until it has one"
         ),
-        is_pinned: false,
+        may_wait: false,
     });
     Outcome { change, goes: Vec::new(), stays: stays.collect() }
 }
@@ -144,7 +147,7 @@ fn drain(mut view: View, name: &Name) -> Result<Outcome, String> {
     for system in view.systems_on(name) {
         match tied(system) {
             Some(why) => {
-                staying.push(StrandedSystem { system: system.name.clone(), why: why.to_owned(), is_pinned: false })
+                staying.push(StrandedSystem { system: system.name.clone(), why: why.to_owned(), may_wait: false })
             }
             None => leaving.push(system.clone()),
         }
@@ -183,17 +186,25 @@ fn create(view: View, count: u32, memory: ByteSize) -> Outcome {
 fn place(mut view: View, change: Change, mut systems: Vec<System>) -> Outcome {
     systems.sort_by_key(|system| turn(&system.spec));
     let (mut goes, mut stays) = (Vec::new(), Vec::new());
+    let is_failover = matches!(change, Change::Lose(_));
     for system in systems {
-        let ranked = rank(&view, &system);
-        match best(&ranked) {
-            Some((node, _share)) => {
-                view.put_on(&system, node);
-                goes.push((system.name, node.clone()));
-            }
-            None => {
-                stays.push(StrandedSystem { system: system.name, why: refusals(&ranked).join("; "), is_pinned: false })
-            }
+        let mut ranked = rank(&view, &system);
+        let preempts = is_failover && best(&ranked).is_none();
+        if preempts && let Some(emptier) = view.after_preemption(&system) {
+            ranked = rank(&emptier, &system);
         }
+        let Some((node, _share)) = best(&ranked) else {
+            let may_wait = is_failover && system.spec.priority() == Priority::Low;
+            stays.push(StrandedSystem { system: system.name, why: refusals(&ranked).join("; "), may_wait });
+            continue;
+        };
+        view.put_on(&system, node);
+        for low in if preempts { view.preempted_on(node) } else { Vec::new() } {
+            let why = format!("low priority, shut down on {node} to make room for {}", system.name);
+            stays.push(StrandedSystem { system: low.name.clone(), why, may_wait: true });
+            view.put(System { is_on: false, ..low });
+        }
+        goes.push((system.name, node.clone()));
     }
     Outcome { change, goes, stays }
 }

@@ -56,6 +56,9 @@ pub fn sentence(reason: ExitReason, exit: &UnitExit) -> String {
         ExitReason::GuestReset => "it was reset, and restarts with its pending changes".to_owned(),
         ExitReason::Stopped => "stopped".to_owned(),
         ExitReason::NodeStopped => "it was shut down with its node and starts with it again".to_owned(),
+        ExitReason::Preempted => {
+            "a system of higher priority needs its memory; it starts again when its node has enough".to_owned()
+        }
         ExitReason::OutOfMemory => "QEMU was killed by the kernel because its memory limit was reached".to_owned(),
         ExitReason::Killed => format!("QEMU was killed: {}", describe(exit)),
         ExitReason::Crashed => format!("QEMU crashed: {}", describe(exit)),

@@ -44,6 +44,8 @@ pub enum Input {
         /// Time at which the guest is killed if it has not powered off.
         until: BootInstant,
     },
+    /// A system of higher priority needs the memory, so the guest must stop. It starts again as soon as it can.
+    Preempt,
     /// The deadline of [`crate::System::next_deadline`] has passed.
     Tick,
 }

@@ -68,6 +68,14 @@ pub struct Shortage {
     pub reserve: ByteSize,
 }
 
+impl Shortage {
+    /// Returns how much memory other systems would have to give up.
+    pub const fn missing(&self) -> ByteSize {
+        let wanted = self.needed.0.saturating_add(self.promised.0).saturating_add(self.reserve.0);
+        ByteSize(wanted.saturating_sub(self.available.0))
+    }
+}
+
 /// Checks whether a guest with this memory fits in addition to the running systems.
 pub fn check(
     memory: ByteSize,

@@ -36,6 +36,9 @@ pub const POWER_BUTTON_EVERY: Duration = Duration::from_secs(10);
 /// Default time limit for a guest to power off.
 pub const SHUTDOWN_DEFAULT: Duration = Duration::from_secs(60);
 
+/// Time limit for a preempted guest to power off. Another system waits meanwhile, within [`PREPARE_MAX`].
+pub const PREEMPT_MAX: Duration = Duration::from_secs(20);
+
 /// Maximum time limit that a caller can set for a guest to power off.
 pub const SHUTDOWN_MAX: Duration = Duration::from_secs(3600);
 

@@ -3,6 +3,7 @@
 mod delete;
 mod end;
 mod node;
+mod preempt;
 mod run;
 mod settle;
 mod start;
@@ -305,6 +306,7 @@ impl System {
             Input::Turn if self.phase == Phase::Queued => self.rest(out),
             Input::Turn => {}
             Input::NodeEnds { until } => self.node_ends(now, until, out),
+            Input::Preempt => self.preempt(now, out),
             Input::Tick => {
                 if self.deadline.is_some_and(|deadline| deadline <= now) {
                     self.deadline = None;

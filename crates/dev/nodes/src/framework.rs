@@ -7,8 +7,8 @@ use acp_io_daemon::{Context, Router, Sink, new_uid, wall_now};
 use acp_wire_api::{
     Empty,
     framework::{
-        EraseUnit, GetHost, GetUnit, Host, ListUnits, ListUnitsReply, RemoveUnit, RemoveUnitReply, SignalUnit,
-        SpawnUnit, SpawnUnitRequest, Unit, UnitReply, WatchUnits, WatchUnitsReply,
+        EraseUnit, GetHost, GetUnit, Host, ListUnits, ListUnitsReply, RemoveUnit, RemoveUnitReply, SetCpuLimits,
+        SignalUnit, SpawnUnit, SpawnUnitRequest, Unit, UnitReply, WatchUnits, WatchUnitsReply,
     },
 };
 use acp_wire_model::unit::{UnitState, UnitStats, UnitStatus};
@@ -153,6 +153,7 @@ impl FrameworkStandIn {
             let unit = units.get_mut(&call.request.name).ok_or_else(unknown);
             std::future::ready(unit.map(|entry| entry.signals.push(call.request.signal)).map(|()| Empty {}))
         });
+        routes.once::<SetCpuLimits, _>(|_own, _call| std::future::ready(Ok(Empty {})));
         routes.once::<GetUnit, _>(|own, call| {
             let unit = own.units.lock().get(&call.request.name).map(|entry| entry.unit.clone());
             std::future::ready(unit.map(|unit| UnitReply { unit }).ok_or_else(unknown))

@@ -38,6 +38,8 @@ interface! {
     Once EraseUnit(UnitRequest) -> Empty, Internal, ["hypervisor", "telemetry"];
     /// Sends a signal to a unit's main process (`HUP`, `USR1`, `USR2`).
     Once SignalUnit(SignalUnitRequest) -> Empty, Internal, OWNERS;
+    /// Changes the processor limits of running units, until the unit or the framework restarts. Other units are skipped.
+    Once SetCpuLimits(SetCpuLimitsRequest) -> Empty, Internal, ["hypervisor"];
     /// Returns the last lines of a unit's log, and new ones if requested. Also works for units that no longer exist.
     Stream ReadLog(ReadLogRequest) -> ReadLogReply, Read, [], service name;
     /// Returns properties of the host that were detected at the start.
@@ -229,6 +231,27 @@ pub struct RemoveUnitReply {
     /// Last state of the unit; absent: there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unit: Option<Unit>,
+}
+
+/// See [`SetCpuLimits`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct SetCpuLimitsRequest {
+    /// The units with their limits.
+    pub units: Vec<CpuLimits>,
+}
+
+/// Processor limits of a unit's cgroup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct CpuLimits {
+    /// Name of the unit.
+    pub unit: String,
+    /// Processor time in percent of one processor; absent: the limit of the template.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub percent: Option<u32>,
+    /// Relative share of busy processors, from 1 to 10,000. Daemons have 100.
+    pub weight: u32,
 }
 
 /// See [`SignalUnit`].

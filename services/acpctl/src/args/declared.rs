@@ -126,7 +126,7 @@ fn flag_name(field: &Field<'_>) -> String {
         "node" => "on".to_owned(),
         "until" => "for".to_owned(),
         "stop" => "stop-time".to_owned(),
-        "cpu_max_percent" => "cpu-max".to_owned(),
+        "cpu_max_percent" | "cpu_reserve_percent" => name.trim_end_matches("_percent").replace('_', "-"),
         "aliases" => "alias".to_owned(),
         _ => name.replace('_', "-"),
     }
@@ -473,7 +473,7 @@ mod tests {
             ("system set web --unset disk", "say which one, like disk.NAME"),
             ("system set web --unset tag", "say which one, like tag.NAME"),
             ("system set web --tag =x", "a tag is like prod or rack=12"),
-            ("system set web --unset colour", "a system has no \"colour\"; it has on, type, cpus, cpu-max, memory"),
+            ("system set web --unset colour", "a system has no \"colour\"; it has on, type, cpus, cpu-max"),
             ("system set web", "nothing to change"),
             ("system set web --cpus 300", "this is not between 1 and 255"),
             ("network set lan --nat=perhaps", "use yes or no"),

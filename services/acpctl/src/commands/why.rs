@@ -46,11 +46,11 @@ fn describe_ranking(name: &Name, RankNodesReply { node, moves, nodes }: &RankNod
     lines.join("\n")
 }
 
-/// Simulates a change. The exit status says whether all systems that are not pinned would still have a node.
+/// Simulates a change. The exit status says whether all systems would still have a node, except those that may wait.
 pub(super) async fn what_if(session: &mut Session, change: String) -> Result<u8, Failure> {
     let reply = session.call::<WhatIf>(CLUSTER, WhatIfRequest { change }).await?;
     let WhatIfReply { outcomes } = &reply;
-    let is_alright = outcomes.iter().flat_map(|outcome| &outcome.stays).all(|stay| stay.is_pinned);
+    let is_alright = outcomes.iter().flat_map(|outcome| &outcome.stays).all(|stay| stay.may_wait);
     session.out.done(&outcomes.iter().map(describe_outcome).collect::<Vec<_>>().join("\n"), &to_value(&reply)?)?;
     Ok(if is_alright { crate::DONE } else { NO_PLACE })
 }
@@ -66,8 +66,8 @@ fn describe_outcome(Outcome { change, goes, stays }: &Outcome) -> String {
         let there: Vec<&Name> = goes.iter().filter(|going| going.to == *node).map(|going| &going.system).collect();
         lines.push(format!("  {} on {node}: {}", there.len(), listed(&there, NAMED_MAX)));
     }
-    lines.extend(stays.iter().map(|UnplaceableSystems { systems, why, is_pinned }| {
-        let how = match (is_pinned, systems.len()) {
+    lines.extend(stays.iter().map(|UnplaceableSystems { systems, why, may_wait }| {
+        let how = match (may_wait, systems.len()) {
             (true, 1) => "waits",
             (true, _) => "wait",
             (false, 1) => "has no place",
@@ -87,10 +87,10 @@ mod tests {
 
     #[test]
     fn what_keeps_systems_away_is_said_with_them() {
-        let stay = |systems: [&str; 2], why: &str, is_pinned| UnplaceableSystems {
+        let stay = |systems: [&str; 2], why: &str, may_wait| UnplaceableSystems {
             systems: systems.iter().filter_map(|name| name.parse().ok()).collect(),
             why: why.to_owned(),
-            is_pinned,
+            may_wait,
         };
         let stays = vec![stay(["new-1", "new-2"], "n1 is drained", false), stay(["web", ""], "pinned to n2", true)];
         let outcome = Outcome { change: "lose n2".to_owned(), goes: Vec::new(), stays };

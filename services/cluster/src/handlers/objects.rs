@@ -259,6 +259,7 @@ impl App {
         check_size(patch)?;
         check_first_boot(kind, patch)?;
         self.check_only(kind, patch).await?;
+        self.check_cpu_reserve(uid, patch).await?;
         let mut disks = patch["disks"].as_object().into_iter().flatten();
         if let Some((name, _disk)) = disks.find(|(_name, disk)| disk.get("restoring").is_some())
             && caller.daemon() != Some("backup")

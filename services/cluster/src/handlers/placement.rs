@@ -5,6 +5,7 @@ use std::sync::Arc;
 use acp_base::{Failure, Name, Uid, by_reason};
 use acp_core_cdb::{State, decode};
 use acp_core_place::{self as place, Change, RejectReason, what_if};
+use acp_core_system::priority::reservable_cpu;
 use acp_io_daemon::Call;
 use acp_wire_api::cluster::{
     Outcome, PastMove, PlannedMove, RankNodes, RankNodesReply, RankedNode, UnplaceableSystems, WhatIf, WhatIfReply,
@@ -68,6 +69,27 @@ impl App {
         Ok(found)
     }
 
+    /// Rejects a higher CPU reservation for a running system if its node has too little left.
+    pub(super) async fn check_cpu_reserve(&self, uid: Uid, patch: &Value) -> Result<(), Failure> {
+        let Some(wants) = patch["cpu_reserve_percent"].as_u64() else { return Ok(()) };
+        let name = self.database.look(move |state| Some(state.get(uid)?.name.clone())).await?;
+        let view = self.placer.view().await?;
+        let system = name.and_then(|name| view.system(&name));
+        let Some(system) = system.filter(|system| system.is_on && wants > system.spec.cpu_reserve().into()) else {
+            return Ok(());
+        };
+        let node = &system.spec.node;
+        let others = view.systems_on(node).filter(|other| other.is_on && other.name != system.name);
+        let reserved = others.map(|other| u64::from(other.spec.cpu_reserve())).sum();
+        match view.node(node).and_then(|node| node.host).map(|host| reservable_cpu(host.cpus, reserved)) {
+            Some(free) if wants > free => Err(Failure::precondition(format!(
+                "cpu_reserve_percent: {node} has {free}% of processor time left to reserve; reserve less, or move the \
+                 system to another node first"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Rejects the field `only` in a spec or patch if the node named there does not match it, or if no node does. Otherwise
     /// a typo would go unnoticed until a failover finds no node.
     pub(super) async fn check_only(&self, kind: Kind, spec: &Value) -> Result<(), Failure> {
@@ -120,8 +142,8 @@ pub(super) async fn ask_what_if(app: Arc<App>, call: Call<WhatIf>) -> Result<Wha
 fn outcome(thought: place::Outcome) -> Outcome {
     let place::Outcome { change, goes, stays } = thought;
     // Systems that cannot be placed for the same reason are grouped.
-    let stays = by_reason(stays.into_iter().map(|stay| (stay.system, (stay.why, stay.is_pinned))));
-    let homeless = |(systems, (why, is_pinned))| UnplaceableSystems { systems, why, is_pinned };
+    let stays = by_reason(stays.into_iter().map(|stay| (stay.system, (stay.why, stay.may_wait))));
+    let homeless = |(systems, (why, may_wait))| UnplaceableSystems { systems, why, may_wait };
     Outcome {
         change: change.to_string(),
         goes: goes.into_iter().map(|(system, to)| PlannedMove { system, to }).collect(),

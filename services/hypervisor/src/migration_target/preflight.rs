@@ -69,9 +69,9 @@ impl IncomingMigrations {
             obstacles.push(format!("{here} has {cpus} processors, but {name} needs {}", spec.cpus.get()));
         }
         let (reply, answer) = oneshot::channel();
-        let memory = request.machine.is_some().then_some(spec.memory_bytes);
+        let needs = request.machine.is_some().then(|| (spec.memory_bytes, spec.cpu_reserve()));
         let ending = || Failure::unavailable("the hypervisor is ending");
-        let asked = Message::AskRoom { uid: request.system, memory, reply };
+        let asked = Message::AskRoom { uid: request.system, needs, reply };
         self.shared.owner.send(asked).await.map_err(|_closed| ending())?;
         obstacles.extend(answer.await.map_err(|_dropped| ending())?.map(|why| format!("{here}: {why}")));
         // If the volumes exist, they belong to somebody else. This also applies if both nodes use the same directory.

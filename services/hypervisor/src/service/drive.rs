@@ -4,7 +4,7 @@ use acp_base::{Code, Failure, Uid};
 use acp_core_system::{
     Durable, Effect, Input, Step, Task,
     command_line::Accelerator,
-    limits::{self, HostMemory, MemoryReservation},
+    limits::{self, HostMemory, MemoryReservation, Shortage},
     work::Work,
 };
 use acp_io_daemon::boot_now;
@@ -155,6 +155,12 @@ impl Owner {
         if !entry.system.awaits(step, attempt) {
             return;
         }
+        if let Ok(Outcome::Accelerator(accelerator)) = result
+            && self.preempts_for(uid, attempt, accelerator)
+        {
+            return;
+        }
+        let Some(entry) = self.entries.get_mut(&uid) else { return };
         if let Err(failure) = &result {
             tracing::info!(system = %entry.name, ?step, reason = %failure, "step failed");
         }
@@ -188,7 +194,7 @@ impl Owner {
 
     /// Checks whether the host has enough memory, and reserves it.
     fn check_limits(&mut self, uid: Uid, accelerator: Accelerator) -> Result<(), Failure> {
-        self.has_memory_for(uid, accelerator)?;
+        self.has_room_for(uid, accelerator)?;
         self.choose_machine(uid)?;
         if let Some(entry) = self.entries.get_mut(&uid) {
             entry.limit = Some(limits::memory_limit(entry.run().memory_bytes, accelerator));
@@ -224,14 +230,22 @@ impl Owner {
         if is_container { Accelerator::Native } else { decided }
     }
 
-    pub(super) fn has_memory_for(&self, uid: Uid, decided: Accelerator) -> Result<(), Failure> {
-        let accelerator = self.accelerator_of(uid, decided);
+    /// Checks that the host has the memory and the reserved processor time for a system.
+    pub(super) fn has_room_for(&self, uid: Uid, decided: Accelerator) -> Result<(), Failure> {
         let Some(entry) = self.entries.get(&uid) else { return Ok(()) };
+        let memory = self.check_memory(entry, decided)?;
+        let room = memory.map_err(|shortage| Failure::new(Code::ResourceExhausted, shortage.to_string()));
+        room.and_then(|()| self.can_reserve_cpu(uid, entry.spec.cpu_reserve()))
+            .map_err(|failure| failure.context(format!("system {}", entry.name)))
+    }
+
+    /// Returns whether the host lacks memory for a system, or fails if the free memory is unknown.
+    pub(super) fn check_memory(&self, entry: &Entry, decided: Accelerator) -> Result<Result<(), Shortage>, Failure> {
+        let accelerator = self.accelerator_of(entry.uid, decided);
         let available = host::memory_available()
             .map_err(|error| Failure::unavailable(format!("cannot read the host's free memory: {error}")))?;
         let host = HostMemory { available, reserve: acp_base::ByteSize(self.config.host_reserve_bytes) };
-        limits::check(entry.run().memory_bytes, accelerator, host, &self.promises(Some(uid)))
-            .map_err(|shortage| Failure::new(Code::ResourceExhausted, format!("system {}: {shortage}", entry.name)))
+        Ok(limits::check(entry.run().memory_bytes, accelerator, host, &self.promises(Some(entry.uid))))
     }
 
     /// Lists the memory reserved for all other systems, including guests that are being migrated to this node.

@@ -185,9 +185,9 @@ impl Owner {
         }
     }
 
-    /// Explains why this node has no room for an incoming system; `None` if it has. `memory` is set for a live
-    /// migration.
-    pub(super) fn lacks_room(&self, uid: Uid, memory: Option<ByteSize>) -> Option<String> {
+    /// Explains why this node has no room for an incoming system; `None` if it has. For a live migration, `needs`
+    /// has its memory and its reserved processor time.
+    pub(super) fn lacks_room(&self, uid: Uid, needs: Option<(ByteSize, u32)>) -> Option<String> {
         if let Some(entry) = self.entries.get(&uid) {
             return Some(format!("data of an earlier migration of {} is still being removed", entry.name));
         }
@@ -197,8 +197,11 @@ impl Owner {
             Err(error) => return Some(format!("cannot read the host's free memory: {error}")),
         };
         let host = HostMemory { available, reserve: ByteSize(self.config.host_reserve_bytes) };
-        let checked = limits::check(memory?, accelerator, host, &self.promises(None));
-        checked.err().map(|shortage| shortage.to_string())
+        let (memory, cpu_reserve) = needs?;
+        match limits::check(memory, accelerator, host, &self.promises(None)) {
+            Ok(()) => self.can_reserve_cpu(uid, cpu_reserve).err().map(|failure| failure.message),
+            Err(shortage) => Some(shortage.to_string()),
+        }
     }
 
     /// Takes over a system that the log has given to this node, after all its data has arrived, and updates its record.

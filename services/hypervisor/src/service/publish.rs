@@ -38,7 +38,7 @@ impl Owner {
                     metrics::exited(exit);
                     // When the whole node shuts down, the log gets no entry for each system.
                     if !entry.was_asked && exit != ExitReason::NodeStopped && !report.reason.is_empty() {
-                        self.notes.tell(uid, "", &report.reason);
+                        self.notes.tell(uid, "", &in_terms_of(entry, &report.reason));
                     }
                 }
             }
@@ -101,11 +101,7 @@ impl Owner {
             {
                 entry.said.clone()
             }
-            // The state machine calls the main process of every system QEMU.
-            false if entry.spec.is_container() => {
-                reason(report, &entry.lease.borrow().reason).replacen("QEMU", "the container", 1)
-            }
-            false => reason(report, &entry.lease.borrow().reason),
+            false => in_terms_of(entry, &reason(report, &entry.lease.borrow().reason)),
         };
         let trouble = match entry.disks.trouble() {
             "" if entry.spec.is_restoring() && report.state == SystemState::Stopped => {
@@ -164,6 +160,7 @@ impl Owner {
         self.check_pool_space();
         self.agree_again();
         self.plug_again();
+        self.update_cpu_limits();
         self.report_health();
         metrics::systems(self.entries.len());
     }
@@ -302,4 +299,9 @@ fn short_of_memory(entry: &Entry) -> String {
 /// Explains the state of a system. A missing lease is the cause of the state, so its reason takes precedence.
 fn reason(report: &Report, lease: &str) -> String {
     if lease.is_empty() || report.state == SystemState::Stopped { report.reason.clone() } else { lease.to_owned() }
+}
+
+/// Adapts a text of the state machine, which calls the main process of every system QEMU.
+fn in_terms_of(entry: &Entry, text: &str) -> String {
+    if entry.spec.is_container() { text.replacen("QEMU", "the container", 1) } else { text.to_owned() }
 }

@@ -45,7 +45,7 @@ impl Owner {
     fn refuse_early(&self, uid: Uid) -> Result<(), Failure> {
         let decided = self.verdict.borrow().as_ref().map(|verdict| verdict.accelerator);
         match (decided, self.entries.get(&uid)) {
-            (Some(accelerator), Some(entry)) if entry.limit.is_none() => self.has_memory_for(uid, accelerator),
+            (Some(accelerator), Some(entry)) if entry.limit.is_none() => self.has_room_for(uid, accelerator),
             _ => Ok(()),
         }
     }

@@ -26,6 +26,7 @@ impl Owner {
     pub(super) fn all_units(&mut self, units: Vec<Unit>) {
         units.iter().for_each(|unit| self.check_disk_server(unit));
         self.units = Some(units.into_iter().map(|unit| (unit.name.clone(), unit)).collect());
+        self.forget_cpu_limits();
         self.report_health();
         let uids: Vec<Uid> = self.entries.keys().copied().collect();
         for uid in uids {

@@ -11,7 +11,7 @@ export interface Outcome {
   change: string;
   goes: Going[];
   /** By the reason. */
-  stays: { systems: string[]; why: string; is_pinned: boolean }[];
+  stays: { systems: string[]; why: string; may_wait: boolean }[];
 }
 
 export const outcomeOf = (outcomes: Outcome[] | undefined, node: string): Outcome | undefined => outcomes?.find((one) => one.change === `lose ${node}`);

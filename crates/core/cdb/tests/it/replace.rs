@@ -39,6 +39,7 @@ fn fullest_system() -> Value {
         "node": "n2", "cpus": 4, "memory_bytes": 64 << 20, "firmware": "uefi", "clock": "local", "autostart": true,
         "start_order": 3, "floating": true, "apart": "web", "shares": {"files": {"read_only": true}},
         "together": "shop", "only": "ssd zone=a", "balance": false, "cpu_max_percent": 150,
+        "cpu_reserve_percent": 50, "priority": "high",
         "disks": {"root": {"image": "base", "bus": "sata"}, "data": {"size_bytes": 1 << 20, "volume": "v", "slot": 7}},
         "nics": {
             "lan": {"mac": "52:54:00:AA:BB:CC", "firewall": "open", "trusted": false, "forwards": {"ssh": "2222:22/tcp"}},

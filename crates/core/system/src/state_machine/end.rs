@@ -12,7 +12,7 @@ use crate::{Effect, Guest, Step, System, Task, exit, policy};
 impl System {
     pub(super) fn begin_stop(&mut self, now: BootInstant, out: &mut Vec<Effect>) {
         self.durable.power = PowerIntent::Off;
-        let was_to_start = self.durable.exit == Some(ExitReason::NodeStopped);
+        let was_to_start = matches!(self.durable.exit, Some(ExitReason::NodeStopped | ExitReason::Preempted));
         if was_to_start || self.guest.is_some_and(Guest::answers) {
             self.durable.exit = Some(ExitReason::Stopped);
         }
@@ -53,7 +53,7 @@ impl System {
 
     /// Determines why QEMU has ended and what to do next. If the guest has powered itself off, the system stays off.
     pub(super) fn conclude(&mut self, exit: &UnitExit, out: &mut Vec<Effect>) {
-        if self.ends_with_node() {
+        if self.ends_with_node() || self.is_preempted() {
             return self.remove(AfterRemoval::Rest, out);
         }
         let reason = self.judge(exit);

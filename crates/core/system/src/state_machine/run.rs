@@ -114,7 +114,7 @@ impl System {
             return self.perform(Step::Powerdown, out);
         }
         if force || self.guest.is_some_and(Guest::is_over) {
-            if !self.ends_with_node() {
+            if !self.ends_with_node() && !self.is_preempted() {
                 self.durable.exit = Some(ExitReason::Stopped);
             }
             return self.quit(now, out);

@@ -64,7 +64,7 @@ impl System {
         if starts_with_node && self.durable.is_on() && self.task.is_none() {
             return self.enter(Phase::Queued);
         }
-        if !self.durable.is_on() || self.task.is_some() {
+        if !self.durable.is_on() || self.task.is_some() || self.is_preempted() {
             return self.rest(out);
         }
         self.durable.exit = Some(ExitReason::Killed);

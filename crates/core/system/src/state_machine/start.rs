@@ -54,6 +54,7 @@ impl System {
     }
 
     fn spawn(&mut self, now: BootInstant, out: &mut Vec<Effect>) {
+        self.durable.exit.take_if(|exit| *exit == ExitReason::Preempted);
         self.enter(Phase::Spawning);
         self.deadline = Some(now + policy::SPAWN_MAX);
         out.push(Effect::Progress("starting QEMU"));
@@ -172,8 +173,12 @@ impl System {
     /// cause, like a full disk or a pool that is not mounted yet: then it is retried without limit, because nobody may
     /// be there to do it.
     pub(super) fn undone(&mut self, now: BootInstant, failure: Failure, out: &mut Vec<Effect>) {
-        self.durable.exit = Some(ExitReason::StartFailed);
-        self.durable.reason = failure.message.clone();
+        if self.is_preempted() && self.task.is_none() && failure.code == Code::ResourceExhausted {
+            self.note_preempted();
+        } else {
+            self.durable.exit = Some(ExitReason::StartFailed);
+            self.durable.reason = failure.message.clone();
+        }
         if self.task.is_some() {
             self.durable.power = PowerIntent::Off;
             self.finish(Err(failure), out);

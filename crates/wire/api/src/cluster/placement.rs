@@ -101,9 +101,9 @@ pub struct UnplaceableSystems {
     pub systems: Vec<Name>,
     /// The reason, as a sentence.
     pub why: String,
-    /// Whether they are bound to their node and wait for it.
+    /// Whether they are meant to wait for the lost node, because they are pinned or have low priority.
     #[serde(default)]
-    pub is_pinned: bool,
+    pub may_wait: bool,
 }
 
 /// See [`super::GiveSystem`].

@@ -8,7 +8,6 @@ impl SystemSpec {
         let (now, then) = (self, running);
         let plain = [
             ("cpus", now.cpus != then.cpus),
-            ("cpu-max", now.cpu_max_percent != then.cpu_max_percent),
             ("memory", now.memory_bytes != then.memory_bytes),
             ("firmware", now.firmware() != then.firmware()),
             ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),

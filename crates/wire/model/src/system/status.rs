@@ -54,6 +54,8 @@ pub enum ExitReason {
     Stopped,
     /// Its node was shut down. It starts again with the node.
     NodeStopped,
+    /// A system of higher priority needs its memory. It starts again when the node has enough.
+    Preempted,
     /// Its process was killed.
     Killed,
     /// The kernel killed it because it reached its memory limit.

@@ -68,7 +68,7 @@ export function Parts({ system, open, edit }: PartsProps) {
   const next = [cpus !== spec.cpus && some(spec.cpus, "CPU"), memory !== spec.memory_bytes && size(spec.memory_bytes)].filter(Boolean).join(", ");
   return (
     <ul onKeyDown={onKey}>
-      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("cpus", "cpu-max", "memory", "clock", "burst", "layered-disks"))}
+      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("cpus", "memory", "clock", "burst", "layered-disks"))}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
         const room = [size(disk.size_bytes ?? written?.size_bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
@@ -205,6 +205,8 @@ function Size({ system, close }: FormProps) {
   const [from] = useState<Json>(system.spec);
   const [cpus, setCpus] = useState(String(from.cpus));
   const [limit, setLimit] = useState(String(from.cpu_max_percent ?? ""));
+  const [reserve, setReserve] = useState(String(from.cpu_reserve_percent ?? ""));
+  const [priority, setPriority] = useState<string>(from.priority ?? "normal");
   const [memory, setMemory] = useState(size(from.memory_bytes));
   const [autostart, setAutostart] = useState(!!from.autostart);
   const [order, setOrder] = useState(String(from.start_order ?? ""));
@@ -215,6 +217,8 @@ function Size({ system, close }: FormProps) {
   if (isLayered !== !!from.layered_disks) patch.layered_disks = isLayered;
   if (count !== from.cpus) patch.cpus = count;
   if (limit !== String(from.cpu_max_percent ?? "")) patch.cpu_max_percent = limit ? Number(limit) : null;
+  if (reserve !== String(from.cpu_reserve_percent ?? "")) patch.cpu_reserve_percent = reserve ? Number(reserve) : null;
+  if (priority !== (from.priority ?? "normal")) patch.priority = priority === "normal" ? null : priority;
   if (memory !== size(from.memory_bytes)) patch.memory_bytes = bytes;
   if (firmware !== (from.firmware ?? "")) patch.firmware = firmware || null;
   if (order !== String(from.start_order ?? "")) patch.start_order = order ? Number(order) : null;
@@ -227,7 +231,11 @@ function Size({ system, close }: FormProps) {
         <TextInput label="Memory" value={memory} onChange={(event) => setMemory(event.target.value)} />
         {!isContainer && <NativeSelect label="Firmware" value={firmware} onChange={(event) => setFirmware(event.target.value)} data={[{ value: "", label: "as the image requires" }, { value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />}
       </div>
-      <TextInput label="Limit of processor time, in percent" placeholder="no limit; 100 is one processor" value={limit} onChange={(event) => setLimit(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
+      <div className="pair">
+        <TextInput label="CPU limit in %" placeholder="100 is one CPU" value={limit} onChange={(event) => setLimit(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
+        <TextInput label="CPU reservation in %" placeholder="none" value={reserve} onChange={(event) => setReserve(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
+      </div>
+      <NativeSelect label="Priority" value={priority} onChange={(event) => setPriority(event.target.value)} data={[{ value: "high", label: "High: first in a failover" }, { value: "normal", label: "Normal" }, { value: "low", label: "Low: shut down if others need its memory" }]} />
       {isContainer && (
         <label className="row">
           <Tick checked={isLayered} change={() => setLayered(!isLayered)} /> Layered disks: snapshots copy nothing, and backups read only changes

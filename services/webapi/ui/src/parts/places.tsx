@@ -135,9 +135,9 @@ const REASONS_MAX = 5;
 const NAMED_MAX = 6;
 
 function Result({ outcome: { change, goes, stays } }: { outcome: Outcome }) {
-  const reasons = stays.filter((one) => !one.is_pinned).sort((a, b) => b.systems.length - a.systems.length);
+  const reasons = stays.filter((one) => !one.may_wait).sort((a, b) => b.systems.length - a.systems.length);
   const count = (alike: Outcome["stays"]) => alike.reduce((sum, { systems }) => sum + systems.length, 0);
-  const [homeless, waiting] = [count(reasons), count(stays.filter((one) => one.is_pinned))];
+  const [homeless, waiting] = [count(reasons), count(stays.filter((one) => one.may_wait))];
   const words = [
     goes.length > 0 && `${change.startsWith("create") ? some(goes.length, "system fits", "systems fit") : some(goes.length, "system moves", "systems move")}: ${spread(goes)}`,
     waiting > 0 && `${some(waiting, "system is", "systems are")} down until the node is back`,

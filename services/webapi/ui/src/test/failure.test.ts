@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import type { Quorum } from "../api/shapes";
 import { downOf, fates, outcomeOf, votersWithout, type Outcome } from "../failure";
 
-const outcome: Outcome = { change: "lose n1", goes: [{ system: "web", to: "n2" }], stays: [{ systems: ["db", "mail"], why: "pinned", is_pinned: true }] };
+const outcome: Outcome = { change: "lose n1", goes: [{ system: "web", to: "n2" }], stays: [{ systems: ["db", "mail"], why: "pinned", may_wait: true }] };
 
 test("systems of a node that fails restart elsewhere or stay down", () => {
   expect(outcomeOf([outcome], "n1")).toBe(outcome);
