@@ -213,9 +213,9 @@ impl Service {
         let Some(unit) = self.units.get(&name).filter(|unit| unit.main.is_some()) else { return Ok(()) };
         may(caller, &unit.template, &name)?;
         let cpu_percent = tighter(unit.template.limits.cpu_percent, asked.percent);
-        let limits = Limits { cpu_percent, cpu_weight: Some(asked.weight), ..self.limits(&name) };
+        let limits = Limits { cpu_percent, cpu_weight: Some(asked.weight), ..Limits::default() };
         let failed = |error| Failure::unavailable(format!("cannot change the limits of {name}: {}", sentence(&error)));
-        unit.group.limit(&limits).map_err(failed)
+        unit.group.limit_cpu(&limits).map_err(failed)
     }
 
     /// Returns the stricter limits of template and request.

@@ -92,8 +92,21 @@ impl Group {
     /// # Errors
     /// The kernel rejects a limit, for example a memory limit below the current usage.
     pub fn limit(&self, limits: &Limits) -> Result<(), CgroupError> {
+        self.set(limits, "")
+    }
+
+    /// Sets only the processor limit and the weight.
+    ///
+    /// # Errors
+    /// The kernel rejects a value.
+    pub fn limit_cpu(&self, limits: &Limits) -> Result<(), CgroupError> {
+        self.set(limits, "cpu.")
+    }
+
+    /// Writes the settings whose file names begin with `prefix`.
+    fn set(&self, limits: &Limits, prefix: &str) -> Result<(), CgroupError> {
         for place in &self.places {
-            for (file, value) in settings(place, limits) {
+            for (file, value) in settings(place, limits).into_iter().filter(|(file, _)| file.starts_with(prefix)) {
                 write(&place.folder.join(file), "set", &value)?;
             }
         }

@@ -87,6 +87,10 @@ fn the_memory_limit_holds_and_its_kills_are_counted() {
     group
         .limit(&Limits { memory_bytes: Some(16 << 20), cpu_percent: Some(100), cpu_weight: Some(50), tasks: Some(20) })
         .expect("set");
+    group.limit_cpu(&Limits { cpu_percent: Some(90), ..Limits::default() }).expect("set");
+    for limit in group.folders().iter().filter_map(|folder| std::fs::read_to_string(folder.join("pids.max")).ok()) {
+        assert_eq!(limit.trim(), "20", "a new processor limit changes no other limit");
+    }
     assert_eq!(group.oom_kills(), 0);
     let mut child = run_in(&group, "exec tail /dev/zero");
     wait_for("the kernel's kill", LIMIT, || seen(group.oom_kills(), |kills| *kills > 0)).expect("it is counted");
