@@ -182,6 +182,8 @@ impl PrimaryTask {
         match object.kind {
             Kind::Primary if object.name == PRIMARY => {
                 self.primary = object.spec_as().ok().map(|spec: PrimarySpec| (uid, version, spec));
+                // Its status counts as a heartbeat, so only a round that has a score reports it.
+                return;
             }
             Kind::Alarm => {
                 if let (Ok(name), Ok(spec)) = (object.name.parse(), object.spec_as::<AlarmSpec>()) {
@@ -226,6 +228,8 @@ impl PrimaryTask {
             return self.stand(None).await;
         };
         self.places.reporter.put(Kind::Primary, uid, None, Facet::Stats, &PrimaryStats { score: score.score });
+        let status = AlarmStatus { observed: version, gone_ms: None };
+        self.places.reporter.put(Kind::Primary, uid, None, Facet::Status, &status);
         if node != self.places.context.node() {
             self.rest();
             if self.is_acting(uid, &node).await? {
