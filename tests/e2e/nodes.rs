@@ -3,6 +3,7 @@
 mod backups;
 mod balance;
 mod bulk;
+mod cpu_models;
 mod events;
 mod frames;
 mod full_disk;
@@ -56,6 +57,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         placing::CASES,
         balance::CASES,
         priority::CASES,
+        cpu_models::CASES,
         events::CASES,
         people::CASES,
         s1_agents::CASES,

@@ -19,6 +19,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
+    node::NodeStatus,
     notes::NOTES,
     resource::{Claim, Resource as _},
     snapshot::FrozenVolume,
@@ -98,6 +99,11 @@ async fn declare(
         give_up_taken(api, &mut spec).await?;
     }
     (spec.node, spec.power, spec.made, spec.previous_image) = (api.context.node(), None, None, None);
+    // A backup must also be restorable on older hardware. The system then gets its CPU model like a new one.
+    let node = api.find(Kind::Node, spec.node.as_str()).await?;
+    if let Some(best) = node.and_then(|node| node.status_as::<NodeStatus>()?.cpu_model) {
+        spec.cpu_model = spec.cpu_model.filter(|model| *model <= best);
+    }
     if new.is_isolated {
         (spec.nics, spec.shares) = Default::default();
         (spec.floating, spec.autostart) = (false, false);

@@ -12,11 +12,14 @@ use std::{
 
 use acp_base::{BootInstant, ByteSize, Failure, Mutex, Name, Uid};
 use acp_core_cdb::{Nodes, Record, SlotView, Spec, State, View as Object};
-use acp_core_place::{Host, Node, Prerequisite, RankedNode, RejectReason, System, View, best, rank, refusals};
+use acp_core_place::{
+    Host, Node, Prerequisite, RankedNode, RejectReason, System, View, best, common_cpu_model, rank, refusals,
+};
 use acp_core_system::command_line::Accelerator;
 use acp_io_daemon::boot_now;
 use acp_wire_model::{
     Kind,
+    cpu_model::CpuModel,
     entry::NodeStanding,
     node::{NodeStats, NodeStatus},
     notes::Notes,
@@ -91,6 +94,18 @@ impl Placer {
         }
     }
 
+    /// Selects the CPU model of a new system whose spec does not name one: that of its image's template, or the best
+    /// one that all its possible nodes support. Containers have none.
+    pub(crate) async fn cpu_model(&self, name: &Name, asked: &Value) -> Result<Option<CpuModel>, Failure> {
+        let (called, asked) = (name.clone(), asked.clone());
+        let drafted = self.database.look(move |state| state.drafted(&called, &asked)).await?;
+        // If the spec is invalid, the log says why.
+        let Some(spec) = drafted.ok().filter(|spec| !spec.is_container()) else { return Ok(None) };
+        let view = self.view_of(KINDS.into_iter().filter(|kind| *kind != Kind::System).collect()).await?;
+        let system = System { name: name.clone(), spec: Arc::new(spec), is_on: true };
+        Ok(system.spec.cpu_model.or_else(|| common_cpu_model(&view, &system)))
+    }
+
     /// Ranks the nodes for an existing system.
     pub(crate) fn rank(&self, view: View, system: &System) -> Vec<RankedNode> {
         rank(&with(&mut self.recent.lock(), view, false), system)
@@ -128,8 +143,12 @@ impl Placer {
 
     /// Returns the current data for placement.
     pub(crate) async fn view(&self) -> Result<View, Failure> {
+        self.view_of(KINDS.to_vec()).await
+    }
+
+    async fn view_of(&self, kinds: Vec<Kind>) -> Result<View, Failure> {
         let members = self.database.look(members).await?;
-        let (objects, _index) = self.database.list(KINDS.to_vec()).await?;
+        let (objects, _index) = self.database.list(kinds).await?;
         let mut view = View::default();
         objects.iter().for_each(|object| add(&mut view, &members, object));
         Ok(view)
@@ -216,6 +235,9 @@ fn add(view: &mut View, members: &Members, object: &Object) {
             let alone = (NodeStanding::Online, false, false);
             let (standing, parked, is_controller) = members.get(&record.uid).copied().unwrap_or(alone);
             view.set_tags(name.clone(), Notes::of(&record.value).tags);
+            if let Some(model) = said(object, Facet::Status).and_then(|status: NodeStatus| status.cpu_model) {
+                view.set_cpu_model(name.clone(), model);
+            }
             view.set_node(
                 name,
                 Node {

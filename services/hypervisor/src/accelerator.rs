@@ -15,12 +15,13 @@ use acp_base::Failure;
 use acp_core_system::command_line::Accelerator;
 use acp_io_process::{Command, ProcessError};
 use acp_wire_api::hypervisor::MachineHost;
-use acp_wire_model::machine_type::MachineType;
+use acp_wire_model::{cpu_model::CpuModel, machine_type::MachineType, system::SystemSpec};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::{
     config::{AcceleratorChoice, Config},
+    cpu_models::{self, BestModel},
     host, persist,
 };
 
@@ -35,9 +36,22 @@ pub(crate) struct Verdict {
     pub(crate) qemu: String,
     /// Oldest and newest machine type that this QEMU supports; `None` if QEMU does not list them.
     pub(crate) machines: Option<[MachineType; 2]>,
+    /// Best supported CPU model; `None` if it could not be tested.
+    pub(crate) cpu: Option<BestModel>,
 }
 
 impl Verdict {
+    /// Refuses a CPU model that this node does not support. The text follows the name of the node.
+    pub(crate) fn check_cpu_model(&self, system: &str, wanted: CpuModel) -> Result<(), String> {
+        let Some(BestModel { model, reason }) = self.cpu.as_ref().filter(|best| best.model < wanted) else {
+            return Ok(());
+        };
+        Err(format!(
+            "{} ({reason}); to use a supported model from the next start: acpctl system set {system} --cpu-model {model}",
+            model.lacks(wanted)
+        ))
+    }
+
     /// Refuses a machine type that this QEMU does not support.
     pub(crate) fn check_machine(&self, machine: MachineType) -> Result<(), String> {
         match self.machines {
@@ -59,15 +73,20 @@ struct CachedProbe {
     reason: String,
 }
 
-/// Waits for the verdict, and returns the properties of this host on which a live migration depends.
-pub(crate) async fn machine_host(verdict: &watch::Receiver<Option<Verdict>>) -> Result<MachineHost, Failure> {
+/// Waits for the verdict, and returns the properties of this host on which a live migration of a system depends.
+pub(crate) async fn machine_host(
+    verdict: &watch::Receiver<Option<Verdict>>,
+    spec: &SystemSpec,
+) -> Result<MachineHost, Failure> {
     let mut verdict = verdict.clone();
     let decided = verdict.wait_for(Option::is_some).await.map(|decided| decided.clone());
     let decided = decided.ok().flatten().ok_or_else(|| Failure::unavailable("the hypervisor is ending"))?;
-    let processor = match decided.accelerator {
-        Accelerator::Kvm => host::processor(),
+    let processor = match (decided.accelerator, spec.cpu_model()) {
+        (Accelerator::Kvm, CpuModel::Host) => host::processor(),
+        (Accelerator::Kvm, level) => format!("{level} by {}", host::vendor_id()),
         // TCG emulates the same processor on every host, and containers have no processor of their own.
-        Accelerator::Tcg | Accelerator::Native => String::new(),
+        (Accelerator::Tcg | Accelerator::Native, CpuModel::Host) => String::new(),
+        (Accelerator::Tcg | Accelerator::Native, level) => level.to_string(),
     };
     Ok(MachineHost { accelerator: decided.accelerator.name().to_owned(), qemu: decided.qemu, processor })
 }
@@ -107,10 +126,13 @@ fn boot_disk() -> Vec<u8> {
     disk
 }
 
-/// Chooses the accelerator, from the stored verdict or with a test boot, and reads the machine types of QEMU.
+/// Chooses the accelerator, from the stored verdict or with a test boot, and finds the machine types and CPU
+/// models that QEMU supports with it.
 pub(crate) async fn decide(config: &Config, state: &Path) -> Verdict {
-    let machines = machines(&config.qemu).await;
-    Verdict { machines, ..decide_accelerator(config, state).await }
+    let decided = decide_accelerator(config, state).await;
+    let (machines, cpu) =
+        tokio::join!(machines(&config.qemu), cpu_models::probe(&config.qemu, decided.accelerator, host::vendor()));
+    Verdict { machines, cpu, ..decided }
 }
 
 async fn decide_accelerator(config: &Config, state: &Path) -> Verdict {
@@ -225,11 +247,11 @@ async fn version(qemu: &str) -> Result<String, ProcessError> {
 }
 
 fn kvm(reason: String, qemu: String) -> Verdict {
-    Verdict { accelerator: Accelerator::Kvm, reason, qemu, machines: None }
+    Verdict { accelerator: Accelerator::Kvm, reason, qemu, machines: None, cpu: None }
 }
 
 fn tcg(reason: String, qemu: String) -> Verdict {
-    Verdict { accelerator: Accelerator::Tcg, reason, qemu, machines: None }
+    Verdict { accelerator: Accelerator::Tcg, reason, qemu, machines: None, cpu: None }
 }
 
 #[cfg(test)]

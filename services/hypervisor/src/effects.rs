@@ -383,6 +383,7 @@ impl StepContext {
             uid: self.system.uid,
             spec: &self.system.spec,
             accelerator: parts.accelerator,
+            vendor: crate::host::vendor(),
             disks: &disks,
             nics: &nics,
         };

@@ -1,8 +1,9 @@
 //! Measurements of the host, read from `/proc`.
 
-use std::io;
+use std::{io, sync::LazyLock};
 
 use acp_base::{ByteSize, fnv1a};
+use acp_core_system::cpu::Vendor;
 
 /// Measurements at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -88,11 +89,29 @@ pub(crate) fn processor() -> String {
 }
 
 fn processor_in(text: &str) -> String {
-    let value = |key: &str| {
-        let line = text.lines().find(|line| line.split(':').next().is_some_and(|found| found.trim() == key));
-        line.and_then(|line| line.split_once(':')).map_or("", |(_key, value)| value.trim())
-    };
-    format!("{} ({:x})", value("model name"), fnv1a(value("flags").bytes()))
+    format!("{} ({:x})", cpu_line(text, "model name"), fnv1a(cpu_line(text, "flags").bytes()))
+}
+
+/// Returns the maker of the processors as they report it, like `GenuineIntel`.
+pub(crate) fn vendor_id() -> &'static str {
+    static VENDOR: LazyLock<String> = LazyLock::new(|| {
+        cpu_line(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default(), "vendor_id").to_owned()
+    });
+    &VENDOR
+}
+
+/// Returns the maker of the processors.
+pub(crate) fn vendor() -> Vendor {
+    match vendor_id() {
+        "GenuineIntel" => Vendor::Intel,
+        "AuthenticAMD" => Vendor::Amd,
+        _ => Vendor::Other,
+    }
+}
+
+fn cpu_line<'a>(text: &'a str, key: &str) -> &'a str {
+    let line = text.lines().find(|line| line.split(':').next().is_some_and(|found| found.trim() == key));
+    line.and_then(|line| line.split_once(':')).map_or("", |(_key, value)| value.trim())
 }
 
 fn memory_line(text: &str, key: &str) -> ByteSize {

@@ -4,6 +4,7 @@ mod accelerator;
 mod audit;
 mod config;
 mod container;
+mod cpu_models;
 mod disk_server;
 mod disks;
 mod effects;

@@ -191,7 +191,10 @@ impl DiskChains {
 
     /// Describes the machine of the current guest, or of the next one.
     async fn machine(&self) -> Result<SavedMachine, Failure> {
-        Ok(SavedMachine::new(&self.system.spec, accelerator::machine_host(&self.system.verdict).await?))
+        Ok(SavedMachine::new(
+            &self.system.spec,
+            accelerator::machine_host(&self.system.verdict, &self.system.spec).await?,
+        ))
     }
 
     /// Returns whether a snapshot of this name exists.
@@ -434,7 +437,8 @@ impl DiskChains {
         let (steps, deadline) = match memory.is_empty() {
             true => (Vec::new(), FREEZE_DEADLINE),
             false => {
-                let MachineHost { accelerator, .. } = accelerator::machine_host(&self.system.verdict).await?;
+                let MachineHost { accelerator, .. } =
+                    accelerator::machine_host(&self.system.verdict, &self.system.spec).await?;
                 (migrate::save_memory(migrate::misses_writes(&accelerator, &has.qemu)), MEMORY_DEADLINE)
             }
         };

@@ -9,6 +9,7 @@ use acp_base::{ByteSize, Name, by_reason, listed};
 use acp_core_system::{command_line::Accelerator, priority::reservable_cpu};
 use acp_wire_model::{
     Kind,
+    cpu_model::CpuModel,
     entry::NodeStanding,
     system::{Priority, SystemSpec},
 };
@@ -65,6 +66,17 @@ pub fn turn(spec: &SystemSpec) -> (Reverse<Priority>, u32, Reverse<ByteSize>) {
     (Reverse(spec.priority()), spec.start_order(), Reverse(spec.memory_bytes))
 }
 
+/// Returns the best CPU model that the node of a new system and all its other possible nodes support. These have its
+/// tags, pools and networks; they may be offline, drained or full now. Returns `None` if none has reported its model.
+pub fn common_cpu_model(view: &View, system: &System) -> Option<CpuModel> {
+    let needs = system.needs();
+    let is_possible = |node: &&Name| {
+        let mut places = needs.iter().filter_map(|needed| view.thing(needed)?.nodes.as_ref());
+        **node == system.spec.node || view.mismatch(system, node).is_none() && places.all(|nodes| nodes.contains(*node))
+    };
+    view.nodes().map(|(name, _node)| name).filter(is_possible).filter_map(|node| view.cpu_model(node)).min()
+}
+
 /// Returns the first node of a ranking, if it is suitable.
 pub fn best(ranked: &[RankedNode]) -> Option<(&Name, &Share)> {
     ranked.first().and_then(|(name, share)| Some((name, share.as_ref().ok()?)))
@@ -108,6 +120,10 @@ fn judge(
     }
     if let Some(why) = view.mismatch(system, name) {
         return Err(RejectReason::Tags(why));
+    }
+    let wants = system.spec.cpu_model();
+    if let Some(has) = view.cpu_model(name).filter(|has| *has < wants) {
+        return Err(RejectReason::CpuModel { has, wants });
     }
     for needed in needs {
         let Some(thing) = view.thing(needed) else { continue };

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use acp_base::{ByteSize, Name};
-use acp_wire_model::{Kind, entry::NodeStanding, machine_type::MachineType};
+use acp_wire_model::{Kind, cpu_model::CpuModel, entry::NodeStanding, machine_type::MachineType};
 
 /// Resources used by all systems of a node, including the one to be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +78,13 @@ pub enum RejectReason {
     Broken(Kind, Name, String),
     /// The node's QEMU does not support the machine type of the system.
     Machine(MachineType),
+    /// The node does not support the CPU model of the system.
+    CpuModel {
+        /// Best model of the node.
+        has: CpuModel,
+        /// Model of the system.
+        wants: CpuModel,
+    },
     /// The node has fewer processors than the system.
     Processors {
         /// Processors of the node.
@@ -114,6 +121,7 @@ impl fmt::Display for RejectReason {
             Self::Lacks(kind, name) => write!(f, "has no {kind} {name}"),
             Self::Broken(kind, name, why) => write!(f, "cannot use {kind} {name}: {why}"),
             Self::Machine(machine) => write!(f, "has a QEMU version that does not support {machine}"),
+            Self::CpuModel { has, wants } => f.write_str(&has.lacks(*wants)),
             Self::Processors { has, wants } => write!(f, "has {has} processors, but the system needs {wants}"),
             Self::CpuReserve { free, wants } => {
                 write!(f, "has {free}% of processor time left to reserve, but this system reserves {wants}%")

@@ -137,6 +137,31 @@ fn a_node_whose_qemu_does_not_know_the_machine_is_none() {
 }
 
 #[test]
+fn the_cpu_model_suits_every_possible_node_and_excludes_older_ones() {
+    use acp_wire_model::cpu_model::CpuModel::{Host, V2, V3, V4};
+
+    let mut view = view(&[("n1", 8), ("n2", 8), ("old", 64), ("unknown", 8)]);
+    let web = system("web", "n1", 1);
+    assert_eq!(crate::common_cpu_model(&view, &web), None);
+    for (node, model) in [("n1", V4), ("n2", V3), ("old", V2)] {
+        view.set_cpu_model(name(node), model);
+    }
+    let ranked = rank(&view, &with(web.clone(), |spec| spec.cpu_model = Some(V3)));
+    assert_eq!(refusals(&ranked), ["old supports CPU models up to x86-64-v2, not x86-64-v3"]);
+
+    let old = view.node_mut(&name("old")).expect("it is known");
+    (old.drained, old.host) = (true, None);
+    assert_eq!(crate::common_cpu_model(&view, &web), Some(V2), "the old node may come back");
+    let nodes = Some([name("n1"), name("n2")].into());
+    view.set_thing(Kind::Share, name("files"), Prerequisite { nodes, ..Prerequisite::default() });
+    let sharing = with(web.clone(), |spec| drop(spec.shares.0.insert(name("files"), Default::default())));
+    assert_eq!(crate::common_cpu_model(&view, &sharing), Some(V3));
+
+    view.set_cpu_model(name("n2"), Host);
+    assert_eq!(crate::common_cpu_model(&view, &web), Some(Host), "there is no common level");
+}
+
+#[test]
 fn a_node_without_kvm_is_the_last_resort_of_machines() {
     let mut view = view(&[("n1", 8), ("n2", 64)]);
     view.node_mut(&name("n2")).and_then(|node| node.host.as_mut()).expect("it is known").accelerator = Accelerator::Tcg;

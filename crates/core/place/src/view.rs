@@ -9,6 +9,7 @@ use acp_base::{ByteSize, Name};
 use acp_core_system::{command_line::Accelerator, limits::memory_limit, priority::to_preempt};
 use acp_wire_model::{
     Kind,
+    cpu_model::CpuModel,
     entry::NodeStanding,
     machine_type::MachineType,
     node_filter,
@@ -145,6 +146,7 @@ impl Load {
 pub struct View {
     nodes: BTreeMap<Name, (Node, Load)>,
     tags: BTreeMap<Name, Named<String>>,
+    cpu_models: BTreeMap<Name, CpuModel>,
     things: BTreeMap<(Kind, Name), Prerequisite>,
     systems: BTreeMap<Name, System>,
 }
@@ -159,6 +161,15 @@ impl View {
     /// Sets the tags of a node.
     pub fn set_tags(&mut self, node: Name, tags: Named<String>) {
         self.tags.insert(node, tags);
+    }
+
+    /// Sets the best CPU model of a node, as it has last reported it. A node without one is not checked.
+    pub fn set_cpu_model(&mut self, node: Name, model: CpuModel) {
+        self.cpu_models.insert(node, model);
+    }
+
+    pub(crate) fn cpu_model(&self, node: &Name) -> Option<CpuModel> {
+        self.cpu_models.get(node).copied()
     }
 
     /// Returns why the tags of a node do not match the field `only` of a system. The text follows the name of the node.

@@ -18,6 +18,8 @@ use acp_wire_model::{
 };
 use serde_json::{Value, json};
 
+use crate::cpu::{self, Vendor};
+
 /// Size of TCG's translation buffer. QEMU's default is 1 GiB, which would exceed the memory limit of every small guest.
 /// With 200 MiB, 150 MiB of the overhead in [`crate::limits`] remain for QEMU itself.
 pub const TRANSLATION_BUFFER_MIB: u32 = 200;
@@ -173,6 +175,8 @@ pub struct Machine<'a> {
     pub spec: &'a SystemSpec,
     /// Accelerator.
     pub accelerator: Accelerator,
+    /// Maker of the host's processors.
+    pub vendor: Vendor,
     /// Disks.
     pub disks: &'a [Disk],
     /// Network interfaces.
@@ -278,15 +282,13 @@ impl Line {
         let board = machine.spec.machine.map_or_else(|| "q35".to_owned(), |board| board.to_string());
         self.option("-machine", format!("{board},usb=off,vmport=off,hpet=off,graphics=off{flash}{memory}"));
         match machine.accelerator {
-            Accelerator::Kvm => {
-                self.option("-accel", "kvm");
-                self.option("-cpu", "host");
-            }
+            Accelerator::Kvm => self.option("-accel", "kvm"),
             Accelerator::Tcg | Accelerator::Native => {
                 self.option("-accel", format!("tcg,thread=multi,tb-size={TRANSLATION_BUFFER_MIB}"));
-                self.option("-cpu", "max");
             }
         }
+        let Machine { spec, accelerator, vendor, .. } = *machine;
+        self.option("-cpu", cpu::option(spec.cpu_model(), accelerator, vendor, spec.memory_bytes));
         self.option("-smp", format!("cpus={cpus},sockets=1,cores={cpus},threads=1"));
         self.option("-m", format!("size={}M", machine.spec.memory_bytes.0 >> 20));
         self.option("-display", "none");

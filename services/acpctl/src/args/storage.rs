@@ -44,7 +44,7 @@ pub enum ImageVerb {
         /// The images.
         #[command(flatten)]
         images: NamesArg,
-        /// Defaults for new systems, like cpus=2,memory=2GiB; KEY is one of cpus, memory, firmware; '' removes them
+        /// Defaults for new systems, like cpus=2,memory=2GiB; KEY is one of cpus, memory, firmware, cpu-model; '' removes them
         #[arg(long, value_name = "KEY=VALUE,...", value_parser = template, required_unless_present_any = ["nodes", "unset", "description", "tags"])]
         template: Option<Value>,
         /// The nodes that have a copy: new ones download it now, others delete it once no volume depends on it; `--unset nodes` selects every node
@@ -237,7 +237,7 @@ mod tests {
     fn a_template_replaces_the_one_before() {
         assert_eq!(
             template("cpus=2,memory=2GiB"),
-            Ok(json!({"cpus": 2, "memory_bytes": 2_u64 << 30, "firmware": null}))
+            Ok(json!({"cpus": 2, "memory_bytes": 2_u64 << 30, "firmware": null, "cpu_model": null}))
         );
         assert_eq!(template(""), Ok(Value::Null));
         assert!(template("colour=red").expect_err("unknown").contains("KEY is one of cpus, memory, firmware"));

@@ -291,6 +291,11 @@ fn render(node: &Node, services: &str) -> String {
     match &node.host {
         Some(GetNodeReply { status, stats }) => {
             line("Accelerator:", accelerator(&status.accelerator, &status.accelerator_reason));
+            match (status.cpu_model, status.cpu_model_reason.as_str()) {
+                (Some(model), "") => line("CPU model:", model.to_string()),
+                (Some(model), reason) => line("CPU model:", format!("{model} ({reason})")),
+                (None, _) => {}
+            }
             let memory = ByteSize(status.memory_bytes);
             let available = ByteSize(stats.memory_available_bytes);
             line(

@@ -17,6 +17,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
+    cpu_model::CpuModel,
     entry::Action,
     machine_type::MachineType,
     merge,
@@ -57,6 +58,13 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteRep
     app.check_only(kind, &spec).await?;
     if kind == Kind::System && spec.is_object() && spec["node"].is_null() {
         spec["node"] = json!(app.node_for(&name, &spec).await?);
+    }
+    if kind == Kind::System
+        && spec.is_object()
+        && spec["cpu_model"].is_null()
+        && let Some(model) = app.placer.cpu_model(&name, &spec).await?
+    {
+        spec["cpu_model"] = json!(model);
     }
     if kind == Kind::Repository && spec.is_object() && spec["key"].is_null() {
         spec["key"] = json!(random_key()?);
@@ -270,7 +278,7 @@ impl App {
             )));
         }
         let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
-        if changes(&["cpus", "memory_bytes", "machine", "node", "of", "when", "systems"]) {
+        if changes(&["cpus", "memory_bytes", "machine", "cpu_model", "node", "of", "when", "systems"]) {
             // If the object does not exist, the log rejects the entry.
             let known = self.database.get(kind, Key::Uid(uid)).await.ok().and_then(|found| found.view.record);
             let mut after = known.map(|record| Value::clone(&record.value)).unwrap_or_default();
@@ -334,7 +342,7 @@ impl App {
     }
 
     /// Returns the status of a new system's node. Rejects a spec that the node can never fulfil: more processors or
-    /// memory than it has, or a machine type that its QEMU does not support. This is checked here because the log does
+    /// memory than it has, or a machine type or CPU model that it does not support. This is checked here because the log does
     /// not contain properties of hosts. If a node has not reported yet, the check happens when the system starts.
     pub(super) async fn check_host(&self, kind: Kind, spec: &Value) -> Result<Option<NodeStatus>, Failure> {
         let Some(node) = spec["node"].as_str().filter(|_| kind == Kind::System) else { return Ok(None) };
@@ -359,6 +367,11 @@ impl App {
             let text = format!(
                 "machine: the QEMU of node {node} does not support {machine}; it supports {oldest} to {newest}"
             );
+            return Err(Failure::precondition(text));
+        }
+        let model = spec["cpu_model"].as_str().and_then(|model| model.parse::<CpuModel>().ok());
+        if let Some((wanted, best)) = model.zip(host.cpu_model).filter(|(wanted, best)| best < wanted) {
+            let text = format!("cpu_model: node {node} {} ({})", best.lacks(wanted), host.cpu_model_reason);
             return Err(Failure::precondition(text));
         }
         Ok(Some(host))

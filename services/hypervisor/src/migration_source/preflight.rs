@@ -62,7 +62,11 @@ impl MigrationPlan {
         has_snapshots: bool,
         bases: Option<Named<Uid>>,
     ) -> Result<(ReceiveCall, ReceiveSystemReply), Failure> {
-        let machine = if self.is_running { Some(accelerator::machine_host(&self.system.verdict).await?) } else { None };
+        let machine = if self.is_running {
+            Some(accelerator::machine_host(&self.system.verdict, &self.system.spec).await?)
+        } else {
+            None
+        };
         let (system, version) = (self.system.uid, self.version);
         let replicas = crate::replicas::after_migration(&self.system, self.context.node_uid(), self.target);
         let request = ReceiveSystemRequest { system, version, machine, disks, has_snapshots, bases, replicas };

@@ -275,7 +275,8 @@ impl OutgoingMigration {
             // If the machine monitor restarts, the progress checks continue.
             pending().await
         });
-        let MachineHost { accelerator, .. } = accelerator::machine_host(&self.journey.system.verdict).await?;
+        let MachineHost { accelerator, .. } =
+            accelerator::machine_host(&self.journey.system.verdict, &self.journey.system.spec).await?;
         let misses_writes = migrate::misses_writes(&accelerator, &self.vmm().call::<Inspect>(Empty {}).await?.qemu);
         self.apply_with(migrate::send_memory(misses_writes), self.open_stream(Part::Memory).await?).await?;
         let (begun, mut allowed, mut runs) =

@@ -47,7 +47,7 @@ impl IncomingMigrations {
             obstacles.push(format!("{here} is still removing data of an earlier migration of {name}: try again"));
         }
         if let Some(theirs) = &request.machine {
-            let ours = accelerator::machine_host(&self.shared.verdict).await?;
+            let ours = accelerator::machine_host(&self.shared.verdict, spec).await?;
             let compared = [
                 (theirs.accelerator == ours.accelerator, "runs guests with", &theirs.accelerator, &ours.accelerator),
                 (takes_memory(&ours.qemu, &theirs.qemu), "has QEMU", &theirs.qemu, &ours.qemu),
@@ -59,6 +59,9 @@ impl IncomingMigrations {
             }
         }
         let decided = self.shared.verdict.borrow().clone();
+        if let Some(why) = decided.as_ref().and_then(|verdict| verdict.check_cpu_model(name, spec.cpu_model()).err()) {
+            obstacles.push(format!("{here} {why}"));
+        }
         if let Some((machine, verdict)) = spec.machine.zip(decided)
             && let Err(why) = verdict.check_machine(machine)
         {

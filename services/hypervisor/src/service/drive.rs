@@ -205,12 +205,14 @@ impl Owner {
         Ok(())
     }
 
-    /// If the spec sets no machine type, selects the newest one that this QEMU supports, and records it for later
-    /// starts.
+    /// Checks the CPU model and the machine type. If the spec sets no machine type, selects the newest one that this
+    /// QEMU supports, and records it for later starts.
     fn choose_machine(&mut self, uid: Uid) -> Result<(), Failure> {
         let Some(verdict) = self.verdict.borrow().clone() else { return Ok(()) };
         let Some(entry) = self.entries.get_mut(&uid).filter(|entry| !entry.spec.is_container()) else { return Ok(()) };
         let (name, Some(run)) = (&entry.name, &mut entry.started) else { return Ok(()) };
+        let unsupported = |why| Failure::precondition(format!("node {} {why}", self.context.node()));
+        verdict.check_cpu_model(name.as_str(), run.cpu_model()).map_err(unsupported)?;
         if let Some(machine) = run.machine {
             return verdict.check_machine(machine).map_err(|why| {
                 let newest = verdict.machines.map_or(machine, |[_oldest, newest]| newest);

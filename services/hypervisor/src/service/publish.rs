@@ -252,6 +252,9 @@ impl Owner {
             self.node_status.qemu.clone_from(&verdict.qemu);
             let [oldest, newest] = verdict.machines.map_or([None; 2], |machines| machines.map(Some));
             (self.node_status.machine_oldest, self.node_status.machine_newest) = (oldest, newest);
+            self.node_status.cpu_model = verdict.cpu.as_ref().map(|best| best.model);
+            self.node_status.cpu_model_reason =
+                verdict.cpu.as_ref().map(|best| best.reason.clone()).unwrap_or_default();
         }
     }
 

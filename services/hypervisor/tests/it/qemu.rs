@@ -107,6 +107,7 @@ async fn a_real_qemu_takes_the_command_line() {
             ..SystemSpec::on("n1".parse().expect("a name"))
         },
         accelerator: Accelerator::Tcg,
+        vendor: acp_core_system::cpu::Vendor::Other,
         disks: &(1..=DISKS).map(disk).collect::<Vec<_>>(),
         nics: &[],
     };

@@ -232,6 +232,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
     ];
     let of_machines = [
         ("firmware", spec.firmware.is_some()),
+        ("cpu_model", spec.cpu_model.is_some()),
         ("clock", spec.clock.is_some()),
         ("bus", spec.disks.0.values().any(|disk| disk.bus.is_some())),
         ("model", spec.nics.0.values().any(|nic| nic.model.is_some())),

@@ -18,7 +18,7 @@ const PASSWORD: &str = "$6$salt$hash";
 fn world() -> World {
     let mut world = World::of_two();
     let mut templated = image("default");
-    templated["template"] = json!({"cpus": 2, "memory_bytes": 128 << 20, "firmware": "uefi"});
+    templated["template"] = json!({"cpus": 2, "memory_bytes": 128 << 20, "firmware": "uefi", "cpu_model": "x86-64-v2"});
     let others = [
         (Kind::Firewall, "open", json!({})),
         (Kind::Network, "wire", json!({"uplink": "eth1"})),
@@ -39,7 +39,7 @@ fn fullest_system() -> Value {
         "node": "n2", "cpus": 4, "memory_bytes": 64 << 20, "firmware": "uefi", "clock": "local", "autostart": true,
         "start_order": 3, "floating": true, "apart": "web", "shares": {"files": {"read_only": true}},
         "together": "shop", "only": "ssd zone=a", "balance": false, "cpu_max_percent": 150,
-        "cpu_reserve_percent": 50, "priority": "high",
+        "cpu_reserve_percent": 50, "priority": "high", "cpu_model": "x86-64-v3",
         "disks": {"root": {"image": "base", "bus": "sata"}, "data": {"size_bytes": 1 << 20, "volume": "v", "slot": 7}},
         "nics": {
             "lan": {"mac": "52:54:00:AA:BB:CC", "firewall": "open", "trusted": false, "forwards": {"ssh": "2222:22/tcp"}},

@@ -17,6 +17,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
         uid: Uid::from_u128(7),
         spec: &SystemSpec::on(name("n1")),
         accelerator,
+        vendor: Vendor::Intel,
         disks: &(1..).zip(layers).map(disk).collect::<Vec<_>>(),
         nics: &(1..=nics).map(nic).collect::<Vec<_>>(),
     };
@@ -33,7 +34,7 @@ fn the_disc_boots_after_the_disks_and_the_cloud_init_disk_comes_last() {
     let mut spec = SystemSpec { cd: Some(name("netinst")), ..SystemSpec::on(name("n1")) };
     let line = |spec: &SystemSpec| {
         let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
-        arguments(&Machine { name: &name("demo"), uid, spec, accelerator, disks: &[], nics: &[] })
+        arguments(&Machine { name: &name("demo"), uid, spec, accelerator, vendor: Vendor::Amd, disks: &[], nics: &[] })
     };
     let installs = line(&spec);
     assert_eq!(values(&installs, "-add-fd")[1], "fd={fd:cd.0},set=2,opaque=cd.0=netinst");
@@ -74,7 +75,15 @@ fn qemu_for_disks_only_has_no_machine() {
     let disk = Disk { backup: None, name: name.clone(), slot: 3, volume: "default/demo".to_owned(), layers: vec![TOP] };
     let spec = SystemSpec::on(name.clone());
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Kvm);
-    let line = disks_alone(&Machine { name: &name, uid, spec: &spec, accelerator, disks: &[disk], nics: &[] });
+    let line = disks_alone(&Machine {
+        name: &name,
+        uid,
+        spec: &spec,
+        accelerator,
+        vendor: Vendor::Amd,
+        disks: &[disk],
+        nics: &[],
+    });
     assert_eq!((values(&line, "-machine"), values(&line, "-device").len()), (vec!["none"], 0));
     assert!(values(&line, "-blockdev")[1].contains("disk3.0"), "{line:?}");
 }
@@ -115,7 +124,8 @@ fn a_machine_with_shares_has_memory_that_their_servers_write() {
     let share = SharedSpec { slot: SlotNumber::new(2), ..SharedSpec::default() };
     let spec = SystemSpec { shares: [(name.clone(), share)].into_iter().collect(), ..SystemSpec::on(name.clone()) };
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
-    let line = arguments(&Machine { name: &name, uid, spec: &spec, accelerator, disks: &[], nics: &[] });
+    let line =
+        arguments(&Machine { name: &name, uid, spec: &spec, accelerator, vendor: Vendor::Amd, disks: &[], nics: &[] });
     assert!(values(&line, "-machine")[0].ends_with(",memory-backend=ram"), "{line:?}");
     assert!(values(&line, "-object").contains(&"memory-backend-memfd,id=ram,size=256M,share=on"));
     assert!(values(&line, "-chardev").contains(&"socket,id=share2,fd={fd:share2}"));
@@ -141,7 +151,15 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
     });
     let nics = [Nic { slot: 1, mac: "00:50:56:00:00:01".to_owned() }];
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
-    let line = arguments(&Machine { name: &name, uid, spec: &spec, accelerator, disks: &disks, nics: &nics });
+    let line = arguments(&Machine {
+        name: &name,
+        uid,
+        spec: &spec,
+        accelerator,
+        vendor: Vendor::Amd,
+        disks: &disks,
+        nics: &nics,
+    });
     assert_eq!(values(&line, "-rtc"), ["base=localtime"]);
     let devices = values(&line, "-device");
     for start in [

@@ -11,6 +11,7 @@ impl SystemSpec {
             ("memory", now.memory_bytes != then.memory_bytes),
             ("firmware", now.firmware() != then.firmware()),
             ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),
+            ("cpu-model", now.cpu_model() != then.cpu_model()),
             ("clock", now.clock.unwrap_or_default() != then.clock.unwrap_or_default()),
             ("shares", now.shares != then.shares),
             ("cloud", now.cloud != then.cloud),

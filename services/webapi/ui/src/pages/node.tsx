@@ -61,6 +61,7 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
             isOn && stats.uptime_s && `up ${span(stats.uptime_s * 1000)}`,
             !isOn && member.for_ms && `for ${span(member.for_ms)}`,
             member.address,
+            host.cpu_model && host.cpu_model !== "host" && host.cpu_model,
             host.kernel && `Linux ${host.kernel}`,
             stats.acp_version && `ACP ${stats.acp_version}`,
             isOn && stats.celsius && `${stats.celsius} °C`,

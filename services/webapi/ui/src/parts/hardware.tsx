@@ -68,7 +68,7 @@ export function Parts({ system, open, edit }: PartsProps) {
   const next = [cpus !== spec.cpus && some(spec.cpus, "CPU"), memory !== spec.memory_bytes && size(spec.memory_bytes)].filter(Boolean).join(", ");
   return (
     <ul onKeyDown={onKey}>
-      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("cpus", "memory", "clock", "burst", "layered-disks"))}
+      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "clock", "burst", "layered-disks"))}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
         const room = [size(disk.size_bytes ?? written?.size_bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
@@ -200,6 +200,13 @@ function Save({ system, close, patch, fault }: FormProps & { patch: Json; fault:
   );
 }
 
+const CPU_MODELS = [
+  { value: "x86-64-v2", label: "x86-64-v2: also runs on old nodes" },
+  { value: "x86-64-v3", label: "x86-64-v3: with AVX2" },
+  { value: "x86-64-v4", label: "x86-64-v4: with AVX-512" },
+  { value: "host", label: "host: migrates only between identical CPUs" },
+];
+
 /** Sends only the fields that were changed here, so that changes of others are kept. */
 function Size({ system, close }: FormProps) {
   const [from] = useState<Json>(system.spec);
@@ -211,6 +218,7 @@ function Size({ system, close }: FormProps) {
   const [autostart, setAutostart] = useState(!!from.autostart);
   const [order, setOrder] = useState(String(from.start_order ?? ""));
   const [firmware, setFirmware] = useState<string>(from.firmware ?? "");
+  const [model, setModel] = useState<string>(from.cpu_model ?? "host");
   const [isLayered, setLayered] = useState(!!from.layered_disks);
   const [count, bytes, isContainer] = [Number(cpus), readSize(memory), from.type === "container"];
   const patch: Json = {};
@@ -221,6 +229,7 @@ function Size({ system, close }: FormProps) {
   if (priority !== (from.priority ?? "normal")) patch.priority = priority === "normal" ? null : priority;
   if (memory !== size(from.memory_bytes)) patch.memory_bytes = bytes;
   if (firmware !== (from.firmware ?? "")) patch.firmware = firmware || null;
+  if (model !== (from.cpu_model ?? "host")) patch.cpu_model = model;
   if (order !== String(from.start_order ?? "")) patch.start_order = order ? Number(order) : null;
   if (autostart !== !!from.autostart) patch.autostart = autostart;
   const fault = !Number.isInteger(count) || count < 1 ? "Enter at least one CPU." : !bytes ? "Enter a size like 512 MiB." : Object.keys(patch).length ? undefined : "No changes yet.";
@@ -235,6 +244,7 @@ function Size({ system, close }: FormProps) {
         <TextInput label="CPU limit in %" placeholder="100 is one CPU" value={limit} onChange={(event) => setLimit(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
         <TextInput label="CPU reservation in %" placeholder="none" value={reserve} onChange={(event) => setReserve(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
       </div>
+      {!isContainer && <NativeSelect label="CPU model" value={model} onChange={(event) => setModel(event.target.value)} data={CPU_MODELS} />}
       <NativeSelect label="Priority" value={priority} onChange={(event) => setPriority(event.target.value)} data={[{ value: "high", label: "High: first in a failover" }, { value: "normal", label: "Normal" }, { value: "low", label: "Low: shut down if others need its memory" }]} />
       {isContainer && (
         <label className="row">

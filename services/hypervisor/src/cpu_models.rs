@@ -1,0 +1,72 @@
+//! Probe for the best CPU model of this node: QEMU is started with each level, and says which features are missing.
+
+use acp_base::ByteSize;
+use acp_core_system::{
+    command_line::Accelerator,
+    cpu::{self, Vendor},
+};
+use acp_io_process::Command;
+use acp_wire_model::cpu_model::CpuModel;
+
+/// Protections that a processor only has with current microcode.
+const FROM_MICROCODE: [&str; 5] = ["spec-ctrl", "ssbd", "md-clear", "ibpb", "virt-ssbd"];
+
+/// Result of the probe.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct BestModel {
+    /// Highest supported level, or `host` if there is none.
+    pub(crate) model: CpuModel,
+    /// Why the next level is not supported; empty if there is no next level.
+    pub(crate) reason: String,
+}
+
+/// Returns the best model, or `None` if QEMU fails for another reason than a missing feature.
+pub(crate) async fn probe(qemu: &str, accelerator: Accelerator, vendor: Vendor) -> Option<BestModel> {
+    let start = |level| {
+        Command::new(qemu)
+            .args(["-name", "acp-probe", "-machine", "q35", "-accel", accelerator.name(), "-m", "32M", "-S"])
+            .args(["-cpu", &cpu::option(level, accelerator, vendor, ByteSize(0))])
+            .args(["-nodefaults", "-no-user-config", "-display", "none", "-monitor", "stdio"])
+            .stdin("quit\n")
+            .run_ok()
+    };
+    let mut next = String::new();
+    for model in CpuModel::LEVELS.into_iter().rev() {
+        let Err(error) = start(model).await else { return Some(BestModel { model, reason: next }) };
+        let missing = cpu::missing(error.stderr());
+        if missing.is_empty() {
+            tracing::warn!(%error, %model, "cannot test a CPU model");
+            return None;
+        }
+        next = reason(model, &missing, vendor);
+    }
+    Some(BestModel { model: CpuModel::Host, reason: next })
+}
+
+fn reason(level: CpuModel, missing: &[&str], vendor: Vendor) -> String {
+    let needs = format!("{level} also needs {}", missing.join(", "));
+    if !missing.iter().all(|feature| FROM_MICROCODE.contains(feature)) {
+        return needs;
+    }
+    let package = if vendor == Vendor::Amd { "amd64-microcode" } else { "intel-microcode" };
+    format!("{needs}: install {package} and reboot the host")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn emulation_lacks_only_avx_512_and_a_missing_qemu_proves_nothing() {
+        let best = probe("qemu-system-x86_64", Accelerator::Tcg, Vendor::Intel).await.expect("QEMU answers");
+        assert_eq!(best.model, CpuModel::V3, "{best:?}");
+        assert!(best.reason.starts_with("x86-64-v4 also needs avx512f, "), "{best:?}");
+        assert_eq!(probe("acp-no-such-qemu", Accelerator::Tcg, Vendor::Intel).await, None);
+    }
+
+    #[test]
+    fn microcode_is_suggested_only_if_it_helps() {
+        assert!(reason(CpuModel::V2, &["md-clear"], Vendor::Intel).contains("install intel-microcode"));
+        assert!(!reason(CpuModel::V2, &["aes", "md-clear"], Vendor::Intel).contains("install"));
+    }
+}

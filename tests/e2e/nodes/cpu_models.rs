@@ -1,0 +1,93 @@
+//! CPU models, in a lab of their own: n2 is a node with an older processor.
+
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
+
+use acp_dev_testkit::wait_for;
+use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
+
+use super::{balance::says, placing::home};
+use crate::{
+    cluster::{Cluster, NodeId, plan},
+    harness::{Case, Stage as _},
+    world::LIMIT,
+};
+
+const NAME: &str = "nodes::cpu_models_let_guests_move_between_different_processors";
+
+/// Cases of this scenario.
+pub(crate) const CASES: &[Case<Cluster>] = &[Case { name: NAME, run: in_own_lab }];
+
+/// A QEMU that fails the probe for x86-64-v3, because it also asks for a feature that emulation lacks.
+const OLDER_QEMU: &str = r#"#!/bin/sh
+case "$*" in *+avx2*) set -- "$@" -global qemu64-x86_64-cpu.avx512f=on;; esac
+exec qemu-system-x86_64 "$@"
+"#;
+
+fn in_own_lab(_shared: &Cluster) -> Result<()> {
+    let dir = PathBuf::from(format!("/tmp/acp-cpu-{}", std::process::id()));
+    let cluster = Cluster::start_in(dir.clone(), plan(&dir, 3)?)?;
+    story(&cluster).with_context(|| cluster.evidence(NAME)).and(cluster.end())
+}
+
+fn story(cluster: &Cluster) -> Result<()> {
+    let run = |line: &str| cluster.run(NodeId::N1, &line.split(' ').collect::<Vec<_>>());
+    let has = |name: &str, model: &str| {
+        let spec = cluster.json(NodeId::N1, &["system", "show", name])?["spec"].clone();
+        ensure!(spec["cpu_model"] == model, "{name} should have {model}: {spec}");
+        Ok(())
+    };
+    wait_for_models(cluster, ["x86-64-v3"; 3])?;
+    run("system create early --on n1 --memory 64MiB --start")?;
+    has("early", "x86-64-v3")?;
+    ensure!(cpu_option(cluster, "early")?.contains("+avx2"), "the guest lacks the features of its model");
+    says(cluster, "system set early --cpu-model x86-64-v4", "x86-64-v4 also needs avx512f")?;
+    says(cluster, "system set early --cpu-model kvm64", "use x86-64-v2, x86-64-v3, x86-64-v4 or host")?;
+    says(cluster, "--node n3 status", "x86-64-v3 (x86-64-v4 also needs")?;
+    run("system create stranded --on n2 --memory 64MiB")?;
+
+    let etc = cluster.layout(NodeId::N2).etc();
+    fs::write(etc.join("qemu"), OLDER_QEMU)?;
+    fs::set_permissions(etc.join("qemu"), fs::Permissions::from_mode(0o755))?;
+    fs::write(etc.join("hypervisor.toml"), format!("shutdown_ms = 0\nqemu = {}\n", json!(etc.join("qemu"))))?;
+    cluster.run(NodeId::N2, &["--yes", "service", "restart", "hypervisor"])?;
+    wait_for_models(cluster, ["x86-64-v3", "x86-64-v2", "x86-64-v3"])?;
+    says(cluster, "system start stranded", "acpctl system set stranded --cpu-model x86-64-v2")?;
+
+    // Only the nodes that could run a new system limit its model.
+    run("system create late --on n1 --memory 64MiB --start")?;
+    has("late", "x86-64-v2")?;
+    run("node set n3 --tag fast")?;
+    run("system create fast --only fast --memory 64MiB")?;
+    has("fast", "x86-64-v3")?;
+    run("system move late n2")?;
+    ensure!(!cpu_option(cluster, "late")?.contains("+avx"), "the guest has more features than its model");
+
+    // The model that a guest was started with counts until it restarts.
+    says(cluster, "why early", "n2 supports CPU models up to x86-64-v2")?;
+    says(cluster, "system move early n2", "not x86-64-v3")?;
+    says(cluster, "system set early --cpu-model x86-64-v2", "cpu-model")?;
+    says(cluster, "system move early n2", "pending changes (cpu-model)")?;
+    ensure!(home(cluster, "early")? == "n1", "the guest has moved to a node that lacks its features");
+    run("--yes system stop early")?;
+    run("system start early")?;
+    run("system move early n2").map(drop)
+}
+
+/// Waits until n1 knows the best model of each node.
+fn wait_for_models(cluster: &Cluster, models: [&str; 3]) -> Result<()> {
+    wait_for(&format!("the nodes to report {models:?}"), LIMIT, || {
+        let top = cluster.json(NodeId::N1, &["top"]).map_err(|error| format!("{error:#}"))?;
+        let reported = [0, 1, 2].map(|node| &top["nodes"][node]["status"]["cpu_model"]);
+        if reported.map(|model| model.as_str()) == models.map(Some) { Ok(()) } else { Err(format!("{reported:?}")) }
+    })
+}
+
+/// Returns the option `-cpu` of a guest's QEMU.
+fn cpu_option(cluster: &Cluster, name: &str) -> Result<String> {
+    wait_for(&format!("the QEMU of {name}"), LIMIT, || {
+        let shown = cluster.json(NodeId::N1, &["system", "show", name]).map_err(|error| format!("{error:#}"))?;
+        let line = fs::read_to_string(format!("/proc/{}/cmdline", shown["status"]["pid"])).unwrap_or_default();
+        line.split('\0').skip_while(|word| *word != "-cpu").nth(1).map(str::to_owned).ok_or(shown.to_string())
+    })
+}
