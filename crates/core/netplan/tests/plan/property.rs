@@ -111,7 +111,9 @@ proptest! {
                     && Some(link.addresses[0].to_string()) == network.spec.address
             });
             let reported = problems.iter().any(|problem| problem.network() == network.uid);
-            prop_assert!(up != reported, "{network:?}: {link:?}, {problems:?}");
+            // The address of the subnet itself is rejected, also if the bridge has it already.
+            let is_valid = network.spec.address.as_ref().is_some_and(|address| !address.ends_with(".0/24"));
+            prop_assert!((up && is_valid) != reported, "{network:?}: {link:?}, {problems:?}");
         }
     }
 }
