@@ -14,6 +14,7 @@ use super::{
 use crate::{
     failpoints::{Failpoints, Mode},
     harness::Case,
+    world::programs,
 };
 
 /// Cases of this scenario.
@@ -89,12 +90,17 @@ fn replaced(five: &Five) -> Result<()> {
     ensure!(plan.contains("with the same name is renamed to n4-lost"), "{plan}");
     let points = Failpoints::open(&five.member(REPLACED).layout)?;
     points.arm(BEGUN, Mode::Kill, 1)?;
-    let killed = five.acpctl(REPLACED, &["--yes", "cluster", "restore", path])?;
-    ensure!(points.has_fired(BEGUN) && killed.status != 0, "the hub was to be killed while it restores: {killed:?}");
+    let first = five.acpctl(REPLACED, &["--yes", "cluster", "restore", path])?;
+    let was_killed = points.has_fired(BEGUN);
     drop(points);
-    let again = five.acpctl(REPLACED, &["--yes", "cluster", "restore", path])?;
-    ensure!(again.stderr.contains("to make the node a member again: acpctl cluster init lab"), "{again:?}");
-    five.run(REPLACED, &["cluster", "init", "lab"])?;
+    // Optimised programs have no failpoints, so their first attempt succeeds.
+    ensure!(was_killed || !programs().ends_with("debug"), "the hub was to be killed while it restores: {first:?}");
+    ensure!(was_killed == (first.status != 0), "{first:?}");
+    if was_killed {
+        let again = five.acpctl(REPLACED, &["--yes", "cluster", "restore", path])?;
+        ensure!(again.stderr.contains("to make the node a member again: acpctl cluster init lab"), "{again:?}");
+        five.run(REPLACED, &["cluster", "init", "lab"])?;
+    }
     let keys = five.json(REPLACED, &["key", "list"])?;
     let names: Vec<&str> = keys.as_array().into_iter().flatten().filter_map(|key| key["name"].as_str()).collect();
     ensure!(names.contains(&KEPT) && names.contains(&"root@n4"), "the keys are {names:?}");
