@@ -62,6 +62,9 @@ pub struct PipelineSpec {
     /// Time without messages after which a source on a dashboard counts as silent. Default: 60 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_s: Option<BoundedU32<1, 604_800>>,
+    /// Unit and maximum of numbers on a dashboard, by their names in the messages.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub fields: Named<FieldSpec>,
     /// Interval of heartbeats to an external monitoring service, which alerts you when they stop. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alive_s: Option<BoundedU32<10, 604_800>>,
@@ -74,6 +77,19 @@ pub struct PipelineSpec {
     /// Processor limit in percent of one processor. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_percent: Option<BoundedU32<1, 100_000>>,
+}
+
+/// Presentation of a number on a dashboard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct FieldSpec {
+    /// Unit that follows the number, like `H/s`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// Value at the top of its chart. Default: a little above the largest value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max: Option<u64>,
 }
 
 const fn yes() -> bool {

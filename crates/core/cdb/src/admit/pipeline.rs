@@ -13,6 +13,26 @@ use crate::{
 /// Supported URL schemes of `to`.
 const SCHEMES: [&str; 4] = ["https://", "http://", "smtp://", "smtps://"];
 
+/// Maximum length of a unit, which must fit into a table cell.
+const UNIT_CHARS_MAX: usize = 12;
+
+fn check_fields(spec: &PipelineSpec) -> Result<(), Refusal> {
+    let is_invalid = |unit: &String| unit.chars().count() > UNIT_CHARS_MAX || unit.contains(char::is_control);
+    for (name, field) in &spec.fields.0 {
+        let why = if spec.to.as_ref().is_none_or(|to| to.reveal() != "dashboard") {
+            "only a pipeline to the dashboard shows numbers".to_owned()
+        } else if field.unit.as_ref().is_some_and(is_invalid) {
+            format!("a unit has at most {UNIT_CHARS_MAX} printable characters")
+        } else if field.max == Some(0) {
+            "max must be above 0".to_owned()
+        } else {
+            continue;
+        };
+        return Err(Refusal::invalid(why).at(format!("fields.{name}")));
+    }
+    Ok(())
+}
+
 /// Checks that the pipeline runs a program or sends messages, and that all limits are met.
 pub(super) fn admit(spec: PipelineSpec) -> Result<PipelineSpec, Refusal> {
     let refuse = |why: String| Err(Refusal::invalid(why));
@@ -65,6 +85,7 @@ pub(super) fn admit(spec: PipelineSpec) -> Result<PipelineSpec, Refusal> {
             return refuse("to: a pipeline to the dashboard cannot run a program".to_owned());
         }
     }
+    check_fields(&spec)?;
     match spec
         .environment
         .0

@@ -21,6 +21,15 @@ const exact = new Intl.NumberFormat("en", { maximumFractionDigits: 2 }).format;
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format;
 const numbersOf = (source: Thing): string[] => Object.keys(source.stats).filter((field) => typeof source.stats[field] === "number");
 
+/** Returns a function that finds the unit and the maximum of a number in the dashboard of its source. */
+function useFields(): (source: Thing, field: string) => { max?: number; say: (value: number) => string } {
+  const pipelines = useOthers("pipeline");
+  return (source, field) => {
+    const { unit, max } = pipelines?.find(({ name }) => name === statusOf(source).pipeline)?.spec.fields?.[field] ?? {};
+    return { max, say: (value) => (unit ? `${exact(value)} ${unit}` : exact(value)) };
+  };
+}
+
 export function SourcesPage() {
   const sources = useOthers("source");
   const { error } = useAsked(paths.all("source"));
@@ -46,6 +55,7 @@ export function SourcesPage() {
 }
 
 function OfType({ type, sources, show }: { type: string; sources: Thing[]; show: string | undefined }) {
+  const fieldOf = useFields();
   const columns = [...new Set(sources.flatMap(numbersOf))].slice(0, COLUMNS_MAX);
   const rows = [...sources].sort((a, b) => Number(!a.reason) - Number(!b.reason)).slice(0, ROWS_MAX);
   return (
@@ -68,7 +78,7 @@ function OfType({ type, sources, show }: { type: string; sources: Thing[]; show:
                     <Glyph shape={source.reason ? "warn" : "runs"} title={source.reason || "reporting"} /> <b className="ell">{source.name}</b>
                   </Link>
                 </td>
-                {columns.map((field, at) => <td key={field} className={at ? "r num optional" : "r num"}>{typeof source.stats[field] === "number" ? exact(source.stats[field]) : "–"}</td>)}
+                {columns.map((field, at) => <td key={field} className={at ? "r num optional" : "r num"}>{typeof source.stats[field] === "number" ? fieldOf(source, field).say(source.stats[field]) : "–"}</td>)}
                 <td className={source.reason ? "r warn" : "r s3"}>{source.places[0] && <Age since={source.places[0].heard} after=" ago" />}</td>
               </tr>
             ))}
@@ -82,6 +92,7 @@ function OfType({ type, sources, show }: { type: string; sources: Thing[]; show:
 function SourcePanel({ source, close }: { source: Thing; close: () => void }) {
   const { last = "1h" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
+  const fieldOf = useFields();
   const series = useSeries("source", source.name, last);
   return (
     <Panel title={source.name} close={close} plan>
@@ -92,7 +103,7 @@ function SourcePanel({ source, close }: { source: Thing; close: () => void }) {
         onChange={(next) => void navigate({ to: ".", search: (now: Search) => ({ ...now, last: next === "1h" ? undefined : next }), replace: true })}
         data={Object.entries(SPANS).map(([value, label]) => ({ value, label }))}
       />
-      {series?.fields.map((field) => <Chart key={field.name} title={field.name} series={series} lines={[{ values: field.average, colour: "var(--ok)" }]} say={exact} sayAxis={short} />)}
+      {series?.fields.map((field) => <Chart key={field.name} title={field.name} series={series} lines={[{ values: field.average, colour: "var(--ok)" }]} top={fieldOf(source, field.name).max} say={fieldOf(source, field.name).say} sayAxis={short} />)}
       {!series?.fields.length && <p className="s2">There is no history yet. The monitor stores the numbers of each message body every 10 seconds.</p>}
     </Panel>
   );
