@@ -28,7 +28,10 @@ pub(super) const QUOTA: [&str; 2] = ["cpu.max", "cpu.cfs_quota_us"];
 fn in_own_lab(_shared: &Cluster) -> Result<()> {
     let dir = PathBuf::from(format!("/tmp/acp-balance-{}", std::process::id()));
     let cluster = Cluster::start_in(dir.clone(), plan(&dir, 3)?)?;
-    let result = on_request(&cluster).and_then(|()| in_a_window(&cluster)).with_context(|| cluster.evidence(NAME));
+    let result = [on_request, in_a_window, for_load, in_a_failover]
+        .iter()
+        .try_for_each(|step| step(&cluster))
+        .with_context(|| cluster.evidence(NAME));
     result.and(cluster.end())
 }
 
@@ -73,14 +76,49 @@ fn in_a_window(cluster: &Cluster) -> Result<()> {
     }
     says(cluster, &format!("window create night --at {} --does balance --paused", time_of_day()?), "night")?;
     let request = json!({ "name": "dns-1", "to": leader.name() });
-    let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request));
+    let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request.clone()));
     ensure!(said.contains("while a window with balance is open"), "a closed window has allowed a migration: {said}");
-    says(cluster, "window set night --paused=no", "night")?;
+    says(cluster, "window set night --paused=no --only elsewhere", "night")?;
+    let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request));
+    ensure!(said.contains("while a window with balance is open"), "a window of other nodes has counted: {said}");
+    says(cluster, "window set night --unset only", "night")?;
     wait_for("the window to separate the systems", BOOT_LIMIT, || {
         let home = home(cluster, "dns-1").map_err(|error| format!("{error:#}"))?;
         if home == source.name() { Err(home) } else { Ok(()) }
     })?;
     says(cluster, "why dns-1", "several systems of the --apart group dns")
+}
+
+/// A node whose memory is nearly all reserved gets a plan that relieves it.
+fn for_load(cluster: &Cluster) -> Result<()> {
+    says(cluster, "window set night --paused", "night")?;
+    let node = cluster.json(NodeId::N1, &["node", "show", "n1"])?;
+    let all_mib = node["stats"]["memory_systems_bytes"].as_u64().context("n1 has measured its memory")? >> 20;
+    // Guests without disks do not touch their memory.
+    for (name, percent) in [("large", 62), ("small", 16)] {
+        let line = format!("system create {name} --on n1 --floating --memory {}MiB --start", all_mib * percent / 100);
+        cluster.run(NodeId::N1, &line.split(' ').collect::<Vec<_>>())?;
+    }
+    says(cluster, "node balance --apply", "% memory")?;
+    ensure!(home(cluster, "large")? != home(cluster, "small")?, "n1 was not relieved");
+    cluster.run(NodeId::N1, &["--yes", "system", "stop", "large", "small"]).map(drop)
+}
+
+/// A system waits until a node matches its `only`.
+fn in_a_failover(cluster: &Cluster) -> Result<()> {
+    let leaves_n3 = |name| {
+        wait_for("the failover", BOOT_LIMIT, || match home(cluster, name) {
+            Ok(node) if node != "n3" => Ok(node),
+            other => Err(format!("{other:?}")),
+        })
+    };
+    cluster.kill(NodeId::N3)?;
+    leaves_n3("web")?;
+    ensure!(home(cluster, "db")? == "n3", "db is on a node without its tag");
+    says(cluster, "why db", "does not match --only ssd=yes")?;
+    says(cluster, "node set n1 ssd=yes", "n1")?;
+    ensure!(leaves_n3("db")? == "n1", "db is on a node without its tag");
+    Ok(())
 }
 
 /// Returns the current time as the field `at` of a window.
