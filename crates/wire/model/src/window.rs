@@ -28,9 +28,6 @@ pub struct WindowSpec {
     /// Tasks: `updates` of the hosts, `reboots` of hosts that need one, `balance` of floating systems. A reboot shuts down
     /// the pinned systems of the host, and starts them again.
     pub does: Vec<WindowTask>,
-    /// Tags of the nodes for which the window is open, like `zone=a`. Default: all nodes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub only: Option<String>,
     /// Whether the window stays closed, for example during holidays.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
@@ -104,7 +101,6 @@ impl Resource for WindowSpec {
         ("FOR", "/spec/for_s"),
         ("DAYS", "/spec/days"),
         ("DOES", "/spec/does"),
-        ("ONLY", "/spec/only"),
         ("PAUSED", "/spec/paused"),
     ];
     const IS_ADMINS: bool = true;

@@ -1,6 +1,6 @@
 //! Validates maintenance windows.
 
-use acp_wire_model::{node_filter, window::WindowSpec};
+use acp_wire_model::window::WindowSpec;
 
 use crate::refusal::Refusal;
 
@@ -14,7 +14,6 @@ pub(super) fn admit(spec: WindowSpec) -> Result<WindowSpec, Refusal> {
     }
     once_each("days", &spec.days)?;
     once_each("does", &spec.does)?;
-    spec.only.as_deref().map_or(Ok(()), node_filter::check).map_err(|why| Refusal::invalid(why).at("only"))?;
     Ok(spec)
 }
 

@@ -21,15 +21,14 @@ const windowQuestion = (window?: Thing): Question =>
       hours: { label: "Length in hours", value: String((window?.spec.for_s ?? 14_400) / 3_600) },
       days: { label: "Days; none means every day", choices: WEEKDAYS, many: true, value: (window?.spec.days ?? []).join(",") },
       does: { label: "Tasks", choices: TASKS, many: true, value: (window?.spec.does ?? []).join(",") },
-      only: { label: "Node tags; none means all nodes", hint: "zone=a", value: window?.spec.only ?? "" },
-    } as Record<"name" | "at" | "hours" | "days" | "does" | "only", Field>,
-    make: ({ name, at, hours, days, does, only }) => {
+    } as Record<"name" | "at" | "hours" | "days" | "does", Field>,
+    make: ({ name, at, hours, days, does }) => {
       const seconds = Math.round(Number(hours) * 3_600);
       if (!window && !name) return "Enter a name.";
       if (!/^([01]\d|2[0-3]):[0-5]\d$/.test(at)) return "Enter a start like 02:00.";
       if (!(seconds >= 60 && seconds <= 86_400)) return "Enter a length of at most 24 hours.";
       if (!does) return "Select at least one task.";
-      return declare("window", name, { at, for_s: seconds, days: days ? listOf(days) : undefined, does: listOf(does), only: only || undefined }, window);
+      return declare("window", name, { at, for_s: seconds, days: days ? listOf(days) : undefined, does: listOf(does) }, window);
     },
   });
 
@@ -53,11 +52,11 @@ export function Windows() {
       <Head title="Maintenance windows" beside="updates, reboots, balance" more={<AskButton question={windowQuestion()} look="s" />} />
       <ul className="lines">
         {windows.map((window) => {
-          const { at, for_s: seconds, days, does, only } = window.spec;
+          const { at, for_s: seconds, days, does } = window.spec;
           return (
             <li key={window.uid} className="row" style={{ minHeight: 40 }}>
               <b>{window.name}</b>
-              <span className="grow wrapped s2">{[`${days?.join(", ") ?? "daily"} at ${at} UTC for ${flagTime(seconds)}`, does.join(", ") + (only ? ` on nodes with ${only}` : ""), state(window)].join(" · ")}</span>
+              <span className="grow wrapped s2">{[`${days?.join(", ") ?? "daily"} at ${at} UTC for ${flagTime(seconds)}`, does.join(", "), state(window)].join(" · ")}</span>
               <More look="quiet s" questions={questions(window)} />
             </li>
           );
