@@ -8,6 +8,7 @@ mod events;
 mod frames;
 mod full_disk;
 mod images;
+mod machines;
 mod maintenance;
 mod members;
 mod names;
@@ -58,6 +59,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         balance::CASES,
         priority::CASES,
         cpu_models::CASES,
+        machines::CASES,
         events::CASES,
         people::CASES,
         s1_agents::CASES,

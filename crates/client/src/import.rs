@@ -178,6 +178,7 @@ impl ConvertedSystem<'_> {
             let file = Arc::new(files.next().ok_or_else(|| Failure::internal("a disk was not converted"))?);
             let total = file.metadata().map_err(|error| Failure::internal(format!("{what}: {error}")))?.len();
             let request = WriteVolumeRequest {
+                firmware: Vec::new(),
                 pool: self.plan.pool.clone(),
                 volume: disk.volume.clone(),
                 file_bytes: ByteSize(total),

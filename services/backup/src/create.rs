@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     api::Api,
     files::to_file,
-    freezing,
+    firmware, freezing,
     maintenance::prune,
     parents::{Disk, common},
     repository::Repository,
@@ -44,8 +44,6 @@ pub(crate) const VERB: &str = "backup-create";
 pub(crate) const SYSTEM_FILE: &str = "system.json";
 /// File with the objects to which the system refers.
 const OBJECTS_FILE: &str = "objects.json";
-/// File with the UEFI variables.
-pub(crate) const VARIABLES_FILE: &str = "firmware.fd";
 
 /// Maximum duration of a backup. Data that was marked as unused is deleted after a week, so a backup must have ended by then.
 const BACKUP_LIMIT: Duration = Duration::from_secs(6 * 24 * 3600);
@@ -186,15 +184,15 @@ impl Attempt<'_> {
             base_for: self.repository.uid,
             is_scheduled: self.order.schedule.is_some(),
         };
-        let (mut hold, variables) = freezing::freeze(self.api, request).await?;
+        let mut hold = freezing::freeze(self.api, request).await?;
         let taken_ms = wall_now().0;
         point("backup.create.frozen")?;
         // While this call is open, nothing changes the layers.
         let store = async {
-            match self.store(taken_ms, &variables, true).await {
+            match self.store(taken_ms, true).await {
                 Err(failure) if failure.code == Code::DataLoss => {
                     tracing::warn!(system = %self.system.name, %failure, "reading all data, because earlier backups are damaged");
-                    self.store(taken_ms, &variables, false).await
+                    self.store(taken_ms, false).await
                 }
                 stored => stored,
             }
@@ -207,12 +205,14 @@ impl Attempt<'_> {
 
     /// Passes all disks to the worker, and waits until the backup is complete. Reads only what has changed since earlier
     /// backups, if `is_increment` is set.
-    async fn store(&self, taken_ms: u64, variables: &[OwnedFd], is_increment: bool) -> Result<StoredBackup, Failure> {
+    async fn store(&self, taken_ms: u64, is_increment: bool) -> Result<StoredBackup, Failure> {
         self.job.step("finding the changes", None);
-        let (mut disks, mut fds) = (Vec::new(), Vec::new());
+        let (mut disks, mut fds, mut states) = (Vec::new(), Vec::new(), std::collections::BTreeMap::new());
         for disk in &self.system.disks {
             let parent = common(disk, &self.layers, &self.stored).filter(|_parent| is_increment);
             fds.extend(self.open(disk, parent.map(|parent| parent.state.restore_point)).await?);
+            let state = firmware::of_layer(self.api, disk, self.restore_point).await?;
+            states.extend((!state.is_empty()).then_some((&disk.name, state)));
             disks.push(BackupDisk { name: disk.name.clone(), parent: parent.map(|parent| parent.id.clone()) });
         }
         let state = BackedUpState {
@@ -226,15 +226,11 @@ impl Attempt<'_> {
         };
         fds.push(to_file(SYSTEM_FILE, &self.system.shown)?);
         fds.push(to_file(OBJECTS_FILE, &self.system.references)?);
-        let names = [SYSTEM_FILE, OBJECTS_FILE].into_iter().chain(variables.iter().map(|_file| VARIABLES_FILE));
+        let of_firmware = (!states.is_empty()).then_some(firmware::FILE);
+        fds.extend(of_firmware.map(|name| to_file(name, &states)).transpose()?);
+        let names = [SYSTEM_FILE, OBJECTS_FILE].into_iter().chain(of_firmware);
         let files = names.map(str::parse).collect::<Result<Vec<Name>, _>>();
         let files = files.map_err(|error| Failure::internal(format!("the name of a file: {error}")))?;
-        for file in variables {
-            let copy = file.try_clone();
-            fds.push(
-                copy.map_err(|error| Failure::unavailable(format!("UEFI variables cannot be passed on: {error}")))?,
-            );
-        }
         let request = BackupRequest { state, disks, files };
         self.repository.set_occupied(true);
         let mut replies =

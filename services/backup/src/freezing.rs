@@ -1,6 +1,6 @@
 //! Freezes the disks of a system for a backup or a replica.
 
-use std::{os::fd::OwnedFd, time::Duration};
+use std::time::Duration;
 
 use acp_base::Failure;
 use acp_core_system::work::Work;
@@ -20,14 +20,14 @@ const FREEZE_LIMIT: Duration = acp_wire_api::storage::PACK_MAX;
 /// While this call is open, nothing changes the frozen layers.
 pub(crate) type Hold = Replies<TakeRestorePoint>;
 
-/// Takes a restore point. Also returns the UEFI variables, if the system has any.
-pub(crate) async fn freeze(api: &Api, request: TakeRestorePointRequest) -> Result<(Hold, Vec<OwnedFd>), Failure> {
+/// Takes a restore point.
+pub(crate) async fn freeze(api: &Api, request: TakeRestorePointRequest) -> Result<Hold, Failure> {
     let until = Instant::now() + MERGE_LIMIT;
     loop {
         let mut hold =
             api.service("hypervisor").deadline(FREEZE_LIMIT).stream::<TakeRestorePoint>(request.clone()).await?;
-        match hold.next_fds().await.unwrap_or_else(|| Err(lost())) {
-            Ok((_taken, variables)) => return Ok((hold, variables)),
+        match hold.next().await.unwrap_or_else(|| Err(lost())) {
+            Ok(_taken) => return Ok(hold),
             Err(failure) if failure.busy_with.as_deref() == Some(Work::Merge.name()) && Instant::now() < until => {
                 Backoff::new(MERGE_PAUSE, MERGE_PAUSE).wait().await;
             }

@@ -10,7 +10,7 @@ use acp_wire_api::{
     backup::{
         BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, DeleteReplica,
         DiscardUpload, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, PlanImport, PlanRestore, ReadFiles,
-        ReceiveVariables, RestoreBackup, StartImport, SyncReplica, UploadImportPart,
+        RestoreBackup, StartImport, SyncReplica, UploadImportPart,
     },
     jobs::StartedJob,
 };
@@ -39,7 +39,6 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<FindDiskSocket, _>(|api, call| instant::find_socket(api, call.request));
     routes.once::<SyncReplica, _>(|api, call| replication::sync(api, call.request));
     routes.once::<DeleteReplica, _>(|api, call| replication::delete(api, call.request));
-    routes.upgrade::<ReceiveVariables, _, _, _>(replication::variables::receive);
     routes.upgrade::<UploadImportPart, _, _, _>(|api, call| {
         std::future::ready(import::uploads::receive(api, call.request))
     });

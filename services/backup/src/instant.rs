@@ -28,6 +28,7 @@ use serde_json::{Map, json};
 use crate::{
     api::Api,
     disk_socket::{self, DiskSocket, Source},
+    firmware,
     new_system::DISKS_LIMIT,
     parents::Disk,
     repository::Repository,
@@ -73,12 +74,16 @@ pub(crate) async fn is_restoring(api: &Api, system: Uid) -> bool {
     look(api, system).await.is_some_and(|(spec, _state)| spec.is_restoring())
 }
 
-/// Returns the socket of a disk that is being restored. Fails if its repository cannot be read.
+/// Returns the socket of a disk that is being restored, after restoring its firmware state.
+/// Fails if its repository cannot be read.
 pub(crate) async fn find_socket(api: Api, request: DiskSocketRequest) -> Result<DiskSocketReply, Failure> {
     let DiskSocketRequest { system, disk } = request;
-    let repository = api.shared.running_from.lock().get(&system).map(|(repository, _backup)| *repository);
+    let source = api.shared.running_from.lock().get(&system).cloned();
     let idle = || Failure::unavailable(format!("disk {disk} is incomplete, and no restore is running for it"));
-    check_repository(&api, repository.ok_or_else(idle)?).await?;
+    let (repository, backup) = source.ok_or_else(idle)?;
+    check_repository(&api, repository).await?;
+    let volume = api.disks(system).await?.1.into_iter().find(|one| one.name == disk).ok_or_else(idle)?;
+    firmware::restore_missing(&api, &*api.repository_by_id(repository).await?, &backup, &volume).await?;
     Ok(DiskSocketReply { path: disk_socket::path(&api, system, &disk).display().to_string() })
 }
 

@@ -6,6 +6,7 @@ mod create;
 mod deleted_disks;
 mod disk_socket;
 mod files;
+mod firmware;
 mod freezing;
 mod guest_files;
 mod handlers;

@@ -14,7 +14,6 @@ use acp_wire_api::{
         worker::{ReadFile, ReadFileRequest, StoredBackup},
     },
     cluster::{Create, CreateRequest, ListRequest},
-    hypervisor::{SetVariables, SetVariablesRequest},
     storage::{SetBase, SetBaseRequest},
 };
 use acp_wire_model::{
@@ -23,12 +22,12 @@ use acp_wire_model::{
     notes::NOTES,
     resource::{Claim, Resource as _},
     snapshot::FrozenVolume,
-    system::{DiskSpec, Firmware, SystemSpec},
+    system::{DiskSpec, SystemSpec},
 };
 
 use crate::{
     api::Api,
-    create::{SYSTEM_FILE, VARIABLES_FILE},
+    create::SYSTEM_FILE,
     files::from_file,
     instant,
     parents::Disk,
@@ -136,17 +135,6 @@ async fn declare(
             }
         }
     }
-    if spec.firmware() == Firmware::Uefi {
-        match read(repository, backup, VARIABLES_FILE).await {
-            Ok(variables) => {
-                let request = SetVariablesRequest { system: new.uid };
-                api.service("hypervisor").call_fds::<SetVariables>(request, vec![variables]).await?;
-            }
-            // The system had never run.
-            Err(failure) if failure.code == Code::NotFound => {}
-            Err(failure) => return Err(failure),
-        }
-    }
     let mut spec = serde_json::to_value(spec).map_err(|error| Failure::internal(error.to_string()))?;
     spec[NOTES] = object.spec[NOTES].clone();
     point("backup.restore.declare")?;
@@ -157,16 +145,16 @@ async fn declare(
 
 /// Returns the object of the system in the backup, and its spec.
 pub(crate) async fn backed_up(repository: &Repository, backup: &StoredBackup) -> Result<(Object, SystemSpec), Failure> {
-    let object: Object = from_file(SYSTEM_FILE, read(repository, backup, SYSTEM_FILE).await?)?;
+    let object: Object = from_file(SYSTEM_FILE, read(repository, &backup.id, SYSTEM_FILE).await?)?;
     let unreadable = |error| Failure::internal(format!("the spec in the backup cannot be read: {error}"));
     let spec = object.spec_as().map_err(unreadable)?;
     Ok((object, spec))
 }
 
 /// Opens a file of the backup that is no disk.
-async fn read(repository: &Repository, backup: &StoredBackup, file: &str) -> Result<OwnedFd, Failure> {
+pub(crate) async fn read(repository: &Repository, backup: &str, file: &str) -> Result<OwnedFd, Failure> {
     let name = file.parse().map_err(|error| Failure::internal(format!("{file}: {error}")))?;
-    let request = ReadFileRequest { backup: backup.id.clone(), file: name };
+    let request = ReadFileRequest { backup: backup.to_owned(), file: name };
     let (_empty, files) = repository.worker().call_fds::<ReadFile>(request, Vec::new()).await?;
     files.into_iter().next().ok_or_else(|| Failure::internal("the worker has sent no file"))
 }

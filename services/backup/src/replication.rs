@@ -4,7 +4,6 @@
 
 mod round;
 pub(crate) mod schedules;
-pub(crate) mod variables;
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use crate::{
     api::Api,
     deleted_disks::DeletedDisks,
-    instant, new_system,
+    firmware, instant, new_system,
     parents::{Disk, common, has_layer},
     repository::Repository,
     selection::NewSystem,
@@ -295,6 +295,7 @@ async fn fetch(
     stored: &[StoredBackup],
 ) -> Result<(), Failure> {
     let base = common(disk, layers, stored);
+    let firmware = firmware::of_backup(repository, &backup.id, disk).await?;
     let (reply, changes) = read(repository, backup, &disk.name, base).await?;
     check_space(api, disk, reply.changed_bytes).await?;
     let label = Label {
@@ -315,6 +316,7 @@ async fn fetch(
         pool: disk.pool.clone(),
         volume: disk.volume.clone(),
         label,
+        firmware,
         backing: base.map(|base| base.state.restore_point),
         size_bytes: reply.size_bytes,
     };

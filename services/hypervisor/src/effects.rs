@@ -2,15 +2,12 @@
 //!
 //! `acp-core-system` decides what follows from a step, and the owner task knows how much memory is free.
 
-use std::{
-    os::fd::OwnedFd,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{os::fd::OwnedFd, path::PathBuf, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{
     Step,
+    additions::Additions,
     command_line::{self, Accelerator, Disk, Machine, Nic},
     limits, policy,
     seed::files,
@@ -25,13 +22,9 @@ use acp_wire_api::{
     cluster::{Delete, DeleteRequest},
     framework::{self, EraseUnit, RemoveUnit, SpawnUnit, SpawnUnitRequest, Unit, UnitRequest},
     network::IncomingSystem,
-    storage::{OpenVariables, VolumeRequest},
     vmm,
 };
-use acp_wire_model::{
-    Kind,
-    system::{Firmware, SystemSpec},
-};
+use acp_wire_model::{Kind, system::SystemSpec};
 use futures_util::future::{join, try_join_all};
 use tokio::sync::watch;
 
@@ -114,8 +107,6 @@ pub(crate) struct Subject {
     pub(crate) name: Name,
     pub(crate) spec: SystemSpec,
     pub(crate) made: disks::CreatedVolumes,
-    /// File with the UEFI variables.
-    pub(crate) variables: PathBuf,
     /// File that names the memory snapshot with which the system continues. It exists only if there is one.
     pub(crate) memory: PathBuf,
     /// See [`crate::persist::Record::reverts`].
@@ -157,6 +148,8 @@ pub(crate) struct StepContext {
     /// State directory of the hypervisor.
     pub(crate) state: PathBuf,
     pub(crate) system: Subject,
+    /// Processors and memory that were hot-plugged into the guest that QEMU takes over.
+    pub(crate) additions: Additions,
     /// Only set for [`Step::SpawnQemu`].
     pub(crate) parts: Option<Parts>,
     /// Lease of a system that needs one.
@@ -179,6 +172,7 @@ impl StepContext {
             client: context.client.clone(),
             state: context.paths.state.clone(),
             system: system.clone(),
+            additions: Additions::default(),
             parts: None,
             lease: None,
             is_awaited: false,
@@ -193,6 +187,7 @@ impl StepContext {
         context: &Context,
         system: &Subject,
         purpose: Purpose,
+        additions: Additions,
     ) -> Result<(), Failure> {
         let act = || Self::aside(context, system, purpose);
         let Outcome::Disks(disks) = act().perform(Step::OpenVolumes).await? else {
@@ -207,7 +202,7 @@ impl StepContext {
         };
         let decided = system.verdict.borrow().as_ref().map(|verdict| verdict.accelerator);
         let parts = Parts { accelerator: decided.unwrap_or(Accelerator::Tcg), disks, nics };
-        Self { parts: Some(parts), ..act() }.perform(Step::SpawnQemu).await?;
+        Self { parts: Some(parts), additions, ..act() }.perform(Step::SpawnQemu).await?;
         act().perform(Step::SpawnVmm).await.map(drop)
     }
 
@@ -322,15 +317,20 @@ impl StepContext {
 
     async fn spawn_qemu(&mut self) -> Result<Outcome, Failure> {
         let parts = self.parts.take().ok_or_else(|| Failure::internal("QEMU is missing its disks or interfaces"))?;
+        let saved =
+            if self.purpose == Purpose::Run { memory::awaited(&self.client, &self.system).await? } else { None };
+        saved.iter().for_each(|additions| self.additions.clone_from(additions));
         let (mut request, mut fds) = match self.system.spec.is_container() {
             true => container::request(&self.client, &self.system, self.mountable(parts.disks).await?).await?,
             false => self.qemu_request(parts),
         };
         // Copying disks needs no firmware, drives or shares.
         let is_whole = self.purpose != Purpose::Copy;
-        if self.system.spec.firmware() == Firmware::Uefi && is_whole {
-            request.fds.extend(command_line::FDS_FIRMWARE.map(str::to_owned));
-            fds.extend(self.open_firmware().await?);
+        if is_whole {
+            for (name, fd) in firmware::open(&self.client, self.system.uid, &self.system.spec).await? {
+                request.fds.push(name.to_owned());
+                fds.push(fd);
+            }
         }
         if self.system.spec.is_seeded() && is_whole {
             let disk = seed::disk(&files(&self.system.name, self.system.uid, &self.system.spec));
@@ -343,7 +343,7 @@ impl StepContext {
             request.fds.push(command_line::FD_CD.to_owned());
             fds.push(open_disc(&self.client, image).await?);
         }
-        if self.purpose == Purpose::Run && memory::is_awaited(&self.client, &self.system).await? {
+        if saved.is_some() {
             request.arguments.extend(command_line::INCOMING.map(str::to_owned));
         }
         if is_whole && !self.system.spec.is_container() {
@@ -360,21 +360,6 @@ impl StepContext {
         Ok(Outcome::Spawned(reply.unit))
     }
 
-    /// Opens the firmware and the file with its variables. The variables of a floating system are stored next to its
-    /// first disk, where every node finds them.
-    async fn open_firmware(&self) -> Result<[OwnedFd; 2], Failure> {
-        let (package, kept) = (Path::new(firmware::DIRECTORY), &self.system.variables);
-        let first = self.system.spec.first_disk().filter(|_| self.system.spec.floating);
-        let Some((pool, volume)) = first.and_then(|(_name, disk)| disk.place()) else {
-            return firmware::open(package, kept);
-        };
-        let [code, fresh] = firmware::open_fresh(package, kept)?;
-        let request = VolumeRequest { pool: pool.clone(), volume: volume.clone() };
-        let (_empty, opened) = self.client.service("storage").call_fds::<OpenVariables>(request, vec![fresh]).await?;
-        let missing = || Failure::internal("storage returned no descriptor for the firmware's settings");
-        Ok([code, opened.into_iter().next().ok_or_else(missing)?])
-    }
-
     pub(crate) fn qemu_request(&self, parts: Parts) -> (SpawnUnitRequest, Vec<OwnedFd>) {
         let disks: Vec<Disk> = parts.disks.iter().map(|open| open.disk.clone()).collect();
         let nics: Vec<Nic> = parts.nics.iter().map(|open| open.nic.clone()).collect();
@@ -384,6 +369,7 @@ impl StepContext {
             spec: &self.system.spec,
             accelerator: parts.accelerator,
             vendor: crate::host::vendor(),
+            additions: &self.additions,
             disks: &disks,
             nics: &nics,
         };
@@ -403,7 +389,7 @@ impl StepContext {
             names.push(command_line::tap_fd(nic.slot));
             fds.push(fd);
         }
-        let limit = limits::memory_limit(self.system.spec.memory_bytes, parts.accelerator);
+        let limit = limits::memory_limit(self.additions.memory_range(&self.system.spec).1, parts.accelerator);
         let cpu_percent =
             self.system.spec.cpu_max_percent.filter(|_| self.purpose != Purpose::Copy).map(|most| most.get());
         let request = SpawnUnitRequest {
@@ -442,6 +428,9 @@ impl StepContext {
         // The spec may have changed since the start, so it does not tell whether there is a server.
         if self.system.spec.is_container() {
             disk_server::remove(&self.client, self.system.uid).await?;
+        }
+        if self.system.spec.has_tpm() {
+            firmware::tpm(&self.client, self.system.uid).remove().await?;
         }
         shares::remove_all(&self.client, self.system.uid, &self.system.spec).await?;
         point("hypervisor.remove.units-removed")?;

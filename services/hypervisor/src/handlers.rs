@@ -1,21 +1,18 @@
 //! API methods of `acp.hypervisor`. Most of them forward the request to the owner task.
 
-use std::{
-    future::ready,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use acp_base::{Change, Code, Failure, Name};
 use acp_core_system::{Task, policy};
 use acp_io_client::find_declared;
-use acp_io_daemon::{Call, Context, Router, Sink};
+use acp_io_daemon::{Context, Router, Sink};
 use acp_wire_api::{
     Empty, Method,
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::{
-        CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks, FreezePart, GetNode, GetNodeReply, KeepSystem,
-        MoveSystem, MoveSystemRequest, NoteReplica, NoteReplicaRequest, PauseSystem, PlanMove, PlanMoveReply,
-        ReceiveSystem, ResetSystem, RestartSystem, ResumeSystem, RevertSystem, RevertSystemRequest, SetVariables,
+        CarryFirmware, CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks, FreezePart, GetNode, GetNodeReply,
+        KeepSystem, MoveSystem, MoveSystemRequest, NoteReplica, NoteReplicaRequest, PauseSystem, PlanMove,
+        PlanMoveReply, ReceiveSystem, ResetSystem, RestartSystem, ResumeSystem, RevertSystem, RevertSystemRequest,
         ShutdownSystem, ShutdownSystemRequest, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest,
         TakeSnapshot, TakeSnapshotRequest,
     },
@@ -33,7 +30,6 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     audit::AuditQueue,
     effects::VMM,
-    firmware,
     migration_target::IncomingMigrations,
     service::{Change as RecordChange, Message, persist_change},
     snapshots,
@@ -73,14 +69,14 @@ impl Handlers {
         routes.once::<DeleteSystem, _>(|this, call| this.delete(call.request, call.caller.actor()));
         routes.once::<TakeSnapshot, _>(|this, call| {
             let TakeSnapshotRequest { name, snapshot, keep_ms, memory } = call.request;
+            let (by, event) = (call.caller.actor(), format!("snapshot {snapshot} taken"));
             let (own, keep) = (this, keep_ms.map(Duration::from_millis));
             async move {
                 let deed = snapshots::LayerOperation::Take { snapshot, keep, memory, schedule: None };
-                own.change_layers(name, deed, true).await.map(|_outcome| Empty {})
+                own.change_and_audit(&name, deed, &by, &event).await.map(|_outcome| Empty {})
             }
         });
         routes.stream::<TakeRestorePoint, _>(|this, call, sink| this.take_restore_point(call.request, sink));
-        routes.once::<SetVariables, _>(|this, call| ready(this.set_variables(call)));
         routes.once::<NoteReplica, _>(|this, call| async move {
             let NoteReplicaRequest { system, node, exists } = call.request;
             persist_change(&this.owner, system, RecordChange::Replica(node, exists)).await.map(|()| Empty {})
@@ -96,6 +92,7 @@ impl Handlers {
         routes.stream::<ReceiveSystem, _>(|arrivals, call, sink| arrivals.receive(call, sink));
         routes.upgrade::<CarryPart, _, _, _>(|arrivals, call| arrivals.connect_stream(call));
         routes.once::<KeepSystem, _>(|arrivals, call| arrivals.keep(call));
+        routes.once::<CarryFirmware, _>(|arrivals, call| arrivals.store_firmware(call));
         routes.once::<FreezePart, _>(|arrivals, call| arrivals.freeze(call));
     }
 
@@ -109,19 +106,11 @@ impl Handlers {
         let reading = CancellationToken::new();
         let _ended = reading.clone().drop_guard();
         let deed = snapshots::LayerOperation::TakeBase { restore_point, base_for, reading: reading.clone() };
-        let taken = self.change_layers(name.clone(), deed, !is_scheduled).await?;
-        let variables = taken.variables.map(|file| file.try_clone()).transpose();
-        let variables = variables.map_err(|error| Failure::unavailable(format!("the UEFI variables: {error}")))?;
-        sink.send_fds(Empty {}, variables.into_iter().collect()).await?;
+        self.change_layers(name.clone(), deed, !is_scheduled).await?;
+        sink.send(Empty {}).await?;
         reading.cancelled().await;
         let text = format!("system {name} is being migrated or deleted: try again afterwards");
         Err(Failure::new(Code::Conflict, text))
-    }
-
-    fn set_variables(&self, mut call: Call<SetVariables>) -> Result<Empty, Failure> {
-        let variables = call.fds.pop().ok_or_else(|| Failure::invalid("the call contains no file descriptor"))?;
-        let own = firmware::variables(&self.context.paths.state, call.request.system);
-        firmware::store(variables, &own).map(|()| Empty {})
     }
 
     fn power_routes(&self, router: &mut Router) {
@@ -191,8 +180,10 @@ impl Handlers {
     /// was stopped for the revert, even if the revert failed.
     async fn revert_disks(self, request: RevertSystemRequest, ran: bool, by: String) -> Result<StartedJob, Failure> {
         let RevertSystemRequest { name, snapshot, disk, no_memory, .. } = request;
+        let part = disk.as_ref().map(|disk| format!("disk {disk} ")).unwrap_or_default();
+        let event = format!("{part}reverted to snapshot {snapshot}");
         let deed = snapshots::LayerOperation::Revert { snapshot, disk, no_memory };
-        let reverted = self.clone().change_layers(name.clone(), deed, true).await;
+        let reverted = self.change_and_audit(&name, deed, &by, &event).await;
         if !ran && !reverted.as_ref().is_ok_and(|outcome| outcome.has_memory) {
             return reverted.map(|snapshots::LayerOutcome { notes, .. }| StartedJob { job: None, notes });
         }
@@ -211,6 +202,21 @@ impl Handlers {
                 Err(_stays_off) => format!("the disks of {name} were not reverted, and the system is stopped"),
             })),
         }
+    }
+
+    /// Changes the layers of a system for a user, and writes the event to the audit log.
+    async fn change_and_audit(
+        &self,
+        name: &Name,
+        deed: snapshots::LayerOperation,
+        by: &str,
+        event: &str,
+    ) -> Result<snapshots::LayerOutcome, Failure> {
+        let outcome = self.clone().change_layers(name.clone(), deed, true).await?;
+        if let Some(system) = outcome.system {
+            self.notes.tell(system, by, event);
+        }
+        Ok(outcome)
     }
 
     /// Stops a system and waits until it is off. Returns whether it was running.

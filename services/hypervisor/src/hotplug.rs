@@ -1,4 +1,4 @@
-//! Hot-plug: changes the disks, network interfaces and the disc of a running guest to match its spec.
+//! Hot-plug: changes the processors, memory, disks, network interfaces and the disc of a running guest to match its spec.
 //!
 //! `acp-core-system` computes the changes. The owner task decides when to make them, and remembers which have to wait
 //! for a restart.
@@ -6,14 +6,19 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
-use acp_core_system::change::{self, Change};
-use acp_io_client::{Client, ServiceClient};
+use acp_core_system::{
+    additions::{self, Additions},
+    change::{self, Change},
+    command_line::Accelerator,
+};
+use acp_io_client::{Backoff, Client, ServiceClient};
 use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
     vmm::{Apply, ApplyRequest, Hardware, Inspect, Step},
 };
 use acp_wire_model::system::{SlotNumber, SystemSpec};
+use tokio::time::Instant;
 
 use crate::{
     disks,
@@ -27,6 +32,19 @@ const CHANGE_DEADLINE: Duration = Duration::from_secs(30);
 /// Maximum number of attempts if the machine monitor crashes during a change.
 const TRIES: u32 = 3;
 
+/// Time that a guest has to enable new memory, and the interval in which that is checked.
+const ENABLE_LIMIT: Duration = Duration::from_secs(10);
+const ENABLE_PAUSE: Duration = Duration::from_millis(250);
+
+/// A guest that was started with room for more processors and memory.
+#[derive(Debug)]
+pub(crate) struct Growth {
+    pub(crate) run: SystemSpec,
+    pub(crate) accelerator: Accelerator,
+    /// Whether the memory of the new spec is reserved on the host.
+    pub(crate) reserved: Result<(), Failure>,
+}
+
 /// Result of hot-plugging.
 #[derive(Debug)]
 pub(crate) struct HotplugResult {
@@ -36,6 +54,8 @@ pub(crate) struct HotplugResult {
     pub(crate) left: Vec<Change>,
     /// Volumes that were expanded, with their new sizes.
     pub(crate) grown: Vec<(String, ByteSize)>,
+    /// All processors and memory that the guest has got since its start.
+    pub(crate) additions: Additions,
     /// Failure of the first change that failed.
     pub(crate) failure: Option<Failure>,
 }
@@ -50,6 +70,7 @@ pub(crate) struct Plug {
     pub(crate) boot: Vec<SlotNumber>,
     /// Whether the spec has other changes that need a restart.
     pub(crate) has_to_start_anew: bool,
+    pub(crate) growth: Option<Growth>,
 }
 
 impl Plug {
@@ -78,15 +99,45 @@ impl Plug {
             failure = self.make_all(&can_be, &has).await;
             left = change::changes(&self.spec, &self.inspect().await?);
         }
-        let ends_at_reset = self.has_to_start_anew || !left.is_empty();
+        let (mut additions, mut failure) = (Additions::of(&has), failure.filter(|_failure| !left.is_empty()));
+        if let Some(growth) = &self.growth {
+            failure = failure.or(self.grow(growth, &additions).await.err());
+            additions = Additions::of(&self.inspect().await?);
+        }
+        // After a new start, the guest finds all its memory without enabling any, and can grow again.
+        let ends_at_reset = self.has_to_start_anew || !left.is_empty() || additions != Additions::default();
         self.apply(change::end_at_reset(ends_at_reset), Vec::new()).await?;
         let grown = wanted.iter().filter(|change| !left.contains(change)).filter_map(|change| self.grown(change));
-        Ok(HotplugResult {
-            ends_at_reset,
-            grown: grown.collect(),
-            failure: failure.filter(|_failure| !left.is_empty()),
-            left,
-        })
+        Ok(HotplugResult { ends_at_reset, grown: grown.collect(), additions, failure, left })
+    }
+
+    /// Adds processors and memory. A failure of one does not prevent the other.
+    async fn grow(&self, Growth { run, accelerator, reserved }: &Growth, has: &Additions) -> Result<(), Failure> {
+        let cpus = self.add(has.add_cpus(run, *accelerator, self.spec.cpus.get())).await;
+        reserved.clone()?;
+        self.add(has.add_memory(run, self.spec.memory_bytes)).await?;
+        cpus?;
+        self.apply(additions::poll_guest_memory(true), Vec::new()).await?;
+        let enabled = self.wait_until_enabled().await;
+        self.apply(additions::poll_guest_memory(false), Vec::new()).await.and(enabled)
+    }
+
+    async fn add(&self, steps: Result<Vec<Step>, String>) -> Result<(), Failure> {
+        self.apply(steps.map_err(Failure::precondition)?, Vec::new()).await?;
+        Ok(point("hypervisor.plug.added")?)
+    }
+
+    async fn wait_until_enabled(&self) -> Result<(), Failure> {
+        let (deadline, mut pause) = (Instant::now() + ENABLE_LIMIT, Backoff::new(ENABLE_PAUSE, ENABLE_PAUSE));
+        while let Some(used) = additions::unenabled_memory(&self.inspect().await?) {
+            if !pause.until(deadline).await {
+                return Err(Failure::precondition(format!(
+                    "its guest has not enabled the added memory, and uses only {used}; restart it, or run there: \
+                     echo 1 | tee /sys/bus/memory/devices/*/online"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Makes the given changes. Returns the first failure.

@@ -42,7 +42,6 @@ use crate::{
 };
 
 use incoming::{Calls, ExpectedDisks, IncomingMigration, KeepCall, being_deleted, expected};
-pub(crate) use parts::SETTINGS_KEPT;
 
 /// Maximum number of systems that are received at the same time. Each has a QEMU, and they share the network.
 const ARRIVALS_MAX: usize = 4;
@@ -128,6 +127,7 @@ impl IncomingMigrations {
             sizes: disks,
             bases: request.bases.unwrap_or_default(),
             has_snapshots: request.has_snapshots,
+            additions: acp_core_system::additions::Additions::from_ids(&request.additions),
         };
         let (arrival, calls) = self.begin(record, from, parts, released.clone())?;
         let _caller = released.drop_guard();
@@ -165,7 +165,6 @@ impl IncomingMigrations {
                 self.disk_stream(&arrival).await?
             }
             Part::Memory => self.memory_stream(&arrival).await?,
-            Part::Settings => self.settings_stream(&arrival)?,
         };
         Ok((Empty {}, move |stream: UpgradedStream| -> BoxFuture<'static, ()> {
             Box::pin(crate::migration_stream::join(stream, way))
@@ -280,7 +279,6 @@ impl IncomingMigrations {
             name: record.name.clone(),
             spec: record.spec.clone(),
             made: record.made.clone(),
-            variables: self.shared.store.variables(record.uid),
             memory: self.shared.store.memory(record.uid),
             reverts: None,
             replicas: Vec::new(),

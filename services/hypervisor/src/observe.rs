@@ -23,7 +23,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Watches the units of all systems until the owner task ends.
 pub(crate) async fn units(client: Client, owner: mpsc::Sender<Message>) {
-    let templates = [QEMU, CONTAINER, VMM].map(str::to_owned).to_vec();
+    let templates = [QEMU, CONTAINER, VMM, crate::firmware::TPM].map(str::to_owned).to_vec();
     while !owner.is_closed() {
         let request = WatchUnitsRequest { templates: templates.clone() };
         if let Ok(mut replies) = client.service("framework").stream::<WatchUnits>(request).await {

@@ -16,6 +16,9 @@ use tokio::time::Instant;
 /// Time for which opening a disk is repeated: the worker of a pool restarts within a second after a crash.
 const WORKER_RESTART_LIMIT: Duration = Duration::from_secs(3);
 
+/// Time limit for the backup service, which reads the firmware state of a disk from its repository.
+const BACKUP_LIMIT: Duration = Duration::from_secs(60);
+
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -67,7 +70,7 @@ pub(crate) async fn open_disk(
     let mut backup = None;
     if disk.is_restoring() {
         let request = DiskSocketRequest { system, disk: name.clone() };
-        backup = Some(client.service("backup").call::<FindDiskSocket>(request).await?.path);
+        backup = Some(client.service("backup").deadline(BACKUP_LIMIT).call::<FindDiskSocket>(request).await?.path);
     }
     let disk = Disk { name: name.clone(), slot: slot.get(), volume: format!("{pool}/{volume}"), layers, backup };
     Ok(OpenDisk { disk, fds, bases: reply.bases })

@@ -7,11 +7,11 @@
 mod files;
 mod reverting;
 
-use std::{collections::BTreeSet, os::fd::OwnedFd, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{BootInstant, Change, Code, Failure, Name, Uid};
 use acp_core_lease::Timing;
-use acp_core_system::{freeze, migrate, schedule};
+use acp_core_system::{additions::Additions, freeze, migrate, schedule};
 use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::{boot_now, new_uid, wall_now};
 use acp_io_failpoint::point;
@@ -21,14 +21,12 @@ use acp_wire_api::{
     hypervisor::MachineHost,
     storage::{
         FreezeVolume, FreezeVolumeRequest, KeepLayer, KeepLayerRequest, ListLayers, ListLayersRequest, PACK_MAX,
-        VolumeRequest,
     },
     vmm::{Inspect, SwitchDisks, SwitchDisksRequest},
 };
 use acp_wire_model::{
     Kind,
     snapshot::{Consistency, Label},
-    system::Firmware,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -37,7 +35,6 @@ use crate::{
     accelerator, disk_server, disks,
     effects::{Subject, VMM},
     entry::LeaseState,
-    firmware,
     lease::not_granted,
     memory::SavedMachine,
     service::Message,
@@ -72,12 +69,12 @@ pub(crate) enum LayerOperation {
 /// Result of an operation.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LayerOutcome {
+    /// The system. The owner task fills it in.
+    pub(crate) system: Option<Uid>,
     /// Whether the guest can continue from the memory of the snapshot.
     pub(crate) has_memory: bool,
     /// Differences between the reverted system and the snapshot, as sentences.
     pub(crate) notes: Vec<String>,
-    /// UEFI variables for a backup.
-    pub(crate) variables: Option<Arc<OwnedFd>>,
 }
 
 /// Slot, ID of the pool, and volume of a disk.
@@ -127,7 +124,7 @@ impl DiskChains {
                         self.name
                     )));
                 }
-                let machine = if memory { Some(self.machine().await?) } else { None };
+                let machine = if memory { Some(self.running_machine().await?) } else { None };
                 self.freeze_or_merge(&label, machine.as_ref()).await.map(|()| LayerOutcome::default())
             }
             LayerOperation::TakeBase { restore_point, base_for, .. } => {
@@ -137,8 +134,7 @@ impl DiskChains {
                     true => self.freeze_or_merge(&label, None).await,
                     false => self.freeze(&label, None).await,
                 };
-                taken?;
-                Ok(LayerOutcome { variables: self.variables().await?, ..LayerOutcome::default() })
+                taken.map(|()| LayerOutcome::default())
             }
             LayerOperation::Merge => self.merge().await.map(|_layers| LayerOutcome::default()).inspect_err(|failure| {
                 tracing::warn!(system = %self.name, %failure, "cannot merge unused layers; trying again later");
@@ -177,24 +173,19 @@ impl DiskChains {
         taken
     }
 
-    /// Opens the UEFI variables, if the system has any.
-    async fn variables(&self) -> Result<Option<Arc<OwnedFd>>, Failure> {
-        let Subject { spec, variables, .. } = &self.system;
-        if spec.firmware() != Firmware::Uefi {
-            return Ok(None);
-        }
-        let first = spec.first_disk().filter(|_| spec.floating).and_then(|(_name, disk)| disk.place());
-        let floating = first.map(|(pool, volume)| VolumeRequest { pool: pool.clone(), volume: volume.clone() });
-        let origin = firmware::Origin { variables: variables.clone(), floating };
-        Ok(origin.open(&self.client, Path::new(firmware::DIRECTORY)).await?.map(Arc::new))
-    }
-
     /// Describes the machine of the current guest, or of the next one.
     async fn machine(&self) -> Result<SavedMachine, Failure> {
         Ok(SavedMachine::new(
             &self.system.spec,
             accelerator::machine_host(&self.system.verdict, &self.system.spec).await?,
         ))
+    }
+
+    /// Describes the machine of the running guest, with the processors and memory that were added to it.
+    async fn running_machine(&self) -> Result<SavedMachine, Failure> {
+        let (mut machine, vmm) = (self.machine().await?, self.monitor().await?);
+        machine.additions = Additions::of(&self.while_guest_runs(vmm.call::<Inspect>(Empty {})).await?).ids();
+        Ok(machine)
     }
 
     /// Returns whether a snapshot of this name exists.

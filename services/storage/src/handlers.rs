@@ -5,7 +5,9 @@ use std::future::ready;
 use acp_io_daemon::Router;
 use acp_wire_api::storage as wire;
 
-use crate::{api::Api, catalogue, images, replicas, restore_points, sending, shares, snapshots, uploads, volumes};
+use crate::{
+    api::Api, catalogue, firmware, images, replicas, restore_points, sending, shares, snapshots, uploads, volumes,
+};
 
 pub(crate) fn routes(router: &mut Router, api: &Api) {
     let mut routes = router.with(api);
@@ -18,7 +20,10 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<wire::DeleteVolume, _>(|own, call| volumes::delete(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenVolume, _>(|own, call| volumes::open(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenShare, _>(|own, call| shares::open_share(own.for_call(&call.context), call));
-    routes.once_fds::<wire::OpenVariables, _>(|own, call| volumes::open_variables(own.for_call(&call.context), call));
+    routes.once_fds::<wire::OpenFirmware, _>(|own, call| firmware::open(own.for_call(&call.context), call.request));
+    routes.once::<wire::ReadFirmware, _>(|own, call| firmware::read(own.for_call(&call.context), call.request));
+    routes.once::<wire::ResetTpm, _>(|own, call| firmware::reset_tpm(own.for_call(&call.context), call.request));
+    routes.once::<wire::WriteFirmware, _>(|own, call| firmware::write(own.for_call(&call.context), call.request));
     routes.once_fds::<wire::FreezeVolume, _>(|own, call| snapshots::freeze(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenMemory, _>(|own, call| snapshots::open_memory(own.for_call(&call.context), call));
     routes.once::<wire::KeepLayer, _>(|own, call| snapshots::keep(own.for_call(&call.context), call));

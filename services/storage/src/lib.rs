@@ -4,6 +4,7 @@ mod api;
 mod catalogue;
 mod config;
 mod devices;
+mod firmware;
 mod handlers;
 mod identity;
 mod images;

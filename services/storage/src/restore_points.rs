@@ -119,6 +119,7 @@ pub(crate) async fn write(
         layer: u32::try_from(new_uid().as_u128() & u128::from(u32::MAX)).unwrap_or_default(),
         label: request.label,
         backing: request.backing,
+        firmware: request.firmware,
         size_bytes: request.size_bytes,
     };
     let worker = api.worker(&request.pool);

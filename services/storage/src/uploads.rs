@@ -164,7 +164,15 @@ async fn begin(api: &Api, request: UploadPartRequest) -> Result<Upload, Failure>
         if checksum.is_some() {
             return Err(Failure::invalid("checksum: only images can have a checksum"));
         }
-        let request = WriteVolumeRequest { pool, volume: name, file_bytes, format: None, job: None, system: None };
+        let request = WriteVolumeRequest {
+            pool,
+            volume: name,
+            file_bytes,
+            format: None,
+            job: None,
+            system: None,
+            firmware: Vec::new(),
+        };
         jobs::start_receive(api, request, far).await?
     } else {
         let (source, url, volume) = (Some(source), None, None);

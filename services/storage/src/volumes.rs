@@ -10,7 +10,7 @@ use acp_wire_api::{
     jobs::StartedJob,
     storage::{
         CloneVolume, CopyVolume, CopyVolumeRequest, CreateVolume, CreateVolumeRequest, DeleteVolume, ExpandVolume,
-        OpenVariables, OpenVolume, OpenVolumeReply, OpenVolumeRequest, PACK_MAX, VolumeReply, VolumeRequest,
+        OpenVolume, OpenVolumeReply, OpenVolumeRequest, PACK_MAX, VolumeReply,
     },
     worker::{self as worker_api, FileInfo, FileRef, FileRequest},
 };
@@ -215,15 +215,6 @@ pub(crate) async fn open(api: Api, call: Call<OpenVolume>) -> Result<(OpenVolume
     let worker = api.worker(&request.pool);
     let (opened, fds) = api.await_reply(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await?;
     Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))
-}
-
-/// Opens the file with the UEFI variables next to a volume.
-pub(crate) async fn open_variables(api: Api, call: Call<OpenVariables>) -> Result<(Empty, Vec<OwnedFd>), Failure> {
-    let VolumeRequest { pool, volume } = call.request;
-    api.ready_pool(&pool).await?;
-    let order = FileRequest { file: volume_file(&volume) };
-    let worker = api.worker(&pool);
-    api.await_reply(&pool, worker.call_fds::<worker_api::OpenVariables>(order, call.fds)).await
 }
 
 /// Returns whether the caller is the hypervisor, which may delete volumes that are still in the specs of its systems.

@@ -58,12 +58,22 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
     };
     let version = machine.run("query-version", Value::Null, None).await?;
     let number = |part: &str| version["qemu"][part].as_u64().unwrap_or_default();
+    let devices = devices(&machine).await?;
+    let has_modules = devices.iter().any(|device| device.driver == "pc-dimm");
     Ok(Hardware {
+        guest_memory_bytes: if has_modules { guest_memory(&machine).await? } else { None },
         qemu: format!("{}.{}.{}", number("major"), number("minor"), number("micro")),
-        devices: devices(&machine).await?,
+        devices,
         nodes: list(&nodes).iter().map(node).collect(),
         files: list(&sets).iter().flat_map(files).collect(),
     })
+}
+
+/// Returns the memory that the guest has last reported to its balloon device.
+async fn guest_memory(machine: &Machine) -> Result<Option<u64>, Failure> {
+    let asked = json!({ "path": format!("{DEVICES}/balloon0"), "property": "guest-stats" });
+    let stats = machine.run("qom-get", asked, None).await?;
+    Ok(stats["stats"]["stat-total-memory"].as_u64().filter(|bytes| ![0, u64::MAX].contains(bytes)))
 }
 
 /// Returns the progress of block jobs and of the migration.

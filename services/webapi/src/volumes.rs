@@ -99,8 +99,15 @@ impl VolumeAddress {
 
     async fn take(&self, storage: ServiceClient, length: u64, body: impl AsyncRead + Unpin) -> Result<(), Failure> {
         let (pool, volume) = (self.pool.clone(), self.volume.clone());
-        let request =
-            WriteVolumeRequest { pool, volume, file_bytes: ByteSize(length), format: None, job: None, system: None };
+        let request = WriteVolumeRequest {
+            pool,
+            volume,
+            file_bytes: ByteSize(length),
+            format: None,
+            job: None,
+            system: None,
+            firmware: Vec::new(),
+        };
         let (_empty, stream) = storage.upgrade::<WriteVolume>(request).await?;
         let said = deliver(stream, VOLUME_TIMEOUT, |to| cut(body, to, VOLUME_SILENCE)).await;
         WriteVolumeEnd::read(&said.map_err(|error| Failure::unavailable(format!("it did not get there: {error}")))?)

@@ -73,8 +73,8 @@ pub struct Nic {
 }
 
 /// Phrases for [`Machine::omitted`] that several formats need.
-pub(crate) const SECURE_BOOT: &str = "Secure Boot: the guest boots without it";
-pub(crate) const TPM: &str = "TPM: keys in it are lost; suspend BitLocker first, or have the recovery key ready";
+pub(crate) const SECURE_BOOT: &str = "Secure Boot: the guest boots without it; to enable it: system set --secure-boot";
+pub(crate) const TPM: &str = "TPM: keys in it are lost; suspend BitLocker first, or have the recovery key ready; for a new one: system set --tpm";
 pub(crate) const CD: &str = "disc in the CD drive: import it as an image, and insert it with --cd";
 pub(crate) const SUSPENDED: &str = "memory of the suspended guest: it boots as after a power failure";
 

@@ -7,6 +7,7 @@
 //!
 //! **Invariant**: no argument contains a path that QEMU would have to open, so it needs no access to any directory.
 
+mod board;
 pub(crate) mod devices;
 
 use std::fmt;
@@ -14,11 +15,11 @@ use std::fmt;
 use acp_base::{Name, Uid};
 use acp_wire_model::{
     image::DiskFormat,
-    system::{Clock, Firmware, SlotNumber, SystemSpec},
+    system::{Firmware, SlotNumber, SystemSpec},
 };
 use serde_json::{Value, json};
 
-use crate::cpu::{self, Vendor};
+use crate::{additions::Additions, cpu::Vendor};
 
 /// Size of TCG's translation buffer. QEMU's default is 1 GiB, which would exceed the memory limit of every small guest.
 /// With 200 MiB, 150 MiB of the overhead in [`crate::limits`] remain for QEMU itself.
@@ -35,6 +36,8 @@ pub const FD_AGENT: &str = "agent";
 pub const FD_CONSOLE_LOG: &str = "consolelog";
 /// Names of the inherited descriptors of a system with UEFI: the firmware, and its variables, which are writable.
 pub const FDS_FIRMWARE: [&str; 2] = ["firmware", "variables"];
+/// Name of the inherited connection to the TPM.
+pub const FD_TPM: &str = "tpm";
 
 /// Name of the inherited descriptor of the disk for cloud-init.
 pub const FD_SEED: &str = "seed.0";
@@ -177,6 +180,8 @@ pub struct Machine<'a> {
     pub accelerator: Accelerator,
     /// Maker of the host's processors.
     pub vendor: Vendor,
+    /// Processors and memory that were hot-plugged into the guest that this machine takes over.
+    pub additions: &'a Additions,
     /// Disks.
     pub disks: &'a [Disk],
     /// Network interfaces.
@@ -220,6 +225,9 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
     if machine.spec.firmware() == Firmware::Uefi {
         line.firmware(&mut fdset);
     }
+    if machine.spec.has_tpm() {
+        line.tpm();
+    }
     line.disks(machine, &mut fdset);
     if machine.spec.is_seeded() {
         line.seed(&mut fdset);
@@ -229,7 +237,7 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
         line.nic(nic, machine.spec);
     }
     if !machine.spec.shares.is_empty() {
-        line.shares(machine.spec);
+        line.shares(machine);
     }
     line.0
 }
@@ -266,41 +274,6 @@ impl Line {
     fn identity(&mut self, machine: &Machine<'_>) {
         self.option("-name", machine.name.as_str());
         self.option("-uuid", machine.uid.to_string());
-    }
-
-    fn board(&mut self, machine: &Machine<'_>) {
-        let cpus = machine.spec.cpus.get();
-        let [code, variables] = FDS_FIRMWARE;
-        let flash = match machine.spec.firmware() {
-            Firmware::Bios => String::new(),
-            Firmware::Uefi => format!(",pflash0={code},pflash1={variables}"),
-        };
-        let memory = match machine.spec.shares.is_empty() {
-            true => String::new(),
-            false => format!(",memory-backend={SHARED_MEMORY}"),
-        };
-        let board = machine.spec.machine.map_or_else(|| "q35".to_owned(), |board| board.to_string());
-        self.option("-machine", format!("{board},usb=off,vmport=off,hpet=off,graphics=off{flash}{memory}"));
-        match machine.accelerator {
-            Accelerator::Kvm => self.option("-accel", "kvm"),
-            Accelerator::Tcg | Accelerator::Native => {
-                self.option("-accel", format!("tcg,thread=multi,tb-size={TRANSLATION_BUFFER_MIB}"));
-            }
-        }
-        let Machine { spec, accelerator, vendor, .. } = *machine;
-        self.option("-cpu", cpu::option(spec.cpu_model(), accelerator, vendor, spec.memory_bytes));
-        self.option("-smp", format!("cpus={cpus},sockets=1,cores={cpus},threads=1"));
-        self.option("-m", format!("size={}M", machine.spec.memory_bytes.0 >> 20));
-        self.option("-display", "none");
-        self.option("-vga", "none");
-        // QMP passes the connections of viewers to QEMU.
-        self.option("-vnc", "none");
-        self.option("-msg", "timestamp=on");
-        self.option("-rtc", if machine.spec.clock == Some(Clock::Local) { "base=localtime" } else { "base=utc" });
-        self.option("-boot", "strict=on");
-        self.option("-global", "ICH9-LPC.disable_s3=1");
-        self.option("-global", "ICH9-LPC.disable_s4=1");
-        self.flag("-S");
     }
 
     fn monitor(&mut self) {
@@ -398,9 +371,9 @@ impl Line {
     }
 
     /// Adds the shared directories. Each one uses a connection to its server.
-    fn shares(&mut self, spec: &SystemSpec) {
+    fn shares(&mut self, Machine { spec, additions, .. }: &Machine<'_>) {
         let (bridge, addr) = BRIDGE_SHARES;
-        let (size, number) = (spec.memory_bytes.0 >> 20, BRIDGES.len() + 1);
+        let (size, number) = (additions.memory_range(spec).0.bytes() >> 20, BRIDGES.len() + 1);
         self.option("-object", format!("memory-backend-memfd,id={SHARED_MEMORY},size={size}M,share=on"));
         self.option(
             "-device",

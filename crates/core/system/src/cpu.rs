@@ -47,11 +47,25 @@ const LEVELS: [Level; 3] = [
 /// Most memory that fits safely into QEMU's default of 40 address bits, together with the devices.
 const NARROW_MEMORY_MAX: ByteSize = ByteSize::gib(512);
 
+/// Hyper-V interfaces for Windows under KVM, without which an idle guest keeps its host busy. Those that tie a guest to its
+/// host are left out.
+pub(crate) const HYPER_V: &str = "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,hv-time=on,\
+                                  hv-synic=on,hv-stimer=on,hv-tlbflush=on,hv-ipi=on,hv-frequencies=on,hv-reset=on";
+
+/// Returns QEMU's name of the processor on which a model is based.
+pub(crate) const fn base(model: CpuModel, accelerator: Accelerator) -> &'static str {
+    match (model, accelerator) {
+        (CpuModel::Host, Accelerator::Kvm) => "host",
+        (CpuModel::Host, _) => "max",
+        _ => "qemu64",
+    }
+}
+
 /// Returns the value of `-cpu` for a guest with this much memory. QEMU does not start if the host lacks a feature.
 pub fn option(model: CpuModel, accelerator: Accelerator, vendor: Vendor, memory: ByteSize) -> String {
-    let is_kvm = accelerator == Accelerator::Kvm;
+    let (is_kvm, base) = (accelerator == Accelerator::Kvm, base(model, accelerator));
     if model == CpuModel::Host {
-        return if is_kvm { "host" } else { "max" }.to_owned();
+        return base.to_owned();
     }
     let features = LEVELS.iter().filter(|level| level.model <= model).flat_map(|level| {
         let of_vendor = match vendor {
@@ -63,7 +77,7 @@ pub fn option(model: CpuModel, accelerator: Accelerator, vendor: Vendor, memory:
     });
     let features: Vec<&str> = features.collect();
     let address_bits = if is_kvm && memory > NARROW_MEMORY_MAX { ",phys-bits=46" } else { "" };
-    format!("qemu64,enforce,+{}{address_bits}", features.join(",+"))
+    format!("{base},enforce,+{}{address_bits}", features.join(",+"))
 }
 
 /// Returns the features that QEMU has reported as missing.

@@ -19,6 +19,11 @@ pub const LABEL: &str = "CIDATA";
 const NEW_MACHINE_ID: &str = "grep -q NO_PREVIOUS /var/lib/cloud/data/previous-instance-id || \
                               { rm -f /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup; }";
 
+/// Command that makes Linux enable processors and memory that are added later. Debian 12 does neither by itself.
+const ENABLE_ADDITIONS: &str = r#"mkdir -p /run/udev/rules.d
+printf 'ACTION=="add", SUBSYSTEM=="%s", ATTR{online}=="0", ATTR{online}="1"\n' cpu memory >/run/udev/rules.d/80-acp.rules
+udevadm control --reload && udevadm trigger --action=add --subsystem-match=cpu --subsystem-match=memory || true"#;
+
 /// Returns the files by name. All except the operator's are JSON, which cloud-init reads as YAML.
 pub fn files(name: &Name, uid: Uid, spec: &SystemSpec) -> [(&'static str, String); 4] {
     let cloud = spec.cloud.clone().unwrap_or_default();
@@ -29,6 +34,9 @@ pub fn files(name: &Name, uid: Uid, spec: &SystemSpec) -> [(&'static str, String
         // one.
         "manage_etc_hosts": "localhost",
     });
+    if let Some(commands) = ours["bootcmd"].as_array_mut().filter(|_| spec.hotplug) {
+        commands.push(json!(["sh", "-c", ENABLE_ADDITIONS]));
+    }
     if let Some(password) = &cloud.password {
         // Otherwise the user would have to change the password at the first login.
         (ours["password"], ours["chpasswd"]) = (json!(password), json!({ "expire": false }));

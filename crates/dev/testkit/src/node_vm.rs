@@ -69,7 +69,7 @@ impl Machine {
         command.args(["--pdeathsig", "KILL", "qemu-system-x86_64", "-nodefaults", "-no-user-config", "-no-reboot"]);
         command.args(["-display", "none", "-machine", "q35", "-cpu", "max", "-accel", "tcg", "-smp", "1"]);
         command.arg("-m").arg(MEMORY_MIB.to_string());
-        command.args(["-kernel", "vmlinuz", "-initrd", "initrd", "-append"]);
+        command.args(["-kernel", "vmlinuz.efi", "-initrd", "initrd", "-append"]);
         command.arg(format!("{KERNEL} acp.life={life} acp.systems={systems}"));
         command.arg("-serial").arg("file:console").arg("-serial").arg(format!("file:{}", said(life)));
         command.args(["-drive", "file=programs.img,format=raw,if=none,id=programs,readonly=on"]);
@@ -90,7 +90,7 @@ impl Machine {
         let here =
             |program: &str, arguments: &[&str]| run(Command::new(program).args(arguments).current_dir(&self.dir));
         run(Command::new("qemu-img").args(["convert", "-O", "raw"]).arg(demo).arg(self.dir.join("demo.raw")))?;
-        here("mcopy", &["-n", "-i", "demo.raw", "::vmlinuz", "::initrd", "."])?;
+        here("mcopy", &["-n", "-i", "demo.raw", "::vmlinuz.efi", "::initrd", "."])?;
         fs::remove_file(self.dir.join("demo.raw"))?;
         let mut archive = Archive::new();
         archive.file("acp-init", 0o755, include_bytes!("../guest/init"));

@@ -137,6 +137,7 @@ pub(crate) fn pack(programs: &Path, version: &str, keys: &Path) -> Result<PathBu
         fs::copy(workspace().join(from), made(&tree, to)?).with_context(|| format!("cannot copy {from}"))?;
     }
     fs::write(made(&tree, "usr/lib/acp/package-keys")?, signing::public_key(&key)? + "\n")?;
+    secure_boot_variables(&made(&tree, "usr/share/acp/secure-boot.fd")?)?;
     for script in SCRIPTS {
         fs::copy(workspace().join("deploy/debian").join(script), tree.join("DEBIAN").join(script))?;
     }
@@ -154,6 +155,18 @@ pub(crate) fn pack(programs: &Path, version: &str, keys: &Path) -> Result<PathBu
     signing::sign(&package, &key)?;
     fs::remove_dir_all(&tree)?;
     Ok(package)
+}
+
+/// Writes Debian's UEFI variables for Secure Boot, and adds Microsoft's certificates of 2023. Newer installers are signed
+/// with those.
+fn secure_boot_variables(file: &Path) -> Result<()> {
+    packages::ensure(&["ovmf", "python3", "python3-venv"])?;
+    let script = r#"[ -x "$1/bin/virt-fw-vars" ] || { python3 -m venv --clear "$1"; "$1/bin/pip" install --quiet virt-firmware==26.10; }
+        cd "$1"/lib/python*/site-packages/virt/firmware/certs/microsoft.com
+        owner=77fa9abd-0359-4d32-bd60-28f4e78f784b
+        "$1/bin/virt-fw-vars" --input /usr/share/OVMF/OVMF_VARS_4M.ms.fd --output "$2" --add-kek $owner ms-kek-2023.pem \
+            --add-db $owner windows-2023.pem --add-db $owner ms-uefi-2023.pem --add-db $owner ms-uefi-rom-2023.pem"#;
+    output(command("sh", &["-ec", script, "sh"]).arg(workspace().join("target/firmware-venv")).arg(file)).map(drop)
 }
 
 /// Returns a path in the tree and creates its parent directory.

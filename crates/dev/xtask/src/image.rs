@@ -42,9 +42,13 @@ const MODULES: [&str; 10] = [
     "nls_ascii",
     "virtiofs",
 ];
+/// Kernel modules that the guest has, but does not load by itself.
+const OPTIONAL_MODULES: [&str; 2] = ["virtio_balloon", "efivarfs"];
+/// Script with which the UEFI shell boots the kernel.
+const STARTUP: &str = "fs0:\\vmlinuz.efi initrd=initrd console=ttyS0 quiet no_timer_check\r\n";
 /// Boots immediately, with the console on the serial port. On a busy host with an emulated timer, the kernel would
 /// otherwise consider the timer broken and stop.
-const SYSLINUX: &str = "DEFAULT acp\nPROMPT 0\nLABEL acp\n  KERNEL vmlinuz\n  INITRD initrd\n  APPEND console=ttyS0 quiet no_timer_check\n";
+const SYSLINUX: &str = "DEFAULT acp\nPROMPT 0\nLABEL acp\n  LINUX vmlinuz.efi\n  INITRD initrd\n  APPEND console=ttyS0 quiet no_timer_check\n";
 
 /// Files of the guest: path, mode, content.
 const GUEST: [(&str, u32, &str); 6] = [
@@ -193,7 +197,7 @@ fn only_match(dir: &Path, prefix: &str) -> Result<PathBuf> {
 
 /// Writes the guest's initramfs: busybox, the modules in load order, the guest's files.
 fn initramfs(tree: &Path, into: &Path) -> Result<()> {
-    let modules = modules::in_load_order(&tree.join("lib/modules"), &MODULES)?;
+    let modules = modules::in_load_order(&tree.join("lib/modules"), &[&MODULES[..], &OPTIONAL_MODULES].concat())?;
     let mut archive = Archive::new();
     for dir in [
         "bin",
@@ -225,7 +229,9 @@ fn initramfs(tree: &Path, into: &Path) -> Result<()> {
     for module in &modules {
         let name = format!("{}.ko", module.name);
         archive.file(&format!("lib/modules/{name}"), 0o644, &module.bytes);
-        order.push_str(&format!("{name}\n"));
+        if !OPTIONAL_MODULES.contains(&module.name.as_str()) {
+            order.push_str(&format!("{name}\n"));
+        }
     }
     archive.file("lib/modules/order", 0o644, order.as_bytes());
     let plain = into.with_extension("cpio");
@@ -237,13 +243,14 @@ fn initramfs(tree: &Path, into: &Path) -> Result<()> {
 /// Writes the boot loader, kernel and initramfs to a FAT disk without partitions, and compresses it.
 fn disk(work: &Path, kernel: &Path) -> Result<()> {
     fs::write(work.join("syslinux.cfg"), SYSLINUX)?;
+    fs::write(work.join("startup.nsh"), STARTUP)?;
     let raw = work.join("demo.raw");
     fs::File::create(&raw)?.set_len(DISK_BYTES)?;
     let here = |program: &str, arguments: &[&str]| output(command(program, arguments).current_dir(work));
     here("mkfs.vfat", &["-n", "ACP", "demo.raw"])?;
     here("syslinux", &["--install", "demo.raw"])?;
-    output(command("mcopy", &["-i", "demo.raw"]).arg(kernel).arg("::vmlinuz").current_dir(work))?;
-    here("mcopy", &["-i", "demo.raw", "initrd", "syslinux.cfg", "::"])?;
+    output(command("mcopy", &["-i", "demo.raw"]).arg(kernel).arg("::vmlinuz.efi").current_dir(work))?;
+    here("mcopy", &["-i", "demo.raw", "initrd", "syslinux.cfg", "startup.nsh", "::"])?;
     here("qemu-img", &["convert", "-c", "-f", "raw", "-O", "qcow2", "demo.raw", "demo.qcow2"])?;
     Ok(())
 }

@@ -30,7 +30,7 @@ pub(crate) const DISKS: &[&str] = &["smartmontools"];
 /// Packages for building the demo image. The kernel and busybox are downloaded for it, not installed.
 pub(crate) const IMAGE: &[&str] = &["syslinux", "dosfstools", "mtools", "qemu-utils"];
 
-/// Additional packages for the tests: system call traces, UEFI, a disk image with programs but without debug
+/// Additional packages for the tests: system call traces, UEFI, a TPM, a disk image with programs but without debug
 /// information, pools on devices, wrong clocks, a guest's DHCP client, a browser, containers and a registry, ingresses
 /// and an ACME server, encryption
 /// between nodes, DNS queries, backups in a public format, and servers for backups.
@@ -38,6 +38,7 @@ pub(crate) const TESTS: &[&str] = &[
     "strace",
     "iputils-ping",
     "ovmf",
+    "swtpm",
     "binutils",
     "e2fsprogs",
     "btrfs-progs",

@@ -47,9 +47,6 @@ interface! {
     /// Deletes a replica. A schedule that includes the system creates it again.
     Once DeleteReplica(ReplicaRequest) -> crate::Empty, Write, [], replica target system
         => DELETE deleteReplica "/replicas/{target}/{system}" "--yes replica delete";
-    /// Receives the UEFI variables for a replica from the node of its system, as their length in 4 bytes and the content. The last
-    /// message is the same as for `acp.storage.WriteVolume`.
-    Upgrade ReceiveVariables(crate::hypervisor::SetVariablesRequest) -> crate::Empty, Internal, ["backup", "node"];
     /// Stores a part of a file to import, whose bytes follow. The last message is an `ImportPartEnd` in JSON.
     Upgrade UploadImportPart(ImportPartRequest) -> crate::Empty, Write, [], node;
     /// Returns the system that the import of an uploaded virtual machine would create. Changes nothing. The first MiB of the

@@ -37,11 +37,8 @@ interface! {
     /// contains the memory, or if the guest agent has flushed it.
     Once TakeSnapshot(TakeSnapshotRequest) -> Empty, Operate, [], system name => POST takeSnapshot "/systems/{name}/snapshot" "system snapshot";
     /// Takes a snapshot of all disks as the base of a backup or a replica. Replies when it is taken. Then its layers can
-    /// be read until the caller ends the call, or until the call fails because something else needs the system. If the
-    /// system has UEFI variables, the reply contains a file descriptor for reading them.
+    /// be read until the caller ends the call, or until the call fails because something else needs the system.
     Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
-    /// Stores the UEFI variables for a system that is not on this node yet. The call contains a file descriptor with them.
-    Once SetVariables(SetVariablesRequest) -> Empty, Internal, ["backup"];
     /// Records whether another node has a replica of a system. Such a system needs a quorum to start by itself.
     Once NoteReplica(NoteReplicaRequest) -> Empty, Internal, ["backup"];
     /// Makes a running system copy the data that its disks still read from a backup, and reports the progress. The last
@@ -62,6 +59,8 @@ interface! {
     Stream ReceiveSystem(ReceiveSystemRequest) -> ReceiveSystemReply, Internal, ["hypervisor", "node"];
     /// Turns this connection into a transfer of one part of a migrated system.
     Upgrade CarryPart(CarryPartRequest) -> Empty, Internal, ["hypervisor", "node"];
+    /// Stores the UEFI variables and the TPM state that belong to the data of a disk that is being received.
+    Once CarryFirmware(CarryFirmwareRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Marks the data of a disk that has been received so far as a snapshot.
     Once FreezePart(FreezePartRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Confirms that a system was received completely. Replies when it is on disk. Afterwards, the cluster log alone
@@ -149,14 +148,6 @@ pub struct NoteReplicaRequest {
     pub node: Uid,
     /// Whether it has a replica.
     pub exists: bool,
-}
-
-/// See [`SetVariables`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-#[serde(deny_unknown_fields)]
-pub struct SetVariablesRequest {
-    /// Id of the new system.
-    pub system: Uid,
 }
 
 /// See [`FetchDisks`].
@@ -250,7 +241,7 @@ pub struct ReceiveSystemRequest {
     /// the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disks: Option<Named<ByteSize>>,
-    /// Whether snapshots are migrated too. The frozen layers of each disk are sent before the disk.
+    /// Whether snapshots or firmware state are migrated too. They are sent before any disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_snapshots: bool,
     /// Restore points of a replica on the target, by the names of the disks. Only the changes since then are sent.
@@ -259,6 +250,9 @@ pub struct ReceiveSystemRequest {
     /// Nodes that may have a replica after the migration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<Uid>,
+    /// Ids of the processors and memory modules that were hot-plugged into the running guest.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub additions: Vec<String>,
 }
 
 /// Properties of a running QEMU. Only a QEMU with the same ones can take over the guest.
@@ -303,8 +297,18 @@ pub enum Part {
     Disk,
     /// The guest's memory.
     Memory,
-    /// UEFI variables of a stopped system, as bytes until the end of the stream. The reply is `kept`.
-    Settings,
+}
+
+/// See [`CarryFirmware`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct CarryFirmwareRequest {
+    /// The system.
+    pub system: Uid,
+    /// The disk, by its name in the spec.
+    pub disk: Name,
+    /// The files. They replace those of an earlier call.
+    pub firmware: Vec<crate::storage::FirmwareContent>,
 }
 
 /// See [`FreezePart`].

@@ -1,5 +1,6 @@
 //! `acp.storage`: pools, volumes and images.
 
+mod firmware;
 mod image;
 mod layer;
 
@@ -17,6 +18,10 @@ use zlink::introspect::Type;
 
 use crate::{Empty, jobs::StartedJob, worker::ReadReply};
 
+pub use firmware::{
+    FIRMWARE_FILE_BYTES_MAX, FirmwareContent, FirmwareFile, OpenFirmwareRequest, ReadFirmwareReply,
+    ReadFirmwareRequest, WriteFirmwareRequest,
+};
 pub use image::{
     CatalogueReply, FetchImageRequest, ImageRequest, ImportImageRequest, KnownImage, ReadImageRequest,
     UploadImageRequest, UploadPartEnd, UploadPartRequest,
@@ -53,14 +58,21 @@ interface! {
     /// Deletes a volume that no system uses and nothing depends on.
     Once DeleteVolume(DeleteVolumeRequest) -> Empty, Write, ["backup", "hypervisor"], volume pool volume
         => DELETE deleteVolume "/volumes/{pool}/{volume}" "--yes volume delete";
+    /// Deletes the TPM that is stored with a boot disk, so that its system gets a new one. Encrypted disks then need their
+    /// recovery key. The system must be off.
+    Once ResetTpm(VolumeRequest) -> Empty, Write, [], volume pool volume
+        => POST resetTpm "/volumes/{pool}/{volume}/reset-tpm" "--yes volume reset-tpm";
     /// Opens a volume for a system. Returns its layers from top to bottom, with one file descriptor each.
     Once OpenVolume(OpenVolumeRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
     /// Opens a share: its directory, or the file with its file system if it has a size. The reply contains the file
     /// descriptor.
     Once OpenShare(ShareRequest) -> Empty, Internal, ["hypervisor"];
-    /// Opens the UEFI variables of a floating system, which are stored next to the volume. The call contains the
-    /// initial file.
-    Once OpenVariables(VolumeRequest) -> Empty, Internal, ["hypervisor"];
+    /// Opens a file with UEFI variables or a TPM next to a volume, for writing. The reply contains the file descriptor.
+    Once OpenFirmware(OpenFirmwareRequest) -> Empty, Internal, ["backup", "hypervisor"];
+    /// Returns the UEFI variables and the TPM state of a volume or of one of its layers.
+    Once ReadFirmware(ReadFirmwareRequest) -> ReadFirmwareReply, Internal, ["backup", "hypervisor"];
+    /// Replaces the UEFI variables and the TPM state of a new volume, before a guest uses it.
+    Once WriteFirmware(WriteFirmwareRequest) -> Empty, Internal, ["hypervisor"];
     /// Freezes a volume: its content becomes a read-only layer, and a new layer on top receives further changes.
     Once FreezeVolume(FreezeVolumeRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
     /// Opens the guest memory of a snapshot for reading. The reply contains the file descriptor.
@@ -122,6 +134,7 @@ interface! {
 
 /// Which volume.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct VolumeRequest {
     /// The pool.
@@ -217,6 +230,9 @@ pub struct WriteVolumeRequest {
     /// the system treats the volume like one that was created for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<Uid>,
+    /// UEFI variables and TPM state that belong to the disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub firmware: Vec<FirmwareContent>,
 }
 
 /// Last message of [`WriteVolume`], one line.

@@ -116,6 +116,9 @@ pub struct Hardware {
     pub nodes: Vec<BlockNode>,
     /// File descriptors that it received.
     pub files: Vec<GivenFile>,
+    /// Memory that the guest's kernel manages, in bytes. Absent without hot-plugged memory, or without a balloon driver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guest_memory_bytes: Option<u64>,
 }
 
 /// A device of the machine.

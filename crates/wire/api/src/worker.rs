@@ -13,7 +13,10 @@ use zlink::introspect::Type;
 
 use crate::{
     Empty,
-    storage::{FindMergeReply, Layer, OpenLayerReply, is_zero},
+    storage::{
+        FindMergeReply, FirmwareContent, Layer, OpenFirmwareRequest, OpenLayerReply, ReadFirmwareReply,
+        ReadFirmwareRequest, WriteFirmwareRequest, is_zero,
+    },
 };
 
 interface! {
@@ -38,8 +41,14 @@ interface! {
     /// Opens a share, and creates or enlarges it if necessary: its directory, or the file with its file system if it
     /// has a size. The reply contains the file descriptor.
     Once OpenShare(OpenShareRequest) -> Empty, Internal, ["storage"];
-    /// Opens the UEFI variables that are stored next to a volume. The call contains the initial file.
-    Once OpenVariables(FileRequest) -> Empty, Internal, ["storage"];
+    /// Opens a file with UEFI variables or a TPM next to a volume, for writing. The reply contains the file descriptor.
+    Once OpenFirmware(OpenFirmwareRequest) -> Empty, Internal, ["storage"];
+    /// Returns the UEFI variables and the TPM state of a volume or of one of its layers.
+    Once ReadFirmware(ReadFirmwareRequest) -> ReadFirmwareReply, Internal, ["storage"];
+    /// Deletes the TPM state of a volume that is not in use.
+    Once ResetTpm(FileRequest) -> Empty, Internal, ["storage"];
+    /// Replaces the UEFI variables and the TPM state of a new volume, before a guest uses it.
+    Once WriteFirmware(WriteFirmwareRequest) -> Empty, Internal, ["storage"];
     /// Freezes a volume: its content becomes a read-only layer, and a new, empty one on top gets its name.
     Once Freeze(FreezeRequest) -> OpenReply, Internal, ["storage"];
     /// Does the same for the volume of a container, by copying it.
@@ -313,6 +322,9 @@ pub struct WriteLayerRequest {
     pub backing: Option<Uid>,
     /// Size of the disk in bytes.
     pub size_bytes: ByteSize,
+    /// UEFI variables and TPM state that belong to the disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub firmware: Vec<FirmwareContent>,
 }
 
 /// See [`EndMerge`].
@@ -382,6 +394,9 @@ pub struct ImportRequest {
     /// Owner of a new volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<VolumeOwner>,
+    /// UEFI variables and TPM state that belong to the disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub firmware: Vec<FirmwareContent>,
 }
 
 /// See [`Import`].

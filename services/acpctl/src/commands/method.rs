@@ -231,6 +231,7 @@ fn sentence(id: &str, kind: &str, object: &str, request: &Fields) -> String {
     match request.get(&noun).and_then(Value::as_str) {
         _ if kind.is_empty() => format!("{noun} is {done}"),
         Some(part) if noun != kind => format!("{noun} {part} of {object} is {done}"),
+        _ if noun == "tpm" => format!("the TPM of {object} is {done}"),
         _ => format!("{object} is {done}{to}"),
     }
 }

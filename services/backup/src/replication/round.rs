@@ -25,10 +25,10 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Pair, variables};
+use super::Pair;
 use crate::{
     api::Api,
-    freezing,
+    firmware, freezing,
     parents::{Disk, has_layer},
 };
 
@@ -58,16 +58,9 @@ pub(super) async fn perform(
     round.step("freezing the disks", None);
     let restore_point = new_uid();
     let request = TakeRestorePointRequest { name, restore_point, base_for: pair.node, is_scheduled: job.is_none() };
-    let (mut hold, mut variables) = freezing::freeze(api, request).await?;
-    let send = async {
-        let sent = round.send(restore_point, &theirs).await?;
-        if let Some(variables) = variables.pop() {
-            variables::send(&round.there, pair.system, variables).await?;
-        }
-        Ok(sent)
-    };
+    let mut hold = freezing::freeze(api, request).await?;
     let sent = tokio::select! {
-        sent = send => sent,
+        sent = round.send(restore_point, &theirs) => sent,
         failure = freezing::ended(&mut hold) => Err(failure),
     };
     let (sent, labels) = match sent {
@@ -199,7 +192,9 @@ impl Round<'_> {
         let failed = |error| Failure::unavailable(format!("disk {} was not sent completely: {error}", disk.name));
         let source = Arc::new(blocking(move || acp_io_nbd::Client::new(socket, SILENCE)).await.map_err(failed)?);
         let label = Label { replica: Some(ReplicaPart::Incomplete), ..label.clone() };
-        let request = WriteLayerRequest { pool, volume, label, backing: since, size_bytes: opened.size_bytes };
+        let firmware = firmware::of_layer(self.api, disk, label.restore_point).await?;
+        let request =
+            WriteLayerRequest { firmware, pool, volume, label, backing: since, size_bytes: opened.size_bytes };
         let (_empty, layer) = self.storage_there().bulk().upgrade::<WriteLayer>(request).await?;
         let total: u64 = opened.extents.iter().filter(|extent| !extent.is_zero).map(|extent| extent.bytes).sum();
         let (step, mut done) = (format!("sending disk {}", disk.name), 0);

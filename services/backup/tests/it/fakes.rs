@@ -11,7 +11,7 @@ use acp_wire_api::{
     jobs::StartedJob,
     storage::{
         self, FrozenLayer, ListLayers, ListLayersReply, NameSnapshot, NameSnapshotReply, OpenLayer, OpenLayerReply,
-        SetBase,
+        ReadFirmware, ReadFirmwareReply, SetBase,
     },
 };
 use acp_wire_model::{job::JobError, resource::Named, snapshot::Label};
@@ -93,9 +93,10 @@ impl Fakes {
 }
 
 fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
-    let methods = [ListLayers::NAME, OpenLayer::NAME, SetBase::NAME, NameSnapshot::NAME];
+    let methods = [ListLayers::NAME, OpenLayer::NAME, SetBase::NAME, NameSnapshot::NAME, ReadFirmware::NAME];
     let context = Context::for_test("storage", run, played(storage::interface(), &methods));
     let mut router = Router::new();
+    router.once::<ReadFirmware, _, _>(|_call| std::future::ready(Ok(ReadFirmwareReply::default())));
     let own = Arc::clone(state);
     router.once::<ListLayers, _, _>(move |_call| {
         std::future::ready(Ok(ListLayersReply { layers: own.lock().layers.clone() }))

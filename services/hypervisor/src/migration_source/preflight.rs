@@ -49,7 +49,7 @@ impl MigrationPlan {
                 staying.join(" ")
             )
         });
-        let (_call, reply) = self.ask(None, false, None).await?;
+        let (_call, reply) = self.ask(None, false, None, Vec::new()).await?;
         let halfway = self.system.check_reverted().err().map(|failure| failure.message);
         Ok(kept.into_iter().chain(halfway).chain(reply.obstacles).collect())
     }
@@ -61,6 +61,7 @@ impl MigrationPlan {
         disks: Option<Named<ByteSize>>,
         has_snapshots: bool,
         bases: Option<Named<Uid>>,
+        additions: Vec<String>,
     ) -> Result<(ReceiveCall, ReceiveSystemReply), Failure> {
         let machine = if self.is_running {
             Some(accelerator::machine_host(&self.system.verdict, &self.system.spec).await?)
@@ -69,7 +70,8 @@ impl MigrationPlan {
         };
         let (system, version) = (self.system.uid, self.version);
         let replicas = crate::replicas::after_migration(&self.system, self.context.node_uid(), self.target);
-        let request = ReceiveSystemRequest { system, version, machine, disks, has_snapshots, bases, replicas };
+        let request =
+            ReceiveSystemRequest { system, version, machine, disks, has_snapshots, bases, replicas, additions };
         let mut receiving = self.there().stream::<ReceiveSystem>(request).await?;
         let late = || Failure::unavailable(format!("{} did not answer within {READY_MAX:?}", self.to));
         let reply = timeout(READY_MAX, receiving.next()).await.map_err(|_elapsed| late())?;

@@ -3,28 +3,31 @@
 use std::{collections::BTreeMap, os::fd::OwnedFd, pin::pin, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
-use acp_core_system::{freeze, migrate};
+use acp_core_system::{additions::Additions, freeze, migrate};
 use acp_io_client::while_passing;
 use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
-    hypervisor::{CarryPart, CarryPartRequest, FreezePart, FreezePartRequest, MachineHost, Part, ReceiveSystemReply},
-    storage::{CompleteReplica, CompleteReplicaRequest, ListLayers, ListLayersRequest},
+    hypervisor::{
+        CarryFirmware, CarryFirmwareRequest, CarryPart, CarryPartRequest, FreezePart, FreezePartRequest, MachineHost,
+        Part, ReceiveSystemReply,
+    },
+    storage::{
+        CompleteReplica, CompleteReplicaRequest, FirmwareContent, ListLayers, ListLayersRequest, ReadFirmware,
+        ReadFirmwareRequest,
+    },
     vmm::{Apply, ApplyRequest, Hardware, Inspect, MachineState, Step, Watch},
 };
 use acp_wire_model::{resource::Named, snapshot::Label};
 use futures_util::future::{pending, try_join3};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{DECIDE_PAUSE, OutgoingMigration, STEPS_DEADLINE};
 use crate::{
     accelerator,
     effects::{Purpose, StepContext},
     images, migration_stream,
-    migration_target::{BUSY_RECEIVING, SETTINGS_KEPT},
+    migration_target::BUSY_RECEIVING,
     replicas,
 };
 
@@ -53,6 +56,9 @@ const NO_ROOM: &str = "No space left on device";
 /// Disks with snapshots: see [`OutgoingMigration::frozen`].
 type FrozenLayers = BTreeMap<u32, (Name, Vec<Option<Label>>)>;
 
+/// Firmware state by disk and restore point. The current state has no restore point.
+type FirmwareStates = BTreeMap<(Name, Option<Uid>), Vec<FirmwareContent>>;
+
 impl OutgoingMigration {
     /// Copies disks and memory until the guest is paused.
     pub(super) async fn transfer(&mut self) -> Result<(), Failure> {
@@ -63,15 +69,27 @@ impl OutgoingMigration {
             .await
             .map_err(|failure| failure.context(to))?;
         if !self.journey.is_running {
-            StepContext::spawn_for_migration(&self.journey.context, &self.journey.system, Purpose::Copy).await?;
+            StepContext::spawn_for_migration(
+                &self.journey.context,
+                &self.journey.system,
+                Purpose::Copy,
+                Additions::default(),
+            )
+            .await?;
         }
         let has = self.vmm().call::<Inspect>(Empty {}).await?;
         self.job.step(&format!("reserving space on {}", self.journey.to), None);
         let mut frozen = self.frozen(&has).await?;
+        let firmware = self.read_firmware(&frozen).await?;
+        let has_earlier_parts = !frozen.is_empty() || !firmware.is_empty();
         let bases = self.skip_replicated(&mut frozen).await;
         let (sizes, begun) = (self.sizes(&has)?, Instant::now());
         let (mut receiving, reply) = loop {
-            match self.journey.ask(Some(sizes.clone()), !frozen.is_empty(), bases.clone()).await {
+            match self
+                .journey
+                .ask(Some(sizes.clone()), has_earlier_parts, bases.clone(), Additions::of(&has).ids())
+                .await
+            {
                 // Several nodes may be drained at the same time.
                 Err(failure) if failure.busy_with.as_deref() == Some(BUSY_RECEIVING) && begun.elapsed() < TURN_MAX => {
                     self.job.step(&format!("reserving space on {} after other migrations", self.journey.to), None);
@@ -83,7 +101,7 @@ impl OutgoingMigration {
         refuse(&reply.obstacles)?;
         point("hypervisor.move.begun")?;
         let sent = tokio::select! {
-            sent = self.send(&has, &frozen) => sent,
+            sent = self.send(&has, &frozen, &firmware) => sent,
             // The target deletes the received data when this call ends.
             ended = receiving.next() => Err(self.target_aborted(ended)),
         };
@@ -111,9 +129,12 @@ impl OutgoingMigration {
         why.about(self.journey.to.as_str())
     }
 
-    async fn send(&self, has: &Hardware, frozen: &FrozenLayers) -> Result<(), Failure> {
-        self.send_settings().await?;
-        self.copy_frozen(has, frozen).await?;
+    async fn send(&self, has: &Hardware, frozen: &FrozenLayers, firmware: &FirmwareStates) -> Result<(), Failure> {
+        self.copy_frozen(has, frozen, firmware).await?;
+        // QEMU sends the later changes of a running guest with its memory.
+        for (disk, _slot) in self.slots() {
+            self.send_firmware(firmware, disk, None).await?;
+        }
         self.copy_disks(has, frozen).await?;
         point("hypervisor.move.copied")?;
         if self.journey.is_running {
@@ -123,24 +144,29 @@ impl OutgoingMigration {
         Ok(())
     }
 
-    /// Sends the UEFI variables of a system that is off. QEMU transfers those of a running guest with its memory.
-    async fn send_settings(&self) -> Result<(), Failure> {
-        let path = &self.journey.system.variables;
-        if self.journey.is_running || !path.exists() {
-            return Ok(());
+    /// Reads the firmware state of the disks and of their snapshots. Leaves out disks that have never had any.
+    async fn read_firmware(&self, frozen: &FrozenLayers) -> Result<FirmwareStates, Failure> {
+        let (storage, mut all) = (self.journey.context.client.service("storage"), FirmwareStates::new());
+        for (name, slot) in self.slots() {
+            let (pool, volume) = self.journey.system.spec.disks.0[&name].place().ok_or_else(|| lacks(&name))?;
+            let labels = frozen.get(&slot).into_iter().flat_map(|(_name, labels)| labels.iter().flatten());
+            let points: Vec<_> = labels.map(|label| Some(label.restore_point)).chain([None]).collect();
+            let mut own = FirmwareStates::new();
+            for restore_point in points {
+                let request = ReadFirmwareRequest { pool: pool.clone(), volume: volume.clone(), restore_point };
+                own.insert((name.clone(), restore_point), storage.call::<ReadFirmware>(request).await?.firmware);
+            }
+            if own.values().any(|state| !state.is_empty()) {
+                all.extend(own);
+            }
         }
-        let failed =
-            |error: std::io::Error| Failure::unavailable(format!("cannot copy the firmware's settings: {error}"));
-        let request = CarryPartRequest { system: self.journey.system.uid, part: Part::Settings };
-        let (_empty, mut stream) = self.journey.there().bulk().upgrade::<CarryPart>(request).await?;
-        let mut answer = Vec::new();
-        let sent = async {
-            stream.write_all(&std::fs::read(path)?).await?;
-            stream.shutdown().await?;
-            stream.read_to_end(&mut answer).await
-        };
-        timeout(STEPS_DEADLINE, sent).await.map_err(|late| failed(late.into()))?.map_err(failed)?;
-        if answer == SETTINGS_KEPT { Ok(()) } else { Err(failed(std::io::ErrorKind::UnexpectedEof.into())) }
+        Ok(all)
+    }
+
+    async fn send_firmware(&self, all: &FirmwareStates, disk: Name, point: Option<Uid>) -> Result<(), Failure> {
+        let Some(firmware) = all.get(&(disk.clone(), point)).cloned() else { return Ok(()) };
+        let request = CarryFirmwareRequest { system: self.journey.system.uid, disk, firmware };
+        self.journey.there().deadline(STEPS_DEADLINE).call::<CarryFirmware>(request).await.map(drop)
     }
 
     /// Sends the rest of disks and memory. QEMU performs the steps without further calls.
@@ -220,7 +246,12 @@ impl OutgoingMigration {
 
     /// Copies the layers below the disks, from the lowest to the highest. The target creates the same snapshots from
     /// them.
-    async fn copy_frozen(&self, has: &Hardware, frozen: &FrozenLayers) -> Result<(), Failure> {
+    async fn copy_frozen(
+        &self,
+        has: &Hardware,
+        frozen: &FrozenLayers,
+        firmware: &FirmwareStates,
+    ) -> Result<(), Failure> {
         for (slot, (disk, labels)) in frozen {
             let all = freeze::layers(has, *slot);
             let has_base = labels.len() < all.len();
@@ -230,6 +261,7 @@ impl OutgoingMigration {
                 self.wait_for_copies("concluded", "snapshots").await?;
                 self.forget_copies().await?;
                 let Some(label) = label.clone() else { continue };
+                self.send_firmware(firmware, disk.clone(), Some(label.restore_point)).await?;
                 let request = FreezePartRequest { system: self.journey.system.uid, disk: disk.clone(), label };
                 self.journey.there().deadline(STEPS_DEADLINE).call::<FreezePart>(request).await?;
             }

@@ -150,7 +150,13 @@ impl IncomingMigrations {
         record: &Record,
         purpose: Purpose,
     ) -> Result<(), Failure> {
-        StepContext::spawn_for_migration(&self.shared.context, &self.aside(record), purpose).await?;
+        StepContext::spawn_for_migration(
+            &self.shared.context,
+            &self.aside(record),
+            purpose,
+            arrival.disks.additions.clone(),
+        )
+        .await?;
         let listener = crate::disk_server::listen(&self.socket(arrival.uid))?;
         let steps = migrate::open_disks(&slots(&record.spec));
         self.vmm(arrival).call_fds::<Apply>(ApplyRequest { steps }, vec![listener]).await?;

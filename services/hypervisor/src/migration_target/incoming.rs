@@ -3,6 +3,7 @@
 use std::sync::MutexGuard;
 
 use acp_base::{ByteSize, Failure, Mutex, Name, Uid};
+use acp_core_system::additions::Additions;
 use acp_wire_api::hypervisor::ReceiveSystemRequest;
 use acp_wire_model::{
     Object,
@@ -60,13 +61,14 @@ pub(super) struct Calls {
     pub(super) released: CancellationToken,
 }
 
-/// The disks that the source is going to send.
+/// The disks that the source is going to send, and the devices that its guest has got since its start.
 #[derive(Debug, Default)]
 pub(super) struct ExpectedDisks {
     pub(super) sizes: Named<ByteSize>,
     /// Restore points of a replica on this node, on which the sent data is based.
     pub(super) bases: Named<Uid>,
     pub(super) has_snapshots: bool,
+    pub(super) additions: Additions,
 }
 
 /// State of an incoming migration.

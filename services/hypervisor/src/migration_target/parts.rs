@@ -1,18 +1,20 @@
-//! Parts of a system that are received apart from its disks: the layers below them, the guest's memory, and the UEFI
-//! variables.
+//! Parts of a system that are received apart from its disks: the layers below them, the guest's memory, and the firmware
+//! state.
 
-use std::{fs, io, path::Path, sync::Arc};
+use std::sync::Arc;
 
 use acp_base::{Failure, Name};
 use acp_core_system::{Step, migrate};
 use acp_io_client::socket_pair;
-use acp_wire_api::vmm::{Apply, ApplyRequest};
-use acp_wire_model::snapshot::Label;
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::UnixStream,
-    sync::oneshot,
+use acp_io_daemon::Call;
+use acp_wire_api::{
+    Empty,
+    hypervisor::{CarryFirmware, CarryFirmwareRequest},
+    storage::{WriteFirmware, WriteFirmwareRequest},
+    vmm::{Apply, ApplyRequest},
 };
+use acp_wire_model::snapshot::Label;
+use tokio::{net::UnixStream, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{IncomingMigrations, incoming::IncomingMigration};
@@ -20,12 +22,6 @@ use crate::{
     effects::{Purpose, StepContext},
     snapshots::DiskChains,
 };
-
-/// Maximum size of the UEFI variables. Debian's firmware uses half a MiB.
-const SETTINGS_BYTES_MAX: u64 = 8 << 20;
-
-/// Confirmation to the sender that the UEFI variables are stored.
-pub(crate) const SETTINGS_KEPT: &[u8] = b"kept";
 
 impl IncomingMigrations {
     /// Replaces the QEMU that has received the layers below the disks by one that receives the guest.
@@ -91,31 +87,18 @@ impl IncomingMigrations {
         Ok(near)
     }
 
-    /// Receives the UEFI variables of a system that is off. The sender gets a confirmation when they are stored.
-    pub(super) fn settings_stream(&self, arrival: &IncomingMigration) -> Result<UnixStream, Failure> {
-        let failed = |error| Failure::unavailable(format!("cannot send its firmware's settings: {error}"));
-        let (near, mut far) = UnixStream::pair().map_err(failed)?;
-        let (path, system) = (self.shared.store.variables(arrival.uid), arrival.uid);
-        self.spawn(async move {
-            let taken = async {
-                let mut settings = Vec::new();
-                (&mut far).take(SETTINGS_BYTES_MAX + 1).read_to_end(&mut settings).await?;
-                if settings.len() as u64 > SETTINGS_BYTES_MAX {
-                    return Err(io::Error::other(format!("they are larger than {SETTINGS_BYTES_MAX} bytes")));
-                }
-                keep(&path, &settings)?;
-                far.write_all(SETTINGS_KEPT).await
-            };
-            if let Err(error) = taken.await {
-                tracing::warn!(%system, %error, "cannot receive the UEFI variables of a system");
-            }
-        });
-        Ok(near)
+    /// Stores the firmware state of a disk. That is only possible before a QEMU has opened it.
+    pub(crate) async fn store_firmware(self, call: Call<CarryFirmware>) -> Result<Empty, Failure> {
+        let CarryFirmwareRequest { system, disk, firmware } = call.request;
+        let arrival = self.find(system, &call.caller)?;
+        let takes_frozen = arrival.takes_frozen.lock().await;
+        let spec = arrival.known()?.spec;
+        if spec.floating || (arrival.memory.is_some() && !*takes_frozen) {
+            return Err(Failure::precondition("the firmware state of the system is in use"));
+        }
+        let place = spec.disks.0.get(&disk).and_then(|disk| disk.place());
+        let (pool, volume) = place.ok_or_else(|| Failure::invalid(format!("disk: there is no {disk}")))?;
+        let request = WriteFirmwareRequest { pool: pool.clone(), volume: volume.clone(), firmware };
+        self.shared.context.client.service("storage").call::<WriteFirmware>(request).await
     }
-}
-
-/// Writes a file durably and atomically. The node that sent the settings deletes its copy afterwards.
-fn keep(path: &Path, settings: &[u8]) -> io::Result<()> {
-    path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    acp_io_record::replace(path, settings, 0o644)
 }

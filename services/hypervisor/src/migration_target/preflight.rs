@@ -58,6 +58,7 @@ impl IncomingMigrations {
                     .push(format!("{here} {what} {ours}, the current node {theirs}: migrate {name} while it is off"));
             }
         }
+        obstacles.extend(crate::firmware::missing_package(spec).map(|why| format!("{here} {why}")));
         let decided = self.shared.verdict.borrow().clone();
         if let Some(why) = decided.as_ref().and_then(|verdict| verdict.check_cpu_model(name, spec.cpu_model()).err()) {
             obstacles.push(format!("{here} {why}"));

@@ -2,15 +2,11 @@
 //!
 //! **Invariant**: volumes are neither opened nor deleted in the meantime.
 
-use std::path::Path;
-
 use acp_base::{ByteSize, Failure, Retry, Uid};
 use acp_core_system::{Step, work::Work};
-use acp_wire_api::storage::VolumeRequest;
-use acp_wire_model::system::Firmware;
 
 use super::{Message, Owner, work::Cancel};
-use crate::{disks, entry::Entry, firmware, images};
+use crate::{disks, entry::Entry, images};
 
 /// State of a system's disks.
 #[derive(Debug, Default)]
@@ -131,18 +127,11 @@ impl Owner {
         let is_there = |task: disks::Task| matches!(task, disks::Task::Grow | disks::Task::Fit | disks::Task::Take);
         let images = missing.iter().filter(|missing| !is_there(missing.task) && missing.disk.snapshot.is_none());
         let images: images::RequiredImages = images.filter_map(|missing| images::below(&missing.disk)).collect();
-        let (origin, variables) = (self.boot_entries(uid, &missing), self.store.variables(uid));
         self.context.spawn("make volumes", async move {
             let say = |step: &str, percent: Option<u32>| {
                 // If the queue is full, this progress message is skipped.
                 drop(inbox.try_send(Message::ImageComes { uid, step: step.to_owned(), percent }));
             };
-            if let Some(origin) = origin
-                && let Err(failure) =
-                    firmware::inherit(&client, Path::new(firmware::DIRECTORY), origin, &variables).await
-            {
-                tracing::warn!(system = %uid, %failure, "cannot copy the UEFI boot entries to a clone");
-            }
             let (made, result) = match images::fetch(&client.service("storage"), images, say).await {
                 Ok(()) => disks::make(&client, Some(uid), &missing).await,
                 Err(failure) => (Vec::new(), Err(failure)),
@@ -150,21 +139,6 @@ impl Owner {
             // The owner task may have ended.
             drop(inbox.send(Message::DisksMade { uid, made, result }).await);
         });
-    }
-
-    /// Finds the UEFI variables to copy, if the first disk of a UEFI system is about to be cloned from another system.
-    fn boot_entries(&self, uid: Uid, missing: &[disks::MissingDisk]) -> Option<firmware::Origin> {
-        let entry = self.entries.get(&uid).filter(|entry| entry.spec.firmware() == Firmware::Uefi)?;
-        let (first, disk) = entry.spec.first_disk()?;
-        missing.iter().find(|missing| missing.task == disks::Task::Make && missing.name == *first)?;
-        let place = (disk.pool.as_ref()?, &disk.snapshot.as_ref()?.volume);
-        let origins = self.entries.values().filter(|origin| origin.uid != uid);
-        let origin = origins
-            .into_iter()
-            .find(|origin| origin.spec.first_disk().and_then(|(_, disk)| disk.place()) == Some(place))?;
-        let request = VolumeRequest { pool: place.0.clone(), volume: place.1.clone() };
-        let floating = origin.spec.floating.then_some(request);
-        Some(firmware::Origin { variables: self.store.variables(origin.uid), floating })
     }
 
     /// Reports the progress of fetching an image, in the status and in the job of a start that waits for it.

@@ -123,7 +123,6 @@ impl Owner {
             // The spec of a run does not change while it starts.
             spec: entry.run().clone(),
             made: entry.made.clone(),
-            variables: self.store.variables(uid),
             memory: self.store.memory(uid),
             reverts: entry.reverts.clone(),
             replicas: entry.replicas.clone(),
@@ -134,6 +133,7 @@ impl Owner {
             client: self.client.clone(),
             state: self.context.paths.state.clone(),
             system,
+            additions: acp_core_system::additions::Additions::default(),
             parts,
             lease: entry.leased.then(|| entry.lease.subscribe()),
             by: entry.tasks.last().map(|task| task.by.clone()).unwrap_or_default(),
@@ -244,10 +244,21 @@ impl Owner {
     /// Returns whether the host lacks memory for a system, or fails if the free memory is unknown.
     pub(super) fn check_memory(&self, entry: &Entry, decided: Accelerator) -> Result<Result<(), Shortage>, Failure> {
         let accelerator = self.accelerator_of(entry.uid, decided);
+        Ok(limits::check(entry.run().memory_bytes, accelerator, self.host_memory()?, &self.promises(Some(entry.uid))))
+    }
+
+    /// Checks that the host has the memory in the spec of a system that already runs.
+    pub(super) fn has_room_to_grow(&self, entry: &Entry, accelerator: Accelerator) -> Result<(), Failure> {
+        let mut host = self.host_memory()?;
+        host.available.0 += entry.used.0;
+        let room = limits::check(entry.spec.memory_bytes, accelerator, host, &self.promises(Some(entry.uid)));
+        room.map_err(|shortage| Failure::new(Code::ResourceExhausted, shortage.to_string()))
+    }
+
+    fn host_memory(&self) -> Result<HostMemory, Failure> {
         let available = host::memory_available()
             .map_err(|error| Failure::unavailable(format!("cannot read the host's free memory: {error}")))?;
-        let host = HostMemory { available, reserve: acp_base::ByteSize(self.config.host_reserve_bytes) };
-        Ok(limits::check(entry.run().memory_bytes, accelerator, host, &self.promises(Some(entry.uid))))
+        Ok(HostMemory { available, reserve: acp_base::ByteSize(self.config.host_reserve_bytes) })
     }
 
     /// Lists the memory reserved for all other systems, including guests that are being migrated to this node.
@@ -304,7 +315,11 @@ impl Owner {
         let Some(mut entry) = self.entries.remove(&uid) else { return };
         tracing::info!(system = %entry.name, "system forgotten");
         // The output of a container is deleted together with its disks, when a user deletes the container.
-        let templates: &[&str] = if entry.spec.is_container() { &[VMM] } else { &[QEMU, VMM] };
+        let templates: &[&str] = match entry.spec.is_container() {
+            true => &[VMM],
+            false if entry.run().has_tpm() => &[QEMU, VMM, crate::firmware::TPM],
+            false => &[QEMU, VMM],
+        };
         let client = self.client.clone();
         self.context.spawn("logs of a system", async move { delete_output(&client, uid, templates).await });
         self.leases.claims.release(uid);

@@ -3,9 +3,9 @@
 //! **Invariant**: changes are hot-plugged only after the disks were created.
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_system::{change::Change, work::Work};
+use acp_core_system::{additions::Additions, change::Change, limits, work::Work};
 use acp_wire_model::{
-    resource::Named,
+    resource::{BoundedU32, Named},
     system::{SlotNumber, SystemState},
 };
 use tokio::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use super::{Message, Owner, work::Cancel};
 use crate::{
     effects::QEMU,
     entry::Entry,
-    hotplug::{HotplugResult, Plug},
+    hotplug::{Growth, HotplugResult, Plug},
 };
 
 /// Pause before a change is repeated that the guest did not accept. It may have been booting.
@@ -67,16 +67,18 @@ impl Owner {
             return false;
         }
         let may_begin = matches!(self.may_begin(uid, Work::Plug, is_wanted), Ok(true));
+        let growth = may_begin.then(|| self.reserve_growth(uid)).flatten();
         let Some(entry) = self.entries.get_mut(&uid) else { return false };
         if !may_begin {
             *entry.due.entry(Work::Plug).or_default() |= is_wanted;
             return true;
         }
         entry.begin_work(Work::Plug, is_wanted, Cancel::Never);
-        entry.plugging.retry_at = None;
+        // Shortly after the start of this service, the accelerator is not known yet.
+        entry.plugging.retry_at = (entry.run().hotplug && growth.is_none()).then(Instant::now);
         let (version, run) = (entry.version, entry.spawned.get(QEMU).copied());
         let (boot, has_to_start_anew) = (entry.run().boot_slots(), !entry.fixed().is_empty());
-        let plug = Plug { client, uid, spec: entry.spec.clone(), boot, has_to_start_anew };
+        let plug = Plug { client, uid, spec: entry.spec.clone(), boot, has_to_start_anew, growth };
         self.context.spawn("plug", async move {
             let result = tokio::select! {
                 biased;
@@ -89,6 +91,19 @@ impl Owner {
         true
     }
 
+    /// Reserves the memory that a guest with `hotplug` is about to get.
+    fn reserve_growth(&mut self, uid: Uid) -> Option<Growth> {
+        let entry = self.entries.get(&uid).filter(|entry| entry.run().hotplug)?;
+        let (run, wanted) = (entry.run().clone(), entry.spec.memory_bytes);
+        let accelerator = self.verdict.borrow().as_ref()?.accelerator;
+        let reserved = if wanted > run.memory_bytes { self.has_room_to_grow(entry, accelerator) } else { Ok(()) };
+        if reserved.is_ok() {
+            let limit = &mut self.entries.get_mut(&uid)?.limit;
+            *limit = (*limit).max(Some(limits::memory_limit(wanted, accelerator)));
+        }
+        Some(Growth { run, accelerator, reserved })
+    }
+
     pub(super) fn plugged(&mut self, uid: Uid, run: Option<Uid>, version: u64, result: Result<HotplugResult, Failure>) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         entry.end_work(Work::Plug);
@@ -99,6 +114,7 @@ impl Owner {
             _ if entry.guest_end.is_cancelled() || entry.spawned.get(QEMU).copied() != run => None,
             Ok(plugged) => {
                 entry.plugging.is_unsure = !is_current;
+                entry.record_additions(&plugged.additions);
                 if is_current {
                     entry.record_changes(&plugged);
                     self.save_now(uid);
@@ -136,6 +152,14 @@ impl Owner {
 }
 
 impl Entry {
+    /// Records the processors and the memory that the guest has now, and releases memory that it has not got.
+    fn record_additions(&mut self, additions: &Additions) {
+        let Some(run) = self.started.as_mut().filter(|run| run.hotplug) else { return };
+        run.cpus = additions.cpus().and_then(BoundedU32::new).unwrap_or(run.cpus);
+        run.memory_bytes = additions.memory().unwrap_or(run.memory_bytes);
+        self.limit = self.accelerator.map(|accelerator| limits::memory_limit(run.memory_bytes, accelerator));
+    }
+
     /// Records the changes that were made in the spec of the current run.
     fn record_changes(&mut self, plugged: &HotplugResult) {
         self.plugging.ends_at_reset = plugged.ends_at_reset;

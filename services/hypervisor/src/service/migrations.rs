@@ -84,7 +84,6 @@ impl Owner {
             name: entry.name.clone(),
             spec: entry.spec.clone(),
             made: entry.made.clone(),
-            variables: self.store.variables(entry.uid),
             memory: self.store.memory(entry.uid),
             reverts: entry.reverts.clone(),
             replicas: entry.replicas.clone(),

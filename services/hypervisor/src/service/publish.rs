@@ -59,6 +59,7 @@ impl Owner {
     pub(super) fn publish_system(&mut self, uid: Uid) {
         let pid = self.qemu_pid(uid);
         let node = self.context.node();
+        let has_lost_tpm = self.has_lost_tpm(uid);
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let Some(report) = &entry.report else { return };
         let runs = runs(report.state);
@@ -73,6 +74,9 @@ impl Owner {
             false if report.state == SystemState::Paused => full_pools::reason(entry, &self.objects),
             false if report.state == SystemState::Running && entry.is_looping && entry.run().is_container() => {
                 looping_container(entry)
+            }
+            false if report.state == SystemState::Running && has_lost_tpm => {
+                format!("its TPM has failed; the stored keys are kept: acpctl system restart {}", entry.name)
             }
             false if report.state == SystemState::Running && entry.lacks_memory => short_of_memory(entry),
             false

@@ -56,7 +56,7 @@ impl Owner {
                 drop(inbox.send(Message::Reverted { uid, outcome: outcome.clone() }).await);
             }
             drop(inbox.send(Message::Ended { uid, work }).await);
-            drop(reply.send(result));
+            drop(reply.send(result.map(|outcome| LayerOutcome { system: Some(uid), ..outcome })));
         });
     }
 
@@ -91,7 +91,7 @@ impl Owner {
     /// Collects the disks of a system, and the data that the change needs.
     fn stacks(&mut self, uid: Uid, deed: &LayerOperation, cancelled: CancellationToken) -> Result<DiskChains, Failure> {
         let (client, owner, is_running) = (self.client.clone(), self.inbox.clone(), self.qemu_pid(uid).is_some());
-        let (memory, variables, verdict) = (self.store.memory(uid), self.store.variables(uid), self.verdict.clone());
+        let (memory, verdict) = (self.store.memory(uid), self.verdict.clone());
         let guest_end = self.guest_end(uid);
         let entry = self.entries.get(&uid).ok_or_else(|| Failure::internal("the system was deleted meanwhile"))?;
         let name = &entry.name;
@@ -130,7 +130,7 @@ impl Owner {
         let disks = disks.collect();
         let spec = if is_running { entry.run().clone() } else { entry.next_run() };
         let (made, reverts, replicas) = (entry.made.clone(), entry.reverts.clone(), entry.replicas.clone());
-        let system = Subject { uid, name: name.clone(), spec, made, variables, memory, reverts, replicas, verdict };
+        let system = Subject { uid, name: name.clone(), spec, made, memory, reverts, replicas, verdict };
         let lease = (is_running && entry.leased).then(|| entry.lease.subscribe());
         Ok(DiskChains {
             client,

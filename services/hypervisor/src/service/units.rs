@@ -15,11 +15,12 @@ use super::Owner;
 use crate::{
     disk_server,
     effects::{CONTAINER, QEMU, VMM, machine_template, unit_name},
+    firmware::TPM,
     observe::{self, RETRY_PAUSE, sight},
 };
 
 /// All unit templates of a system.
-const TEMPLATES: [&str; 3] = [QEMU, CONTAINER, VMM];
+const TEMPLATES: [&str; 4] = [QEMU, CONTAINER, VMM, TPM];
 
 impl Owner {
     /// Processes the complete list of units, which the framework sends at the beginning of each watch.
@@ -114,9 +115,10 @@ impl Owner {
         let Some(units) = &self.units else { return };
         let qemu = sight(units.get(&self.machine_unit(uid)));
         let mut vmm = units.get(&unit_name(VMM, uid));
-        // A start that was interrupted can leave only the server of the disks. It is removed like a monitor without a guest.
+        // A start that was interrupted can leave only the server of the disks, or the TPM. It is removed like a monitor without a guest.
         if qemu == UnitObservation::Absent && self.entries.get(&uid).is_some_and(|entry| entry.system.is_settling()) {
             vmm = vmm.or_else(|| units.get(&format!("{QEMU}@{}", disk_server::instance(uid))));
+            vmm = vmm.or_else(|| units.get(&unit_name(TPM, uid)));
         }
         let vmm = sight(vmm);
         self.remember_limit(uid, &qemu);
@@ -140,6 +142,11 @@ impl Owner {
     pub(super) fn has_ended(&self, name: &str) -> bool {
         let unit = self.units.as_ref().and_then(|units| units.get(name));
         matches!(sight(unit), UnitObservation::Ended(_))
+    }
+
+    /// Returns whether the TPM of a system has ended while its QEMU runs.
+    pub(super) fn has_lost_tpm(&self, uid: Uid) -> bool {
+        self.qemu_pid(uid).is_some() && self.has_ended(&unit_name(TPM, uid))
     }
 
     /// Returns the process ID of a system's QEMU, or of the process that runs its container.

@@ -44,8 +44,9 @@ impl DiskChains {
         let memory = if no_memory || disk.is_some() { None } else { self.memory(snapshot).await? };
         // A memory snapshot that was to be loaded at the next start does not match the reverted disks.
         memory::forget(&self.system.memory)?;
-        // With a single disk, the revert is atomic and needs no note in the record.
-        let (is_several, was_noted) = (self.disks.len() > 1, self.system.reverts.is_some());
+        // With a single disk and no firmware state, the revert is atomic and needs no note in the record.
+        let (is_several, was_noted) =
+            (self.disks.len() > 1 || self.system.spec.has_firmware_state(), self.system.reverts.is_some());
         if is_several {
             self.note_revert(Some(snapshot)).await?;
         }
@@ -57,7 +58,7 @@ impl DiskChains {
         back?;
         point("hypervisor.revert.disks-back")?;
         memory.as_ref().map_or(Ok(()), |memory| memory.note(&self.system.memory))?;
-        Ok(LayerOutcome { has_memory: memory.is_some(), notes, variables: None })
+        Ok(LayerOutcome { system: None, has_memory: memory.is_some(), notes })
     }
 
     /// Notes in the record that the disks are being reverted to this snapshot, or that all disks are consistent again.

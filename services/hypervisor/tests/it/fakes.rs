@@ -72,8 +72,9 @@ pub(crate) struct State {
     pub(crate) ttl: Option<Duration>,
     /// Deadlines that the machine monitors have received, in order.
     pub(crate) extended: Vec<ExtendLeaseRequest>,
-    /// UEFI variables that the other node has received.
-    pub(crate) settings: Vec<u8>,
+    /// Firmware state of all volumes, and the one that the other node has received.
+    pub(crate) firmware: Vec<acp_wire_api::storage::FirmwareContent>,
+    pub(crate) received_firmware: Vec<acp_wire_api::storage::FirmwareContent>,
     /// Whether the other node has lost everything that it has received.
     pub(crate) has_lost: bool,
     failing: BTreeMap<String, Failure>,

@@ -1,9 +1,10 @@
 //! Migrations to another node, as its source sees them.
 
-use std::fs;
-
 use acp_base::{Failure, Uid};
-use acp_wire_api::hypervisor::{MoveSystem, MoveSystemRequest, StartSystem};
+use acp_wire_api::{
+    hypervisor::{MoveSystem, MoveSystemRequest, StartSystem},
+    storage::{FirmwareContent, FirmwareFile},
+};
 use acp_wire_model::system::SystemState;
 
 use crate::{
@@ -41,12 +42,11 @@ async fn a_migrated_guest_leaves_nothing_on_its_source_node() {
 #[tokio::test]
 async fn a_cold_migration_includes_the_firmware_settings() {
     let node = Node::start().await;
-    let uid = node.create().await;
-    let firmware = node.record(uid).with_file_name("../firmware");
-    fs::create_dir_all(&firmware).expect("a writable directory");
-    fs::write(firmware.join(format!("{uid}.fd")), "boot entries").expect("written");
+    node.create().await;
+    let firmware = vec![FirmwareContent::new(FirmwareFile::Uefi, b"boot entries")];
+    node.world.change(|state| state.firmware.clone_from(&firmware));
     node.wait_for_job(leave(&node).await).await.expect("it gets there");
-    assert_eq!(node.world.lock().settings, b"boot entries");
+    assert_eq!(node.world.lock().received_firmware, firmware);
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use acp_io_jobs::JobHandle;
 use acp_io_pieces::{deliver, pass};
 use acp_wire_api::{
     jobs::StartedJob,
-    storage::{PACK_MAX, WriteVolume, WriteVolumeEnd, WriteVolumeRequest},
+    storage::{PACK_MAX, ReadFirmwareRequest, WriteVolume, WriteVolumeEnd, WriteVolumeRequest},
     worker::{FileRequest, Read, ReadRequest, Remove},
 };
 use acp_wire_model::Kind;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::{COPY, cancelled, stored, wait_for_pool};
 use crate::{
     api::{Api, volume_file},
-    metrics, volumes,
+    firmware, metrics, volumes,
 };
 
 /// Maximum time without progress on either side.
@@ -105,7 +105,9 @@ async fn carry(api: &Api, job: &JobHandle, detail: &CopyDetail) -> Result<(), Fa
     let request = ReadRequest { file: volume_file(&detail.volume), offset: 0 };
     let worker = api.worker(&detail.pool).deadline(PACK_MAX);
     let (reply, from) = api.await_reply(&detail.pool, worker.upgrade::<Read>(request)).await?;
+    let request = ReadFirmwareRequest { pool: detail.pool.clone(), volume: detail.volume.clone(), restore_point: None };
     let request = WriteVolumeRequest {
+        firmware: firmware::read(api.clone(), request).await?.firmware,
         system: None,
         pool: detail.target_pool.clone(),
         volume: detail.target.clone(),

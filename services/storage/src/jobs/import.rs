@@ -250,6 +250,7 @@ async fn receive(
 ) -> Result<ImportedFile, Failure> {
     let registry = registry_of(api, detail.url.as_deref()).await?;
     let request = ImportRequest {
+        firmware: Vec::new(),
         file: image_file(detail.uid),
         in_pieces: detail.fetched_bytes.or(detail.uploaded_bytes),
         format: None,

@@ -161,6 +161,7 @@ async fn end(
 async fn write_volume(api: &Api, job: &JobHandle, request: &WriteVolumeRequest, from: OwnedFd) -> Result<(), Failure> {
     let order = ImportRequest {
         registry: None,
+        firmware: request.firmware.clone(),
         file: volume_file(&request.volume),
         in_pieces: Some(request.file_bytes),
         format: request.format,

@@ -181,6 +181,9 @@ pub enum WorkerError {
         "{0} was not changed, because this node's lease of its system expired before the pool was ready: try again"
     )]
     Late(PoolFile),
+    /// The disk has changed. A repeated revert completes the work.
+    #[error("the disk was reverted, but its UEFI variables and its TPM were not")]
+    HalfReverted(#[source] Box<Self>),
     /// The chain has too many layers for another one.
     #[error("volume {:?} has {layers} layers, the limit is {CHAIN_LAYERS_MAX}{}: delete snapshots or clones of its \
              system; after a revert or clone, also stop the system once so that unused layers are merged", volume.as_str(), reserved(*.free))]
@@ -290,6 +293,7 @@ impl WorkerError {
             Self::Exists { .. } => Code::AlreadyExists,
             Self::Stalled(_) | Self::BrokenOff | Self::Download(_) => Code::Unavailable,
             Self::Busy(_) | Self::Written(_) | Self::Relabelled(_) => Code::Conflict,
+            Self::HalfReverted(source) => source.code(),
             Self::Late(_) => Code::DeadlineExceeded,
             Self::Cancelled => Code::Cancelled,
             Self::Tool { .. } | Self::Defect(_) => Code::Internal,
@@ -347,6 +351,9 @@ impl From<WorkerError> for Failure {
             return Self::from(source).context(format!("{doing} failed"));
         }
         let mut message = error.to_string();
+        if let WorkerError::HalfReverted(source) = error {
+            return Self::from(*source).context(message).changed(acp_base::Change::Partial);
+        }
         if let WorkerError::Io { source, .. } = &error {
             message = format!("{message}: {source}");
         }

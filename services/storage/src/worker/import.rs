@@ -160,6 +160,7 @@ impl Worker {
         let format = found.as_ref().map_or(DiskFormat::Raw, |found| found.content.format());
         let mut staged = finish(staged, &place, format).await?;
         staged.set_owner(request.owner);
+        staged.set_firmware(request.firmware);
         point("storage-worker.import.verified")?;
         let changing = self.change().await?;
         let info = self.put(changing, &directory, staged, place, format).await?;

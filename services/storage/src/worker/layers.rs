@@ -27,8 +27,8 @@ use tokio::sync::{Notify, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Worker, WorkerError, blocking, covered, directory::Directory, inventory, lock, shared, staged::StagedFile, tool,
-    volume,
+    Worker, WorkerError, blocking, covered, directory::Directory, firmware::StagedFirmware, inventory, lock, shared,
+    staged::StagedFile, tool, volume,
 };
 
 /// Maximum time between the last check that a layer is not in use and its renaming. A server forgets the locks of a node that was silent
@@ -108,6 +108,9 @@ impl Worker {
         } else {
             volume::check_free(&directory, &inventory, &top, format).await?;
         }
+        let (pool, onto) = (directory.clone(), back_to.clone());
+        let stage = move || onto.map(|((kept, _), _)| StagedFirmware::new(&pool, &pool.firmware(&kept)?)).transpose();
+        let firmware = blocking(stage).await?;
         // Without a file that depends on it, the frozen layer would be removed before it gets its label. Only a full chain has no room for
         // such a file.
         let (at_once, then) = if is_full { (back_to.unwrap_or(present), None) } else { (present, back_to) };
@@ -125,6 +128,14 @@ impl Worker {
             let (mut staged, top) = (new_top(&directory, kept).await?, top.clone());
             staged.set_until(until);
             blocking(move || staged.put_over(&top, &top.file_name(DiskFormat::Qcow2))).await?;
+        }
+        if let Some(firmware) = firmware {
+            let (directory, volume) = (directory.clone(), top.clone());
+            let put = blocking(move || {
+                point("storage-worker.freeze.disk-reverted")?;
+                firmware.put(&directory, &volume, until)
+            });
+            put.await.map_err(|error| WorkerError::HalfReverted(Box::new(error)))?;
         }
         if !request.is_running {
             return Ok((OpenReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()));
@@ -260,7 +271,10 @@ impl Worker {
         }
         self.forget_old(&directory, &mut inventory).await?;
         let pool = directory.clone();
-        let inventory = blocking(move || pool.sweep_memory(&inventory).map(|()| inventory)).await?;
+        let inventory = blocking(move || {
+            pool.sweep_memory(&inventory).and_then(|()| pool.sweep_firmware(&inventory)).map(|()| inventory)
+        })
+        .await?;
         let steps = tidy(&inventory.files, |place| self.needs(&inventory, place));
         if let Some(CleanupStep::Remove(place)) = steps.first() {
             tracing::info!(%place, "removing an unused layer");

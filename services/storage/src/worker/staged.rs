@@ -1,11 +1,17 @@
 //! Incomplete files in the staging directory.
 
-use std::{fs::File, io, os::fd::AsFd, os::fd::OwnedFd};
+use std::{
+    fs::File,
+    io::{self, Write as _},
+    os::fd::AsFd,
+    os::fd::OwnedFd,
+};
 
 use acp_base::BootInstant;
 use acp_core_storeplan::PoolFile;
 use acp_io_daemon::boot_now;
 use acp_io_failpoint::point;
+use acp_wire_api::storage::FirmwareContent;
 use acp_wire_model::{image::DiskFormat, system::VolumeOwner};
 use rustix::{
     fs::{AtFlags, Mode, OFlags, RenameFlags, ResolveFlags},
@@ -22,6 +28,7 @@ pub(super) struct StagedFile {
     file: File,
     /// System for which the volume is created.
     owner: Option<VolumeOwner>,
+    firmware: Vec<FirmwareContent>,
     /// Time until which the file may replace another one.
     until: Option<BootInstant>,
     is_in_place: bool,
@@ -35,7 +42,27 @@ impl StagedFile {
         let confined = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
         let opened = rustix::fs::openat2(directory.staging(), &name, flags, Mode::RUSR | Mode::WUSR, confined);
         let file = File::from(opened.map_err(WorkerError::errno("make a file in the pool's staging area"))?);
-        Ok(Self { directory: directory.clone(), name, file, owner: None, until: None, is_in_place: false })
+        Ok(Self {
+            directory: directory.clone(),
+            name,
+            file,
+            owner: None,
+            firmware: Vec::new(),
+            until: None,
+            is_in_place: false,
+        })
+    }
+
+    /// Creates a small file. Blocks.
+    pub(super) fn with_content(directory: &Directory, bytes: &[u8]) -> Result<Self, WorkerError> {
+        let staged = Self::new(directory)?;
+        staged.file().write_all(bytes).map_err(WorkerError::io("write a file in the pool's staging area"))?;
+        Ok(staged)
+    }
+
+    /// Sets the firmware state of the new volume or layer.
+    pub(super) fn set_firmware(&mut self, firmware: Vec<FirmwareContent>) {
+        self.firmware = firmware;
     }
 
     /// Sets the system for which the volume is created.
@@ -68,6 +95,7 @@ impl StagedFile {
         self.sync()?;
         point("storage-worker.put.synced")?;
         self.directory.prepare_owner(place, self.owner.as_ref())?;
+        self.directory.set_firmware(place, &self.firmware)?;
         let target = self.directory.of(place);
         match move_anew(self.directory.staging(), &self.name, target, &place.file_name(format)) {
             Ok(()) => {}
@@ -112,6 +140,7 @@ impl StagedFile {
     pub(super) fn put_above(self, volume: &PoolFile, frozen: &PoolFile, format: DiskFormat) -> Result<(), WorkerError> {
         let directory = self.directory.of(volume);
         check_until(self.until, volume)?;
+        self.directory.set_firmware(frozen, &self.directory.firmware(volume)?)?;
         let (present, kept) = (volume.file_name(format), frozen.file_name(format));
         rustix::fs::linkat(directory, &present, directory, &kept, AtFlags::empty())
             .and_then(|()| rustix::fs::fsync(directory))

@@ -14,8 +14,7 @@ use acp_wire_api::{
     Empty,
     storage::Layer,
     worker::{
-        Copy, CopyReply, CopyRequest, CreateRequest, ExpandRequest, FileInfo, FileRef, OpenReply, OpenRequest,
-        SetAsideRequest,
+        Copy, CopyReply, CopyRequest, CreateRequest, ExpandRequest, FileInfo, OpenReply, OpenRequest, SetAsideRequest,
     },
 };
 use acp_wire_model::{image::DiskFormat, system::VolumeOwner};
@@ -24,6 +23,7 @@ use rustix::fs::OFlags;
 use super::{
     Worker, WorkerError, blocking,
     directory::Directory,
+    firmware,
     inventory::{self, Inventory},
     lock,
     shared::Change,
@@ -63,6 +63,9 @@ impl Worker {
         }
         let mut staged = stage(&directory).await?;
         staged.set_owner(request.owner);
+        if let Some((below, _format)) = &wanted.backing {
+            staged.set_firmware(firmware::read(&directory, below).await?);
+        }
         let staged = match wanted.format {
             DiskFormat::Raw | DiskFormat::Oci => {
                 let size = wanted.size.bytes();
@@ -122,7 +125,8 @@ impl Worker {
             check_free(&directory, &inventory, &source, format).await?;
             (open_layers(&directory, &chain).await?, format)
         };
-        let staged = stage(&directory).await?;
+        let mut staged = stage(&directory).await?;
+        staged.set_firmware(firmware::read(&directory, &source).await?);
         let say = |now| percent.store(now, Ordering::Relaxed);
         tool::convert(layers, &staged, OutputFormat::Disk(format), self.config.copy_limit(), say).await?;
         point("storage-worker.copy.converted")?;
@@ -195,6 +199,7 @@ impl Worker {
         blocking(move || {
             if directory.owner(&place)?.is_some_and(|owner| owner.system == request.system) {
                 tracing::warn!(%place, %to, "a system continues from its replica; keeping its superseded volume under another name");
+                directory.set_firmware(&to, &directory.firmware(&place)?)?;
                 directory.replace(&place, &to, format)?;
                 directory.remove(&place)?;
             }
@@ -242,22 +247,6 @@ impl Worker {
         let own = inventory.labels.iter().filter(|(layer, _label)| layer.volume_name() == top.0.volume_name());
         let bases = own.flat_map(|(_layer, label)| &label.base_for).copied().collect();
         Ok((OpenReply { bases, layers }, files))
-    }
-
-    /// Opens the UEFI variables next to a volume.
-    pub(super) async fn open_variables(
-        self,
-        file: FileRef,
-        fresh: Vec<OwnedFd>,
-    ) -> Result<(Empty, Vec<OwnedFd>), WorkerError> {
-        let place = inventory::place(&file)?;
-        let missing = || WorkerError::Invalid("the initial content must be sent with the call".into());
-        let fresh = fresh.into_iter().next().ok_or_else(missing)?;
-        let _changing = self.change().await?;
-        let directory = self.directory().await?;
-        self.inventory(&directory).await?.info(&place)?;
-        let variables = blocking(move || directory.variables(&place, fresh)).await?;
-        Ok((Empty {}, vec![variables.into()]))
     }
 
     async fn open_image(&self, place: PoolFile) -> Result<(OpenReply, Vec<OwnedFd>), WorkerError> {

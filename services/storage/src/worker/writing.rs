@@ -67,7 +67,7 @@ impl Worker {
     }
 
     async fn begin_layer(self, request: WriteLayerRequest) -> Result<NewLayer, WorkerError> {
-        let WriteLayerRequest { volume, layer, label, backing, size_bytes: size } = request;
+        let WriteLayerRequest { volume, layer, label, backing, size_bytes: size, firmware } = request;
         let volume = volume::name(&volume)?;
         check_size(size)?;
         if label.is_only_base() && label.base_for.is_empty() {
@@ -91,7 +91,8 @@ impl Worker {
             let reading = self.readers.begin(chain.iter());
             (below, chain, reading)
         };
-        let staged = stage(&directory).await?;
+        let mut staged = stage(&directory).await?;
+        staged.set_firmware(firmware);
         tool::create(&staged, size, chain.as_ref().and_then(|chain| chain.0.first())).await?;
         let mut layers = vec![(staged.descriptor()?, DiskFormat::Qcow2)];
         if let Some(chain) = &chain {

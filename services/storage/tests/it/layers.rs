@@ -51,7 +51,7 @@ fn holds(path: &Path, pattern: u8) {
     assert!(!said.contains("verification failed"), "{} holds no {pattern}: {said}", path.display());
 }
 
-async fn forget(rig: &Rig, layer: u32) {
+pub(crate) async fn forget(rig: &Rig, layer: u32) {
     let request = api::KeepRequest { volume: "a".into(), layer, label: None, was: None };
     rig.client().call::<api::Keep>(request).await.expect("not kept any more");
 }

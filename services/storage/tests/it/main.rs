@@ -6,6 +6,7 @@ mod covered;
 mod daemon;
 mod download;
 mod fakes;
+mod firmware;
 mod images;
 mod layers;
 mod restore_points;

@@ -183,7 +183,14 @@ async fn restore(disk: &Disk, number: usize, backing: Option<usize>, lacks_end: 
     let (reply, _connection) = disk.open(number, backing).await?;
     let label = Label::for_test(&format!("s{number}"));
     let (layer, backing) = (u32::try_from(number + 100).expect("small"), backing.map(restore_point));
-    let request = api::WriteLayerRequest { volume: "restored".into(), layer, label, backing, size_bytes: SIZE };
+    let request = api::WriteLayerRequest {
+        volume: "restored".into(),
+        layer,
+        label,
+        backing,
+        size_bytes: SIZE,
+        firmware: Vec::new(),
+    };
     let (_empty, stream) = disk.rig.client().upgrade::<api::WriteLayer>(request).await?;
     let content = &disk.versions[number - 1];
     let sent = deliver(stream, LIMIT, move |mut to| async move {
@@ -235,6 +242,7 @@ async fn a_restored_layer_is_complete_or_absent_and_can_be_cloned() {
     }
     // A worker that ends in the middle leaves nothing, and its successor can do it again.
     let request = api::WriteLayerRequest {
+        firmware: Vec::new(),
         volume: "later".into(),
         layer: 1,
         label: Label::for_test("s1"),

@@ -175,6 +175,7 @@ impl Rig {
 /// Builds a request for an import that may also use servers inside the test.
 pub(crate) fn import_request(number: u128, url: Option<String>) -> api::ImportRequest {
     api::ImportRequest {
+        firmware: Vec::new(),
         registry: None,
         file: image(number),
         in_pieces: None,

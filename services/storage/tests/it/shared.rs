@@ -3,7 +3,8 @@
 use std::{fs, io, os::unix::fs::FileExt as _};
 
 use acp_base::{ByteSize, Code, Uid};
-use acp_wire_api::worker::{Create, CreateRequest, FileRequest, Open, OpenRequest, OpenVariables};
+use acp_wire_api::storage::{FirmwareContent, FirmwareFile, OpenFirmwareRequest};
+use acp_wire_api::worker::{Create, CreateRequest, Open, OpenFirmware, OpenRequest};
 use acp_wire_model::{Kind, image::DiskFormat, system::VolumeOwner};
 use serde_json::json;
 
@@ -109,15 +110,13 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
 async fn firmware_settings_follow_the_volume_to_the_next_node() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (one, other) = (Rig::sharing(directory.path()), Rig::sharing(directory.path()));
-    let fresh = directory.path().join("images/fresh");
     let open = async |rig: &Rig| {
-        let fresh = fs::File::open(&fresh).expect("there").into();
-        let request = FileRequest { file: volume("a") };
-        let opened = rig.client().call_fds::<OpenVariables>(request, vec![fresh]).await;
+        let [pool, volume] = ["default", "a"].map(|name| name.parse().expect("a name"));
+        let request = OpenFirmwareRequest { pool, volume, initial: FirmwareContent::new(FirmwareFile::Uefi, b"fresh") };
+        let opened = rig.client().call_fds::<OpenFirmware>(request, Vec::new()).await;
         opened.map(|(_empty, fds)| fs::File::from(fds.into_iter().next().expect("one"))).map_err(|failure| failure.code)
     };
     one.create("a", Some(SIZE)).await.expect("made");
-    fs::write(&fresh, "fresh").expect("written");
     open(&one).await.expect("made").write_all_at(b"boot!", 0).expect("written");
     assert_eq!(io::read_to_string(open(&other).await.expect("there")).expect("readable"), "boot!");
     other.remove(volume("a")).await.expect("removed");

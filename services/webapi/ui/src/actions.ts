@@ -219,6 +219,7 @@ export const deleteImage = (name: string, on: string): Action => ({
 /** `name`: with its pool. */
 const volume = (name: string): Json => ({ pool: name.split("/")[0], volume: name.split("/")[1] });
 export const deleteVolume = (name: string, on: string): Action => act("deleteVolume", "Delete", volume(name), on);
+export const resetTpm = (name: string, on: string): Action => act("resetTpm", "Reset TPM", volume(name), on);
 export const createVolume = (on: string, pool: string, name: string, bytes: number): Action => act("createVolume", "Create", { pool, volume: name, size_bytes: bytes }, on);
 export const expandVolume = (on: string, name: string, bytes: number): Action => act("expandVolume", "Expand", { ...volume(name), size_bytes: bytes }, on);
 /** Copies or moves an unused volume to another pool or node. `name` and `target`: with their pools. */

@@ -45,3 +45,8 @@ export function free(name: string, taken: string[]): string {
     if (!taken.includes(next)) return next;
   }
 }
+
+export const OPERATING_SYSTEMS = [
+  { value: "linux", label: "Linux or other" },
+  { value: "windows", label: "Windows" },
+];

@@ -232,6 +232,10 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
     ];
     let of_machines = [
         ("firmware", spec.firmware.is_some()),
+        ("os", spec.os.is_some()),
+        ("secure_boot", spec.secure_boot.is_some()),
+        ("tpm", spec.tpm.is_some()),
+        ("hotplug", spec.hotplug),
         ("cpu_model", spec.cpu_model.is_some()),
         ("clock", spec.clock.is_some()),
         ("bus", spec.disks.0.values().any(|disk| disk.bus.is_some())),

@@ -9,6 +9,7 @@ mod history;
 mod ids;
 mod leases;
 mod log;
+mod machines;
 mod moves;
 mod notes;
 mod own;

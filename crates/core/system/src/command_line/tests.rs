@@ -18,6 +18,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
         spec: &SystemSpec::on(name("n1")),
         accelerator,
         vendor: Vendor::Intel,
+        additions: &Additions::default(),
         disks: &(1..).zip(layers).map(disk).collect::<Vec<_>>(),
         nics: &(1..=nics).map(nic).collect::<Vec<_>>(),
     };
@@ -34,7 +35,16 @@ fn the_disc_boots_after_the_disks_and_the_cloud_init_disk_comes_last() {
     let mut spec = SystemSpec { cd: Some(name("netinst")), ..SystemSpec::on(name("n1")) };
     let line = |spec: &SystemSpec| {
         let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
-        arguments(&Machine { name: &name("demo"), uid, spec, accelerator, vendor: Vendor::Amd, disks: &[], nics: &[] })
+        arguments(&Machine {
+            name: &name("demo"),
+            uid,
+            spec,
+            accelerator,
+            vendor: Vendor::Amd,
+            additions: &Additions::default(),
+            disks: &[],
+            nics: &[],
+        })
     };
     let installs = line(&spec);
     assert_eq!(values(&installs, "-add-fd")[1], "fd={fd:cd.0},set=2,opaque=cd.0=netinst");
@@ -81,6 +91,7 @@ fn qemu_for_disks_only_has_no_machine() {
         spec: &spec,
         accelerator,
         vendor: Vendor::Amd,
+        additions: &Additions::default(),
         disks: &[disk],
         nics: &[],
     });
@@ -124,8 +135,16 @@ fn a_machine_with_shares_has_memory_that_their_servers_write() {
     let share = SharedSpec { slot: SlotNumber::new(2), ..SharedSpec::default() };
     let spec = SystemSpec { shares: [(name.clone(), share)].into_iter().collect(), ..SystemSpec::on(name.clone()) };
     let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
-    let line =
-        arguments(&Machine { name: &name, uid, spec: &spec, accelerator, vendor: Vendor::Amd, disks: &[], nics: &[] });
+    let line = arguments(&Machine {
+        name: &name,
+        uid,
+        spec: &spec,
+        accelerator,
+        vendor: Vendor::Amd,
+        additions: &Additions::default(),
+        disks: &[],
+        nics: &[],
+    });
     assert!(values(&line, "-machine")[0].ends_with(",memory-backend=ram"), "{line:?}");
     assert!(values(&line, "-object").contains(&"memory-backend-memfd,id=ram,size=256M,share=on"));
     assert!(values(&line, "-chardev").contains(&"socket,id=share2,fd={fd:share2}"));
@@ -157,6 +176,7 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
         spec: &spec,
         accelerator,
         vendor: Vendor::Amd,
+        additions: &Additions::default(),
         disks: &disks,
         nics: &nics,
     });
@@ -172,4 +192,29 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
     ] {
         assert!(devices.iter().any(|device| device.starts_with(start)), "{start} in {devices:?}");
     }
+}
+
+/// Windows asks for a new activation, and for the recovery key of its disks, if its hardware changes.
+#[test]
+fn the_hardware_of_windows_never_changes() {
+    let spec = json!({
+        "node": "n1", "os": "windows", "firmware": "uefi", "secure_boot": true, "tpm": true, "clock": "local",
+        "cpu_model": "x86-64-v2", "machine": "pc-q35-7.2",
+        "disks": {"root": {"slot": 1, "bus": "sata"}}, "nics": {"lan": {"slot": 1, "model": "e1000e"}},
+    });
+    let name: Name = "root".parse().expect("a name");
+    let line = arguments(&Machine {
+        name: &name,
+        uid: Uid::from_u128(7),
+        spec: &serde_json::from_value(spec).expect("a spec"),
+        accelerator: Accelerator::Kvm,
+        vendor: Vendor::Intel,
+        additions: &Additions::default(),
+        disks: &[Disk { name: name.clone(), slot: 1, volume: String::new(), layers: vec![TOP], backup: None }],
+        nics: &[Nic { slot: 1, mac: "52:54:00:00:00:01".into() }],
+    });
+    let visible =
+        ["-uuid", "-machine", "-cpu", "-smp", "-m", "-rtc", "-global", "-device"].map(|option| values(&line, option));
+    let visible = visible.concat().join("\n");
+    assert!(visible == include_str!("windows.txt").trim_end(), "the hardware is now:\n{visible}");
 }

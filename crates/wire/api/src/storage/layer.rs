@@ -82,6 +82,9 @@ pub struct WriteLayerRequest {
     pub backing: Option<Uid>,
     /// Size of the disk in bytes.
     pub size_bytes: ByteSize,
+    /// UEFI variables and TPM state that belong to the disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub firmware: Vec<super::FirmwareContent>,
 }
 
 /// See [`SetBase`](super::SetBase).

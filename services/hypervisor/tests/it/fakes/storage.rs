@@ -8,7 +8,7 @@ use acp_wire_api::{
     storage::{
         CreateVolume, DeleteSnapshot, DeleteVolume, EndMerge, ExpandVolume, FetchImage, FindMerge, FindMergeReply,
         FreezeVolume, FrozenLayer, KeepLayer, Layer, ListLayers, ListLayersReply, Merge, OpenImage, OpenVolume,
-        OpenVolumeReply, VolumeReply,
+        OpenVolumeReply, ReadFirmware, ReadFirmwareReply, VolumeReply,
     },
 };
 use acp_wire_model::{Kind, image::DiskFormat, snapshot::Label};
@@ -69,6 +69,9 @@ pub(crate) fn router(world: &World) -> Router {
         let (volume, label) = ("demo-root".parse().expect("a name"), Label::for_test("elsewhere"));
         let layer = FrozenLayer { depth: None, pool: Uid::from_u128(1), volume, size_bytes: ByteSize::mib(1), label };
         std::future::ready(Ok(ListLayersReply { layers: vec![layer] }))
+    });
+    routes.once::<ReadFirmware, _>(|world, _call| {
+        std::future::ready(Ok(ReadFirmwareReply { firmware: world.lock().firmware.clone() }))
     });
     routes.once::<DeleteSnapshot, _>(|world, _call| async move {
         world.called::<DeleteSnapshot>("").await.map(|()| Empty {})

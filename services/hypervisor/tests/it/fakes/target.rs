@@ -7,10 +7,10 @@ use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Router, Sink};
 use acp_wire_api::{
     Empty,
-    hypervisor::{CarryPart, KeepSystem, Part, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},
+    hypervisor::{CarryFirmware, CarryPart, KeepSystem, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},
 };
 use acp_wire_model::Kind;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncReadExt as _;
 
 use super::World;
 
@@ -23,7 +23,11 @@ pub(crate) fn router(world: &World) -> Router {
     let mut router = Router::new();
     let mut routes = router.with(world);
     routes.stream::<ReceiveSystem, _>(|w, call, sink| receive(w, call.request, sink));
-    routes.upgrade::<CarryPart, _, _, _>(|w, call| carry(w, call.request.part));
+    routes.upgrade::<CarryPart, _, _, _>(|w, _call| carry(w));
+    routes.once::<CarryFirmware, _>(|world, call| {
+        world.change(|state| state.received_firmware = call.request.firmware);
+        std::future::ready(Ok(Empty {}))
+    });
     routes.once::<KeepSystem, _>(|world, _call| async move { world.called::<KeepSystem>("").await.map(|()| Empty {}) });
     router
 }
@@ -55,16 +59,12 @@ fn is_here(world: &World, system: Uid) -> bool {
     world.cluster.find(Kind::System, &system.to_string()).is_some_and(|object| object.spec["node"] == NODE)
 }
 
-async fn carry(world: World, part: Part) -> Result<(Empty, impl FnOnce(UpgradedStream) -> Transfer), Failure> {
+async fn carry(world: World) -> Result<(Empty, impl FnOnce(UpgradedStream) -> Transfer), Failure> {
     world.called::<CarryPart>("").await?;
     let serve = move |mut stream: UpgradedStream| -> Transfer {
         Box::pin(async move {
-            let mut arrived = Vec::new();
-            if stream.read_to_end(&mut arrived).await.is_ok() && part == Part::Settings {
-                world.change(|state| state.settings = arrived);
-                // The source may be gone.
-                drop(stream.write_all(b"kept").await);
-            }
+            // The source may be gone.
+            drop(stream.read_to_end(&mut Vec::new()).await);
         })
     };
     Ok((Empty {}, serve))

@@ -7,7 +7,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "react";
 import * as actions from "../actions";
 import { useIsPhone, useMembers, useNow } from "../api/live";
 import type { Thing } from "../api/shapes";
-import { offered, preferred } from "../choices";
+import { offered, OPERATING_SYSTEMS, preferred } from "../choices";
 import { flagsOf, readVariables, word } from "../spec";
 import { memberLook } from "../states";
 import { flagSize, nameFault, readSize, size, some } from "../words";
@@ -54,6 +54,7 @@ interface Choice {
   network: string;
   floating: boolean;
   firmware: string;
+  isWindows?: boolean;
   firewall: string;
   /** Whether its image is a container's: then it has no disk, firmware or lease. */
   isContainer: boolean;
@@ -75,6 +76,7 @@ export function createAction(choice: Choice): actions.Action {
     !!cpus && `--cpus ${cpus}`,
     !!memory && `--memory ${flagSize(memory)}`,
     network && (firewall ? `--nic ${word(network)},firewall=${word(firewall)}` : `--network ${word(network)}`),
+    choice.isWindows && "--os windows",
     firmware && `--firmware ${firmware}`,
     floating && "--floating",
     ...(isContainer ? flagsOf({ env }) : []),
@@ -87,6 +89,7 @@ export function createAction(choice: Choice): actions.Action {
     memory_bytes: memory,
     disks: { root: { image: image || undefined, size_bytes: bytes, pool: pool || undefined } },
     nics: network ? { [network]: { firewall: firewall || undefined } } : {},
+    os: choice.isWindows ? "windows" : undefined,
     firmware: firmware || undefined,
     cd: cd || undefined,
     cloud: key ? { keys: [key] } : undefined,
@@ -146,6 +149,7 @@ export function Create({ close }: { close: () => void }) {
   const [network, setNetwork] = useState<string>();
   const [floating, setFloating] = useState(false);
   const [firmware, setFirmware] = useState("");
+  const [os, setOs] = useState("linux");
   const [firewall, setFirewall] = useState("");
   const [key, setKey] = useState(() => localStorage.getItem(KEY) ?? "");
   const [variables, setVariables] = useState("");
@@ -158,7 +162,7 @@ export function Create({ close }: { close: () => void }) {
   const cd = isDisc(chosenImage) ? chosenImage : "";
   const from = cd ? "" : chosenImage;
   const template = specOf(from)?.template;
-  const chosen = picked === "image" && !template ? "S" : (picked ?? (template ? "image" : "S"));
+  const chosen = picked === "image" && !template ? "S" : (picked ?? (template ? "image" : os === "windows" ? "M" : "S"));
   const fixed = chosen === "image" ? { cpus: undefined, memory: undefined } : SIZES.find((one) => one.name === chosen);
   const isContainer = specOf(from)?.format === "oci";
   const choice: Choice = {
@@ -174,6 +178,7 @@ export function Create({ close }: { close: () => void }) {
     network: network ?? preferred(networks),
     floating,
     firmware,
+    isWindows: os === "windows" && !isContainer,
     firewall,
     isContainer,
     env: typeof env === "string" ? {} : env,
@@ -208,7 +213,9 @@ export function Create({ close }: { close: () => void }) {
     return () => removeEventListener("keydown", onKey);
   });
   const imageSize = specOf(from)?.virtual_size_bytes;
+  const osField = <NativeSelect key="os" label="Operating system" value={os} onChange={(event) => setOs(event.target.value)} data={OPERATING_SYSTEMS} />;
   const more = [
+    !!from && !isContainer && osField,
     nodes.length > 1 && <NativeSelect key="node" label="Node" value={node} onChange={(event) => setNode(event.target.value)} data={[{ value: "", label: "automatic" }, ...nodes.map((one) => one.name)]} />,
     !isContainer && <NativeSelect key="pool" label="Pool" value={choice.pool} onChange={(event) => setPool(event.target.value)} data={[...(from ? [{ value: "", label: "as the image" }] : []), ...pools]} />,
     !isContainer && <NativeSelect key="firmware" label="Firmware" value={firmware} onChange={(event) => setFirmware(event.target.value)} data={[{ value: "", label: "as the image requires" }, { value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />,
@@ -240,6 +247,7 @@ export function Create({ close }: { close: () => void }) {
               { value: "", title: "Empty disk", lines: ["no image"], icon: <IconFileOff size={18} stroke={1.75} /> },
             ]}
           />
+          {!from && osField}
           <Cards
             label="Size"
             value={chosen}
@@ -283,6 +291,7 @@ export function Create({ close }: { close: () => void }) {
           <ul>
             <Plan icon={IconServer2} what={<>Runs on <b>{node || (nodes.length > 1 ? "the best node" : nodes[0]?.name)}</b></>} why={node || nodes.length < 2 ? "" : "with enough free memory and all pools and networks"} />
             <Plan icon={IconDatabase} what={isContainer ? <>Container from <b>{from}</b></> : from ? <>Disk from <b>{from}</b></> : cd ? <>An empty disk, and <b>{cd}</b> in the CD drive</> : "An empty disk"} why={isContainer ? "shares the kernel of its node" : from ? "uses space only for data that is written" : disk} />
+            {choice.isWindows && <Plan icon={IconShield} what={firmware === "bios" ? "Windows with BIOS" : "Windows with Secure Boot and TPM 2.0"} why="its disk and network card need no additional drivers" />}
             {choice.network && <Plan icon={IconWorld} what={<>An address on <b>{choice.network}</b></>} why="" />}
             {floating && !isContainer && <Plan icon={IconShield} what="High availability" why="starts on another node if its node fails" />}
           </ul>

@@ -1,11 +1,11 @@
 //! The hardware of a system, with changes that are pending until its next restart, and the forms that change it.
 
 import { NativeSelect, TextInput } from "@mantine/core";
-import { IconCircleMinus, IconCpu, IconDatabase, IconDisc, IconFolderShare, IconKey, IconPencil, IconVariable, IconWorld } from "@tabler/icons-react";
+import { IconCircleMinus, IconCpu, IconDatabase, IconDisc, IconFolderShare, IconKey, IconPencil, IconShieldLock, IconVariable, IconWorld } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { change, may, type Action } from "../actions";
-import { free, offered, preferred } from "../choices";
+import { free, offered, OPERATING_SYSTEMS, preferred } from "../choices";
 import { diskQuestion, newNic, nicQuestion } from "../hardware";
 import { isOff } from "../states";
 import { useLink, useNow, useOthers, useVolumes } from "../api/live";
@@ -68,7 +68,8 @@ export function Parts({ system, open, edit }: PartsProps) {
   const next = [cpus !== spec.cpus && some(spec.cpus, "CPU"), memory !== spec.memory_bytes && size(spec.memory_bytes)].filter(Boolean).join(", ");
   return (
     <ul onKeyDown={onKey}>
-      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "clock", "burst", "layered-disks"))}
+      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.hotplug && "hot-plug"].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "hotplug", "burst", "layered-disks"))}
+      {spec.type !== "container" && row("firmware", IconShieldLock, spec.firmware === "uefi" ? "UEFI" : "BIOS", [spec.os === "windows" && "Windows", spec.secure_boot && "Secure Boot", spec.tpm && "TPM 2.0", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("firmware", "secure-boot", "tpm", "os", "clock"))}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
         const room = [size(disk.size_bytes ?? written?.size_bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
@@ -130,6 +131,7 @@ export function removal(system: Thing, part: string): Action | undefined {
 /** Rows that can be changed in their place. */
 const EDITORS: Record<string, { label: (part: string) => string; Form: (props: FormProps & { name: string }) => React.ReactNode }> = {
   size: { label: () => "Edit CPU and memory", Form: Size },
+  firmware: { label: () => "Edit firmware and TPM", Form: Firmware },
   disk: { label: (part) => `Edit ${part}`, Form: DiskChange },
   nic: { label: (part) => `Edit ${part.replace("nic", "interface")}`, Form: NicChange },
 };
@@ -217,18 +219,18 @@ function Size({ system, close }: FormProps) {
   const [memory, setMemory] = useState(size(from.memory_bytes));
   const [autostart, setAutostart] = useState(!!from.autostart);
   const [order, setOrder] = useState(String(from.start_order ?? ""));
-  const [firmware, setFirmware] = useState<string>(from.firmware ?? "");
   const [model, setModel] = useState<string>(from.cpu_model ?? "host");
+  const [hotplug, setHotplug] = useState(!!from.hotplug);
   const [isLayered, setLayered] = useState(!!from.layered_disks);
   const [count, bytes, isContainer] = [Number(cpus), readSize(memory), from.type === "container"];
   const patch: Json = {};
   if (isLayered !== !!from.layered_disks) patch.layered_disks = isLayered;
+  if (hotplug !== !!from.hotplug) patch.hotplug = hotplug;
   if (count !== from.cpus) patch.cpus = count;
   if (limit !== String(from.cpu_max_percent ?? "")) patch.cpu_max_percent = limit ? Number(limit) : null;
   if (reserve !== String(from.cpu_reserve_percent ?? "")) patch.cpu_reserve_percent = reserve ? Number(reserve) : null;
   if (priority !== (from.priority ?? "normal")) patch.priority = priority === "normal" ? null : priority;
   if (memory !== size(from.memory_bytes)) patch.memory_bytes = bytes;
-  if (firmware !== (from.firmware ?? "")) patch.firmware = firmware || null;
   if (model !== (from.cpu_model ?? "host")) patch.cpu_model = model;
   if (order !== String(from.start_order ?? "")) patch.start_order = order ? Number(order) : null;
   if (autostart !== !!from.autostart) patch.autostart = autostart;
@@ -238,7 +240,6 @@ function Size({ system, close }: FormProps) {
       <div className="pair">
         <TextInput label="CPUs" value={cpus} onChange={(event) => setCpus(event.target.value)} inputMode="numeric" />
         <TextInput label="Memory" value={memory} onChange={(event) => setMemory(event.target.value)} />
-        {!isContainer && <NativeSelect label="Firmware" value={firmware} onChange={(event) => setFirmware(event.target.value)} data={[{ value: "", label: "as the image requires" }, { value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />}
       </div>
       <div className="pair">
         <TextInput label="CPU limit in %" placeholder="100 is one CPU" value={limit} onChange={(event) => setLimit(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
@@ -246,6 +247,11 @@ function Size({ system, close }: FormProps) {
       </div>
       {!isContainer && <NativeSelect label="CPU model" value={model} onChange={(event) => setModel(event.target.value)} data={CPU_MODELS} />}
       <NativeSelect label="Priority" value={priority} onChange={(event) => setPriority(event.target.value)} data={[{ value: "high", label: "High: first in a failover" }, { value: "normal", label: "Normal" }, { value: "low", label: "Low: shut down if others need its memory" }]} />
+      {!isContainer && (
+        <label className="row">
+          <Tick checked={hotplug} change={() => setHotplug(!hotplug)} /> Hot-plug: add CPUs and memory without a restart
+        </label>
+      )}
       {isContainer && (
         <label className="row">
           <Tick checked={isLayered} change={() => setLayered(!isLayered)} /> Layered disks: snapshots copy nothing, and backups read only changes
@@ -256,6 +262,33 @@ function Size({ system, close }: FormProps) {
       </label>
       {autostart && <TextInput label="Start order, 0 to 99" placeholder="50; lower numbers start first" value={order} onChange={(event) => setOrder(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />}
       <Save system={system} close={close} patch={patch} fault={fault} />
+    </>
+  );
+}
+
+function Firmware({ system, close }: FormProps) {
+  const { os = "linux", firmware = "bios", secure_boot = false, tpm = false } = system.spec;
+  const [from] = useState<Json>({ os, firmware, secure_boot, tpm });
+  const [now, setNow] = useState(from);
+  const set = (fields: Json) => setNow({ ...now, ...fields });
+  const patch = Object.fromEntries(Object.entries(now).filter(([field, value]) => value !== from[field]));
+  const isChanged = Object.keys(patch).length > 0;
+  return (
+    <>
+      <div className="pair">
+        <NativeSelect label="Operating system" value={now.os} onChange={(event) => set({ os: event.target.value })} data={OPERATING_SYSTEMS} />
+        <NativeSelect label="Firmware" value={now.firmware} onChange={(event) => set({ firmware: event.target.value, secure_boot: from.secure_boot && event.target.value === "uefi" })} data={[{ value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />
+      </div>
+      {now.firmware === "uefi" && (
+        <label className="row">
+          <Tick checked={now.secure_boot} change={() => set({ secure_boot: !now.secure_boot })} /> Secure Boot: start only signed boot loaders
+        </label>
+      )}
+      <label className="row">
+        <Tick checked={now.tpm} change={() => set({ tpm: !now.tpm })} /> TPM 2.0: its keys are kept with the boot disk
+      </label>
+      {from.tpm && isChanged && <p className="warn small wrapped">An encrypted disk may ask for its recovery key after this change.</p>}
+      <Save system={system} close={close} patch={patch} fault={isChanged ? undefined : "No changes yet."} />
     </>
   );
 }

@@ -3,7 +3,7 @@
 import { Modal, TextInput } from "@mantine/core";
 import { useQueryClient } from "@tanstack/react-query";
 import { useState } from "react";
-import { copyVolume, createVolume, declare, deleteVolume, expandVolume, may, remove } from "../actions";
+import { copyVolume, createVolume, declare, deleteVolume, expandVolume, may, remove, resetTpm } from "../actions";
 import { useLink, useMembers, useThings, useVolumes } from "../api/live";
 import { withPage } from "../api/page";
 import { named, nodeOf, type Place, type Thing } from "../api/shapes";
@@ -231,6 +231,7 @@ function VolumeMore({ name, bytes, node, isUsed, isBusy }: { name: string; bytes
           make: ({ name: target, pool, to, move }) => (target ? copyVolume(node, name, to, `${pool}/${target}`, move === "yes") : "Enter a name."),
         }),
         isAllowed && !isBusy && { title: "Download", href: withPage(volumeFile(node, name)), command: `acpctl --node ${word(node)} volume download ${word(name)} ${word(volume)}` },
+        !isBusy && { title: "Reset TPM", about: "Deletes the TPM that is stored with this disk, if it has one. Encrypted disks then need their recovery key.", make: () => resetTpm(name, node), danger: true },
         !isUsed && { title: "Delete", about: `Deletes ${name} with ${size(bytes)}. There is no backup.`, make: () => deleteVolume(name, node), danger: true },
       ]}
     />

@@ -1,0 +1,50 @@
+//! Defaults and validation of the firmware of virtual machines, and the defaults for Windows.
+//!
+//! **Invariant**: the spec of a Windows system names all hardware that has a default for Windows. So a clone or a restored
+//! system has the hardware of its original, and `os: windows` changes no device of an existing system.
+
+use acp_base::ByteSize;
+use acp_wire_model::system::{Clock, DiskBus, Firmware, NicModel, SystemSpec};
+use serde_json::{Value, json};
+
+use crate::refusal::Refusal;
+
+/// Returns the size that the installer of Windows 11 requires.
+pub(super) fn windows_template() -> Value {
+    json!({ "cpus": 2, "memory_bytes": ByteSize::gib(4) })
+}
+
+/// Fills in the firmware, and the hardware of Windows.
+pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
+    if spec.has_secure_boot() {
+        spec.firmware.get_or_insert(Firmware::Uefi);
+    }
+    if !spec.is_windows() {
+        return;
+    }
+    let is_uefi = *spec.firmware.get_or_insert(old.map_or(Firmware::Uefi, SystemSpec::firmware)) == Firmware::Uefi;
+    spec.secure_boot.get_or_insert(is_uefi && old.is_none_or(SystemSpec::has_secure_boot));
+    spec.tpm.get_or_insert(old.map_or(is_uefi, SystemSpec::has_tpm));
+    spec.clock.get_or_insert(old.map_or(Clock::Local, |old| old.clock.unwrap_or_default()));
+    // A new device is like one for which the guest has a driver.
+    for (name, disk) in &mut spec.disks.0 {
+        let like = old.and_then(|old| old.disks.0.get(name).or_else(|| Some(old.first_disk()?.1)));
+        disk.bus.get_or_insert(like.map_or(DiskBus::Sata, |like| like.bus.unwrap_or_default()));
+    }
+    for (name, nic) in &mut spec.nics.0 {
+        let like = old.and_then(|old| old.nics.0.get(name).or_else(|| old.nics.0.values().next()));
+        nic.model.get_or_insert(like.map_or(NicModel::E1000e, |like| like.model.unwrap_or_default()));
+    }
+}
+
+pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
+    if spec.has_secure_boot() && spec.firmware().is_bios() {
+        return Err(Refusal::invalid("secure_boot: Secure Boot needs UEFI; give --firmware uefi, or --secure-boot=no"));
+    }
+    if spec.has_tpm() && !spec.has_volumes() {
+        return Err(Refusal::invalid(
+            "tpm: a TPM is stored with the boot disk; add one with --disk root,size=64GiB, or give --tpm=no",
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! The mainboard of a machine: chipset, processors, memory, clock and TPM.
+
+use acp_wire_model::system::{Clock, Firmware};
+
+use super::{Accelerator, FD_TPM, FDS_FIRMWARE, Line, Machine, SHARED_MEMORY, TRANSLATION_BUFFER_MIB};
+use crate::{additions::SLOTS, cpu};
+
+impl Line {
+    pub(super) fn board(&mut self, machine: &Machine<'_>) {
+        let smm = if machine.spec.has_secure_boot() { ",smm=on" } else { "" };
+        let [code, variables] = FDS_FIRMWARE;
+        let flash = match machine.spec.firmware() {
+            Firmware::Bios => String::new(),
+            Firmware::Uefi => format!(",pflash0={code},pflash1={variables}{smm}"),
+        };
+        let memory = match machine.spec.shares.is_empty() {
+            true => String::new(),
+            false => format!(",memory-backend={SHARED_MEMORY}"),
+        };
+        let board = machine.spec.machine.map_or_else(|| "q35".to_owned(), |board| board.to_string());
+        self.option("-machine", format!("{board},usb=off,vmport=off,hpet=off,graphics=off{flash}{memory}"));
+        match machine.accelerator {
+            Accelerator::Kvm => self.option("-accel", "kvm"),
+            Accelerator::Tcg | Accelerator::Native => {
+                self.option("-accel", format!("tcg,thread=multi,tb-size={TRANSLATION_BUFFER_MIB}"));
+            }
+        }
+        if machine.spec.has_secure_boot() {
+            // Only the firmware may write to its variables.
+            self.option("-global", "driver=cfi.pflash01,property=secure,value=on");
+        }
+        self.processors_and_memory(machine);
+        self.option("-display", "none");
+        self.option("-vga", "none");
+        // QMP passes the connections of viewers to QEMU.
+        self.option("-vnc", "none");
+        self.option("-msg", "timestamp=on");
+        self.clock(machine);
+        self.option("-boot", "strict=on");
+        self.option("-global", "ICH9-LPC.disable_s3=1");
+        self.option("-global", "ICH9-LPC.disable_s4=1");
+        self.flag("-S");
+    }
+
+    fn processors_and_memory(&mut self, machine: &Machine<'_>) {
+        let Machine { spec, accelerator, vendor, additions, .. } = *machine;
+        let ((cpus, cpus_max), (memory, memory_max)) = (additions.cpu_range(spec), additions.memory_range(spec));
+        let mut model = cpu::option(spec.cpu_model(), accelerator, vendor, memory_max);
+        if spec.is_windows() && accelerator == Accelerator::Kvm {
+            model = format!("{model},{}", cpu::HYPER_V);
+        }
+        self.option("-cpu", model);
+        let (more_cpus, more_memory) = match spec.hotplug {
+            true => (format!(",maxcpus={cpus_max}"), format!(",slots={SLOTS},maxmem={}M", memory_max.0 >> 20)),
+            false => Default::default(),
+        };
+        self.option("-smp", format!("cpus={cpus},sockets=1,cores={cpus_max},threads=1{more_cpus}"));
+        self.option("-m", format!("size={}M{more_memory}", memory.0 >> 20));
+        for (name, value) in additions.options(spec, accelerator) {
+            self.option(name, value.to_string());
+        }
+    }
+
+    fn clock(&mut self, machine: &Machine<'_>) {
+        let base = if machine.spec.clock == Some(Clock::Local) { "localtime" } else { "utc" };
+        // Windows counts the interrupts of the clock, so those that it has missed are repeated.
+        let counts_ticks = machine.spec.is_windows() && machine.accelerator == Accelerator::Kvm;
+        self.option("-rtc", format!("base={base}{}", if counts_ticks { ",driftfix=slew" } else { "" }));
+    }
+
+    pub(super) fn tpm(&mut self) {
+        self.option("-chardev", format!("socket,id={FD_TPM},fd={{fd:{FD_TPM}}}"));
+        self.option("-tpmdev", format!("emulator,id=tpm0,chardev={FD_TPM}"));
+        self.option("-device", "tpm-crb,tpmdev=tpm0");
+    }
+}

@@ -1,0 +1,74 @@
+//! Settings that only virtual machines have.
+
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
+
+use super::SystemSpec;
+
+/// Firmware of a virtual machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum Firmware {
+    /// The BIOS of old.
+    #[default]
+    Bios,
+    /// UEFI, which some newer disk images need.
+    Uefi,
+}
+
+impl Firmware {
+    /// Whether it is the default.
+    pub fn is_bios(&self) -> bool {
+        *self == Self::Bios
+    }
+}
+
+/// Time zone of the hardware clock of a virtual machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum Clock {
+    /// UTC, which Linux expects.
+    #[default]
+    Utc,
+    /// Local time of the node, which Windows expects.
+    Local,
+}
+
+/// Operating system of a virtual machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum Os {
+    /// Linux, or any other system except Windows.
+    #[default]
+    Linux,
+    /// Microsoft Windows.
+    Windows,
+}
+
+impl SystemSpec {
+    /// Whether its guest is Windows.
+    pub fn is_windows(&self) -> bool {
+        self.os == Some(Os::Windows)
+    }
+
+    /// Whether its firmware starts only signed programs.
+    pub fn has_secure_boot(&self) -> bool {
+        self.secure_boot == Some(true)
+    }
+
+    /// Whether it has a TPM.
+    pub fn has_tpm(&self) -> bool {
+        self.tpm == Some(true)
+    }
+
+    /// Whether it uses UEFI variables or a TPM, which must match the content of its boot disk.
+    pub fn has_firmware_state(&self) -> bool {
+        self.firmware() == Firmware::Uefi || self.has_tpm()
+    }
+}

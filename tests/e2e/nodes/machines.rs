@@ -1,0 +1,249 @@
+//! The TPM and the UEFI variables follow the boot disk through every operation, and running guests get more processors and
+//! memory. The guest itself reads all results.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt as _,
+    path::PathBuf,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use acp_dev_testkit::{terminal::Terminal, wait_for};
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+
+use super::{balance::says, placing::home};
+use crate::{
+    cluster::{Cluster, NodeId, plan},
+    failpoints::{Failpoints, Mode},
+    harness::{Case, Stage as _},
+    world::{BOOT_LIMIT, World},
+};
+
+/// Cases of this scenario.
+pub(crate) const CASES: &[Case<Cluster>] = &[
+    Case {
+        name: "nodes::machines_a_tpm_follows_its_disk",
+        run: |_shared| in_own_lab(&[snapshots, migrations, backups, replicas]),
+    },
+    Case { name: "nodes::machines_tpm_and_uefi_variables_survive_a_failover", run: |_shared| in_own_lab(&[floating]) },
+    Case { name: "nodes::machines_grow_while_they_run", run: |_shared| in_own_lab(&[grows]) },
+];
+
+/// Commands of TPM 2.0 for one byte at the index 0x1500016, authorised by the owner's empty password. `WRITE` lacks the byte
+/// and its offset.
+const DEFINE: &str = "80020000002d0000012a40000001000000094000000900000000000000000e01500016000b0002000200000001";
+const WRITE: &str = "800200000024000001374000000101500016000000094000000900000000000001";
+const READ: &str = "8002000000230000014e40000001015000160000000940000009000000000000010000";
+
+/// Response code of a TPM in which the index was never defined.
+const NO_SUCH_INDEX: &str = "0000028b";
+
+/// Shell function that sends a command to the TPM, and prints its answer.
+const TPM: &str =
+    "t() { echo $1 | xxd -r -p >/c; (cat /c >&3; dd bs=99 count=1 <&3 2>/dev/null) 3<>/dev/tpm0 | xxd -p; }";
+
+/// Commands that make a UEFI variable available as the file `$v`.
+const VARIABLE: &str = "insmod /lib/modules/efivarfs.ko 2>&-; mount -t efivarfs e /root 2>&-; \
+                        v=/root/PlatformLang-8be4df61-93ca-11d2-aa0d-00e098032b8c";
+
+fn in_own_lab(steps: &[fn(&Cluster) -> Result<()>]) -> Result<()> {
+    let dir = PathBuf::from(format!("/tmp/acp-machines-{}", std::process::id()));
+    let cluster = Cluster::start_in(dir.clone(), plan(&dir, 3)?)?;
+    let result = steps.iter().try_for_each(|step| step(&cluster)).with_context(|| cluster.evidence("nodes::machines"));
+    result.and(cluster.end())
+}
+
+fn snapshots(cluster: &Cluster) -> Result<()> {
+    run(cluster, "system create pc --on n1 --image demo --tpm --start")?;
+    store(cluster, "pc", 1)?;
+    run(cluster, "system snapshot pc one")?;
+    store(cluster, "pc", 2)?;
+    run(cluster, "system snapshot pc two --memory")?;
+    store(cluster, "pc", 3)?;
+    run(cluster, "system revert pc two --restart")?;
+    has(cluster, "pc", 2)?;
+    eventually(cluster, "event list", "snapshot one taken")?;
+    eventually(cluster, "event list", "reverted to snapshot two")?;
+
+    // A system does not start with a disk and a TPM of different times.
+    run(cluster, "system stop pc")?;
+    let points = Failpoints::open(cluster.layout(NodeId::N1))?;
+    points.arm("storage-worker.freeze.disk-reverted", Mode::Kill, 1)?;
+    ensure!(run(cluster, "system revert pc before-revert").is_err(), "the revert was to be interrupted");
+    says(cluster, "system start pc", "was interrupted")?;
+    eventually(cluster, "system revert pc before-revert", "")?;
+    run(cluster, "system start pc")?;
+    has(cluster, "pc", 3)?;
+
+    let uid = cluster.json(NodeId::N1, &["system", "show", "pc"])?["uid"].to_string().replace(['-', '"'], "");
+    cluster.unit(NodeId::N1, &format!("tpm@{uid}"))?.signal(Signal::KILL)?;
+    eventually(cluster, "system show pc", "its TPM has failed")?;
+    run(cluster, "system stop pc; system clone pc copy; system start copy")?;
+    has(cluster, "copy", 3)?;
+    says(cluster, "--yes volume reset-tpm default/copy-root", "in use")?;
+    run(cluster, "system stop copy; volume reset-tpm default/copy-root; system start copy")?;
+    answers(cluster, "copy", &format!("{TPM}; t {READ} | cut -c13-20"), NO_SUCH_INDEX)?;
+    run(cluster, "system stop copy; system delete copy")
+}
+
+fn migrations(cluster: &Cluster) -> Result<()> {
+    let names = cluster.names(NodeId::N1, "snapshot")?;
+    names
+        .iter()
+        .filter(|name| *name != "pc/one")
+        .try_for_each(|name| run(cluster, &format!("snapshot delete {name}")))?;
+    run(cluster, "system start pc")?;
+    store(cluster, "pc", 4)?;
+    run(cluster, "system move pc n2")?;
+    has(cluster, "pc", 4)?;
+    store(cluster, "pc", 5)?;
+    // A TPM that is switched off keeps its keys.
+    run(cluster, "system stop pc; system set pc --tpm=no; system move pc n3; system set pc --tpm; system start pc")?;
+    has(cluster, "pc", 5)?;
+    run(cluster, "system revert pc one --restart")?;
+    has(cluster, "pc", 1)
+}
+
+fn backups(cluster: &Cluster) -> Result<()> {
+    run(cluster, &format!("repository create nas --location {}", open_directory(cluster, "nas")?))?;
+    store(cluster, "pc", 6)?;
+    run(cluster, "backup create nas/pc")?;
+    store(cluster, "pc", 7)?;
+    for restore in ["backup restore nas/pc --as copy --start", "backup restore nas/pc --as copy; system start copy"] {
+        run(cluster, restore)?;
+        has(cluster, "copy", 6)?;
+        run(cluster, "system stop copy; system delete copy")?;
+    }
+    run(cluster, "backup restore nas/pc --restart")?;
+    has(cluster, "pc", 6)
+}
+
+fn replicas(cluster: &Cluster) -> Result<()> {
+    store(cluster, "pc", 8)?;
+    run(cluster, "replica sync n2/pc")?;
+    store(cluster, "pc", 9)?;
+    cluster.kill(NodeId::N3)?;
+    eventually(cluster, "replica promote n2/pc", "")?;
+    has(cluster, "pc", 8)?;
+    run(cluster, "system stop pc; --node n2 volume copy default/pc-root default/kept --to n1")?;
+    run(cluster, "system create heir --on n1 --disk root,volume=kept --tpm --start")?;
+    has(cluster, "heir", 8)
+}
+
+fn floating(cluster: &Cluster) -> Result<()> {
+    run(cluster, &format!("pool create nas --shared --source {}", open_directory(cluster, "nas")?))?;
+    run(cluster, &format!("image import shared {} --pool nas", fs::canonicalize(World::image_path())?.display()))?;
+    run(cluster, "system create pc --on n2 --image shared --floating --firmware uefi --tpm --start")?;
+    store(cluster, "pc", 1)?;
+    run(cluster, "system move pc n3")?;
+    has(cluster, "pc", 1)?;
+    store(cluster, "pc", 2)?;
+    answers(cluster, "pc", &format!(r"{VARIABLE}; printf '\7\0\0\0fr-FR\0' >$v && echo stored"), "stored")?;
+    cluster.kill(NodeId::N3)?;
+    wait_for("the failover", BOOT_LIMIT, || home(cluster, "pc").ok().filter(|node| node != "n3").ok_or("it is on n3"))?;
+    has(cluster, "pc", 2)?;
+    answers(cluster, "pc", &format!("{VARIABLE}; strings $v"), "fr-FR")?;
+
+    // Nobody has signed the shell that boots this guest.
+    run(cluster, "system stop pc; system set pc --secure-boot; system start pc")?;
+    eventually(cluster, "system log pc", "Security Violation")?;
+    run(cluster, "system stop pc")?;
+    fs::write(cluster.scratch("nas")?.join("volumes/pc-root.tpm"), [7; 2_000])?;
+    says(cluster, "system start pc", "is damaged")?;
+    run(cluster, "system stop pc; system delete pc")?;
+    let left: Vec<_> = fs::read_dir(cluster.scratch("nas")?.join("volumes"))?.collect();
+    ensure!(left.is_empty(), "a deleted system has left {left:?}");
+    Ok(())
+}
+
+fn grows(cluster: &Cluster) -> Result<()> {
+    let enable = "for f in /sys/bus/cpu/devices/*/online /sys/bus/memory/devices/*/online; do echo 1 >$f; done 2>&-";
+    let size = "grep -c ^processor /proc/cpuinfo; awk '/MemTotal/ {print int($2/131072+1)*128}' /proc/meminfo";
+    let has_size = |wanted: &str| answers(cluster, "db", &format!("{enable}; {size}"), wanted);
+    run(cluster, "system create db --on n1 --image demo --hotplug --start")?;
+    answers(cluster, "db", &format!("insmod /lib/modules/virtio_balloon.ko 2>&-; {size}"), "1 256")?;
+    says(cluster, "system set db --memory 2GiB", "at most 1GiB")?;
+    says(cluster, "system set db --cpus 2 --memory 512MiB", "has not enabled the added memory")?;
+    has_size("2 512")?;
+    answers(cluster, "db", "echo online | tee /sys/devices/system/memory/auto_online_blocks /mark", "online")?;
+    let points = Failpoints::open(cluster.layout(NodeId::N1))?;
+    for (point, pass, mib) in
+        [("vmm.apply.stepped", 2, 640), ("vmm.apply.stepped", 3, 768), ("hypervisor.plug.added", 2, 896)]
+    {
+        points.arm(point, Mode::Kill, pass)?;
+        run(cluster, &format!("system set db --memory {mib}MiB"))?;
+        has_size(&format!("2 {mib}"))?;
+        ensure!(points.has_fired(point), "{point} was not reached");
+        points.disarm(point)?;
+    }
+    eventually(cluster, "system move db n2", "")?;
+    run(cluster, "system set db --memory 1GiB; system snapshot db large --memory; system revert db large --restart")?;
+    answers(cluster, "db", &format!("cat /mark; {size}"), "online 2 1024")?;
+    says(
+        cluster,
+        "system set db --cpus 1 --memory 512MiB",
+        "with its next start or reboot: cpus (now 2), memory (now 1GiB)",
+    )?;
+    run(cluster, "system restart db")?;
+    has_size("1 512")?;
+    answers(cluster, "db", "(sleep 2; poweroff -f) >&- & echo soon", "soon")?;
+    eventually(cluster, "event list", "the guest powered off")
+}
+
+fn open_directory(cluster: &Cluster, name: &str) -> Result<String> {
+    let directory = cluster.scratch(name)?;
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o777))?;
+    Ok(directory.display().to_string())
+}
+
+/// Runs commands that are separated by semicolons.
+fn run(cluster: &Cluster, lines: &str) -> Result<()> {
+    lines.split("; ").try_for_each(|line| output(cluster, line).map(drop))
+}
+
+fn output(cluster: &Cluster, line: &str) -> Result<String> {
+    cluster.run(NodeId::N1, &["--yes"].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+}
+
+/// Repeats a command until it succeeds and prints this text.
+fn eventually(cluster: &Cluster, line: &str, wanted: &str) -> Result<()> {
+    wait_for(line, BOOT_LIMIT, || match output(cluster, line) {
+        Ok(said) if said.contains(wanted) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+}
+
+fn store(cluster: &Cluster, name: &str, value: u8) -> Result<()> {
+    answers(cluster, name, &format!("{TPM}; t {DEFINE} >/dev/null; t {WRITE}{value:02x}0000 | cut -c13-20"), "00000000")
+}
+
+fn has(cluster: &Cluster, name: &str, value: u8) -> Result<()> {
+    answers(cluster, name, &format!("{TPM}; t {READ} | cut -c33-34"), &format!("{value:02x}"))
+}
+
+/// Runs a script in a guest as soon as that has booted, and compares its output.
+fn answers(cluster: &Cluster, name: &str, script: &str, wanted: &str) -> Result<()> {
+    let run_dir = cluster.layout(NodeId::N1).run();
+    let environment = [("ACP_RUN_DIR", run_dir.to_str().unwrap_or_default()), ("TERM", "xterm")];
+    // The screen still shows earlier answers.
+    let mark = UNIX_EPOCH.elapsed()?.as_millis();
+    let attach = || {
+        let mut console =
+            Terminal::run(&cluster.bin().join("acpctl"), &["system", "console", name, "--backlog", "0"], &environment)?;
+        // Other keys would interrupt the firmware.
+        console.write(b"\r")?;
+        console.wait_for_text("# ", Duration::from_secs(2))?;
+        console.write(format!("echo $(({mark}))ready\r").as_bytes())?;
+        console.wait_for_text(&format!("{mark}ready"), Duration::from_secs(2)).map(|()| console)
+    };
+    let mut console = wait_for("the guest's shell", BOOT_LIMIT, || attach().map_err(|error| format!("{error:#}")))?;
+    console.write(format!("echo $((1+1)): $({script}) :$(({mark}))end\r").as_bytes())?;
+    console.wait_for_text(&format!(":{mark}end"), BOOT_LIMIT)?;
+    ensure!(
+        console.screen().contains(&format!("2: {wanted} :{mark}end")),
+        "{name} does not answer {wanted}: {}",
+        console.screen()
+    );
+    Ok(())
+}
