@@ -42,7 +42,8 @@ pub(crate) fn open_windows(state: &State) -> OpenWindows {
         Spec::Window(spec) => Some((&record.name, spec)),
         _ => None,
     });
-    OpenWindows::at(windows, wall_now())
+    let nodes: Vec<_> = state.objects(Kind::Node).map(|record| record.name.clone()).collect();
+    OpenWindows::at(windows, &nodes, wall_now())
 }
 
 /// Does the tasks of open windows. A new leader repeats a plan, and may repeat a migration that has failed.
@@ -93,9 +94,9 @@ impl WindowRunner {
         let last_spec = last.as_ref().map(|last| &last.spec);
         let view = node.placer.view().await?;
         if let Some((_opened_ms, window)) = open.due_upgrade(last_spec).filter(|_| *open != self.planned) {
-            let absent = view
-                .nodes()
-                .filter(|(_name, node)| node.standing != NodeStanding::Online || node.parked || node.drained);
+            let absent = view.nodes().filter(|(name, node)| {
+                node.standing != NodeStanding::Online || node.parked || node.drained || !open.maintains(name)
+            });
             let request = UpgradeRequest {
                 keep_version: true,
                 host: open.does(WindowTask::Updates),
@@ -118,14 +119,17 @@ impl WindowRunner {
         if self.upgrader.errors().await.is_none_or(|errors| !errors.is_empty()) {
             return Err(Failure::precondition("no system is migrated while there are errors; see: acpctl health"));
         }
-        self.balance().await
+        let closed = view.nodes().filter(|(name, _node)| !open.does_on(WindowTask::Balance, name));
+        let staying = closed.flat_map(|(name, _node)| view.systems_on(name)).filter(|system| system.spec.floating);
+        let staying = staying.map(|system| system.name.clone()).collect();
+        self.balance(staying).await
     }
 
-    /// Does the first migration of a new plan.
-    async fn balance(&mut self) -> Result<Duration, Failure> {
+    /// Does the first migration of a new plan that leaves these systems where they are.
+    async fn balance(&mut self, staying: Vec<Name>) -> Result<Duration, Failure> {
         let node = &self.upgrader.node;
         self.failed.retain(|_system, at| at.elapsed() < FAILED_PAUSE);
-        let request = PlanBalanceRequest { disks: false, skip: self.failed.keys().cloned().collect() };
+        let request = PlanBalanceRequest { disks: false, skip: self.failed.keys().cloned().chain(staying).collect() };
         let plan = node.client.own("cluster").deadline(PLAN_LIMIT).call::<PlanBalance>(request).await?;
         let Some(first) = plan.moves.into_iter().next() else { return Ok(LONG_PAUSE) };
         let (system, from, to) = (first.system, first.from, first.to);

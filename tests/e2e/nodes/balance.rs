@@ -76,9 +76,12 @@ fn in_a_window(cluster: &Cluster) -> Result<()> {
     }
     says(cluster, &format!("window create night --at {} --does balance --paused", time_of_day()?), "night")?;
     let request = json!({ "name": "dns-1", "to": leader.name() });
-    let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request));
+    let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request.clone()));
     ensure!(said.contains("while a window with balance is open"), "a closed window has allowed a migration: {said}");
-    says(cluster, "window set night --paused=no", "night")?;
+    says(cluster, &format!("window set night --paused=no --nodes {}", leader.name()), "night")?;
+    let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request));
+    ensure!(said.contains("while a window with balance is open"), "a window of other nodes has counted: {said}");
+    says(cluster, "window set night --unset nodes", "night")?;
     wait_for("the window to separate the systems", BOOT_LIMIT, || {
         let home = home(cluster, "dns-1").map_err(|error| format!("{error:#}"))?;
         if home == source.name() { Err(home) } else { Ok(()) }

@@ -198,12 +198,16 @@ fn upgrades(cluster: &Cluster, dir: &Path) -> Result<()> {
     wait_until(cluster, "the upgrade to end", |upgrade| upgrade["state"] == "done")?;
     has(["4"; 3])?;
 
-    // A window installs the update that only n2 needs, and keeps the version of ACP.
+    // A window installs the update of n2, leaves out n3, and keeps the version of ACP.
     let updates = dir.join("root/n2/updates");
     fs::write(&updates, "Inst extra\n")?;
-    cluster.run(NodeId::N1, &["window", "create", "night", "--at", &time_of_day()?, "--does", "updates"])?;
+    fs::write(dir.join("root/n3/updates"), "Inst extra\n")?;
+    let at = time_of_day()?;
+    cluster.run(NodeId::N1, &["window", "create", "night", "--at", &at, "--does", "updates", "--nodes", "n1,n2"])?;
     wait_until(cluster, "the window to update n2", |upgrade| {
-        upgrade["by"] == "window night" && upgrade["nodes"]["n2"]["state"] == "watching"
+        upgrade["by"] == "window night"
+            && upgrade["nodes"]["n2"]["state"] == "watching"
+            && upgrade["nodes"]["n3"]["state"] == "skipped"
     })?;
     ensure!(!updates.exists(), "the update is not installed");
     has(["4"; 3])?;

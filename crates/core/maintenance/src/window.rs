@@ -19,20 +19,27 @@ const OBSTACLES_MAX: usize = 3;
 /// The tasks of all windows that are open at one instant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenWindows {
-    tasks: BTreeSet<WindowTask>,
+    /// Each task with the nodes for which it is allowed.
+    tasks: BTreeSet<(WindowTask, Name)>,
     /// The window with updates or reboots that has opened last, with that time in milliseconds since the Unix epoch.
     newest: Option<(u64, Name)>,
 }
 
 impl OpenWindows {
-    /// Selects the windows that are open at this time.
-    pub fn at<'a>(windows: impl IntoIterator<Item = (&'a Name, &'a WindowSpec)>, now: WallTime) -> Self {
+    /// Selects the windows that are open at this time for at least one of these nodes.
+    pub fn at<'a>(
+        windows: impl IntoIterator<Item = (&'a Name, &'a WindowSpec)>,
+        nodes: &[Name],
+        now: WallTime,
+    ) -> Self {
         let mut open = Self::default();
         for (name, window) in windows {
             let Some(opened_ms) = window.opened_ms(now.0) else { continue };
-            open.tasks.extend(&window.does);
-            if window.does.iter().any(|task| *task != WindowTask::Balance) {
-                open.newest = open.newest.take().max(Some((opened_ms, name.clone())));
+            for node in nodes.iter().filter(|node| window.nodes.as_ref().is_none_or(|own| own.contains(node))) {
+                open.tasks.extend(window.does.iter().map(|task| (*task, node.clone())));
+                if window.does.iter().any(|task| *task != WindowTask::Balance) {
+                    open.newest = open.newest.take().max(Some((opened_ms, name.clone())));
+                }
             }
         }
         open
@@ -40,10 +47,26 @@ impl OpenWindows {
 
     /// Returns whether an open window has this task.
     pub fn does(&self, task: WindowTask) -> bool {
-        self.tasks.contains(&task)
+        self.tasks.iter().any(|(open, _node)| *open == task)
     }
 
-    /// Returns whether a node may begin this work of an automatic upgrade.
+    /// Returns whether an open window has this task for a node.
+    pub fn does_on(&self, task: WindowTask, node: &Name) -> bool {
+        self.tasks.contains(&(task, node.clone()))
+    }
+
+    /// Returns whether a node may be updated or rebooted.
+    pub fn maintains(&self, node: &Name) -> bool {
+        self.does_on(WindowTask::Updates, node) || self.does_on(WindowTask::Reboots, node)
+    }
+
+    /// Returns the part of an automatic upgrade that the windows of a node allow.
+    pub fn work_on(&self, work: &UpgradeWork, node: &Name) -> UpgradeWork {
+        let reboot = if self.does_on(WindowTask::Reboots, node) { work.reboot } else { RebootPolicy::Never };
+        UpgradeWork { host: work.host && self.does_on(WindowTask::Updates, node), reboot, ..work.clone() }
+    }
+
+    /// Returns whether an automatic upgrade with this work may continue.
     pub fn allows(&self, work: &UpgradeWork) -> bool {
         (!work.host || self.does(WindowTask::Updates))
             && (work.reboot == RebootPolicy::Never || self.does(WindowTask::Reboots))

@@ -316,9 +316,18 @@ fn offline_nodes_follow_later_and_an_offline_voter_holds_back_the_other_voters()
 
 /// Returns a window that opens every day at midnight, as it is when it opens for the nth time after [`NOW`].
 fn window(does: &[WindowTask], day: u64) -> OpenWindows {
+    windows(&[(does, None)], day)
+}
+
+/// The same for several windows with the numbers of their nodes.
+fn windows(all: &[(&[WindowTask], Option<&[usize]>)], day: u64) -> OpenWindows {
     let for_s = BoundedU32::new(3_600).expect("it is in range");
-    let spec = WindowSpec { at: "00:00".into(), for_s, days: Vec::new(), does: does.to_vec(), paused: false };
-    OpenWindows::at([(&name(0), &spec)], WallTime((NOW.0 / 86_400_000 + day) * 86_400_000))
+    let spec = |(does, nodes): &(&[WindowTask], Option<&[usize]>)| {
+        let (does, nodes) = (does.to_vec(), nodes.map(|nodes| nodes.iter().copied().map(name).collect()));
+        WindowSpec { at: "00:00".into(), for_s, days: Vec::new(), does, nodes, paused: false }
+    };
+    let (specs, names): (Vec<_>, Vec<_>) = (all.iter().map(spec).collect(), (0..NODES).map(name).collect());
+    OpenWindows::at(names.iter().zip(&specs), &names, WallTime((NOW.0 / 86_400_000 + day) * 86_400_000))
 }
 
 /// Plans the upgrade of a window. Each node reports `found`.
@@ -361,4 +370,20 @@ fn an_obstacle_is_recorded_until_a_later_window_finds_none() {
     assert!(refused.is_refused() && refused.nodes_in(UpgradeNodeState::Waiting).is_empty());
     assert!(nightly(&world, &current, &refused).is_some_and(|upgrade| !upgrade.is_refused()));
     assert!(!upgrade::abort(&refused).expect("it dismisses the warning").is_refused());
+}
+
+#[test]
+fn a_node_does_only_the_tasks_of_its_own_windows() {
+    let mut world = World::new(0, RebootPolicy::Never);
+    let (last, before) = (world.run(30), world.log.len());
+    assert_eq!(windows(&[(&[WindowTask::Updates], Some(&[NODES]))], 1), OpenWindows::default());
+    world.windows = windows(&[(&[WindowTask::Updates], Some(&[1, 2])), (&[WindowTask::Reboots], Some(&[2, 3]))], 1);
+    let updates = Ok(NodePackages { installed: "2".into(), updates: 3, needs_reboot: true });
+    world.write_upgrade(world.newest().upgrade.1, nightly(&world, &updates, &last).expect("there are updates"));
+    assert_eq!(world.run(30).state, UpgradeState::Done);
+    let work = |node: usize| {
+        let turn = world.log[before..].iter().find_map(|entry| entry.nodes[node].0.maintenance.as_ref()?.turn.as_ref());
+        turn.map(|turn| (turn.work.host, turn.work.reboot != RebootPolicy::Never))
+    };
+    assert_eq!([0, 1, 2, 3, 4].map(work), [None, Some((true, false)), Some((true, true)), Some((false, true)), None]);
 }

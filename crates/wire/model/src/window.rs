@@ -1,5 +1,6 @@
 //! A maintenance window: a regular time in which the cluster changes hosts and migrates systems by itself.
 
+use acp_base::Name;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -28,6 +29,9 @@ pub struct WindowSpec {
     /// Tasks: `updates` of the hosts, `reboots` of hosts that need one, `balance` of floating systems. A reboot shuts down
     /// the pinned systems of the host, and starts them again.
     pub does: Vec<WindowTask>,
+    /// Nodes for which the window is open. Default: all nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<Vec<Name>>,
     /// Whether the window stays closed, for example during holidays.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
@@ -101,6 +105,7 @@ impl Resource for WindowSpec {
         ("FOR", "/spec/for_s"),
         ("DAYS", "/spec/days"),
         ("DOES", "/spec/does"),
+        ("NODES", "/spec/nodes"),
         ("PAUSED", "/spec/paused"),
     ];
     const IS_ADMINS: bool = true;

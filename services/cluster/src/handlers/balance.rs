@@ -79,11 +79,11 @@ pub(super) async fn plan(app: Arc<App>, call: Call<PlanBalance>) -> Result<Balan
 /// Migrates a system for a window. The leader of the log calls this, but the scope of a node does not allow migrations, so
 /// this node checks that a window does.
 pub(super) async fn migrate(app: Arc<App>, call: Call<BalanceSystem>) -> Result<Empty, Failure> {
-    let (caller, name) = (call.caller.node(), call.request.name.clone());
+    let (caller, name, here) = (call.caller.node(), call.request.name.clone(), app.here());
     let is_allowed = move |state: &State| {
         let system = state.find(Kind::System, name.as_str()).map(|record| &record.spec);
         caller.is_none_or(|caller| state.is_controller(caller))
-            && open_windows(state).does(WindowTask::Balance)
+            && open_windows(state).does_on(WindowTask::Balance, &here)
             && matches!(system, Some(Spec::System(spec)) if spec.floating && spec.balance != Some(false))
     };
     app.reach(Some(app.hubs.read_index().await?)).await?;

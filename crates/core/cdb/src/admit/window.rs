@@ -1,11 +1,12 @@
 //! Validates maintenance windows.
 
-use acp_wire_model::window::WindowSpec;
+use acp_wire_model::{Kind, window::WindowSpec};
 
-use crate::refusal::Refusal;
+use super::Subject;
+use crate::{refusal::Refusal, spec::Spec, state::State};
 
 /// Checks the time and the tasks. Days and tasks keep their order, so that tools read back the spec that they wrote.
-pub(super) fn admit(spec: WindowSpec) -> Result<WindowSpec, Refusal> {
+pub(super) fn admit(state: &State, subject: Subject<'_>, spec: WindowSpec) -> Result<WindowSpec, Refusal> {
     if spec.minute().is_none() {
         return Err(Refusal::invalid(format!("at: {:?} is not a time of day; write it like 02:30, in UTC", spec.at)));
     }
@@ -14,6 +15,19 @@ pub(super) fn admit(spec: WindowSpec) -> Result<WindowSpec, Refusal> {
     }
     once_each("days", &spec.days)?;
     once_each("does", &spec.does)?;
+    let Some(nodes) = &spec.nodes else { return Ok(spec) };
+    if nodes.is_empty() {
+        return Err(Refusal::invalid("nodes: give at least one node, or pause the window"));
+    }
+    // A node that was removed since may stay in the list, so that a window never prevents a removal.
+    let before = match subject.old {
+        Some(Spec::Window(old)) => old.nodes.as_deref().unwrap_or_default(),
+        _ => &[],
+    };
+    nodes
+        .iter()
+        .filter(|node| !before.contains(node))
+        .try_for_each(|node| state.require(Kind::Node, node).map(drop))?;
     Ok(spec)
 }
 

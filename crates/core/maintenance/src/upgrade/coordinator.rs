@@ -97,7 +97,7 @@ impl Coordinator {
         let first = |state| next.nodes_in(state).first().map(|name| ((*name).clone(), next.nodes.0[*name].clone()));
         let next = match (first(UpgradeNodeState::Working), first(UpgradeNodeState::Watching)) {
             (Some((name, node)), _) => {
-                if let Some(spec) = begun(&next, &node, &facts.specs[&name], facts.now) {
+                if let Some(spec) = begun(&next, &name, &node, facts) {
                     return Some(Decision::Node(name, Box::new(spec)));
                 }
                 self.follow(next, &name, &node, facts)
@@ -159,7 +159,9 @@ impl Coordinator {
 }
 
 /// Returns the spec with which a node begins its turn, unless it has begun.
-fn begun(upgrade: &UpgradeSpec, node: &UpgradeNode, spec: &NodeSpec, now: WallTime) -> Option<NodeSpec> {
+fn begun(upgrade: &UpgradeSpec, name: &Name, node: &UpgradeNode, facts: &Facts<'_>) -> Option<NodeSpec> {
+    let spec = &facts.specs[name];
+    let work = if upgrade.automatic { facts.windows.work_on(&upgrade.work, name) } else { upgrade.work.clone() };
     let number = node.turn.filter(|number| spec.ended_turn != Some(*number))?;
     match &spec.maintenance {
         Some(own) if own.turn.as_ref().is_some_and(|turn| turn.number == number) => None,
@@ -172,8 +174,8 @@ fn begun(upgrade: &UpgradeSpec, node: &UpgradeNode, spec: &NodeSpec, now: WallTi
         None => Some(with(Maintenance {
             move_all: upgrade.work.move_all,
             stop: upgrade.work.stop,
-            turn: Some(UpgradeTurn { number, work: upgrade.work.clone() }),
-            ..Maintenance::new(MaintenanceAction::Upgrade, upgrade.by.clone(), now.0)
+            turn: Some(UpgradeTurn { number, work }),
+            ..Maintenance::new(MaintenanceAction::Upgrade, upgrade.by.clone(), facts.now.0)
         })),
     }
 }
@@ -189,6 +191,9 @@ fn choose(mut upgrade: UpgradeSpec, facts: &Facts<'_>) -> UpgradeSpec {
     if upgrade.automatic && !facts.windows.allows(&upgrade.work) {
         let reason = Some("the maintenance window has closed; the next one continues".to_owned());
         return UpgradeSpec { state: UpgradeState::Done, reason, ..skip_all(upgrade) };
+    }
+    if let Some(closed) = waiting.iter().find(|name| upgrade.automatic && !facts.windows.maintains(name)) {
+        return set(upgrade, closed, UpgradeNodeState::Skipped);
     }
     if upgrade.state == UpgradeState::Waiting && facts.now.0.saturating_sub(upgrade.started_ms) > WAITING_MS_MAX {
         return skip_all(upgrade);
