@@ -16,6 +16,8 @@ import { some } from "../words";
 /** Numbers in a row, and rows of a type. Sources with a problem come first. */
 const COLUMNS_MAX = 5;
 const ROWS_MAX = 200;
+/** Number of digits that the history stores reliably. */
+const HISTORY_DIGITS = 3;
 
 const exact = new Intl.NumberFormat("en", { maximumFractionDigits: 2 }).format;
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format;
@@ -103,7 +105,7 @@ function SourcePanel({ source, close }: { source: Thing; close: () => void }) {
         onChange={(next) => void navigate({ to: ".", search: (now: Search) => ({ ...now, last: next === "1h" ? undefined : next }), replace: true })}
         data={Object.entries(SPANS).map(([value, label]) => ({ value, label }))}
       />
-      {series?.fields.map((field) => <Chart key={field.name} title={field.name} series={series} lines={[{ values: field.average, colour: "var(--ok)" }]} top={fieldOf(source, field.name).max} say={fieldOf(source, field.name).say} sayAxis={short} />)}
+      {series?.fields.map((field) => <Chart key={field.name} title={field.name} series={series} lines={[{ values: field.average, colour: "var(--ok)" }]} top={fieldOf(source, field.name).max} say={(value) => fieldOf(source, field.name).say(Number(value.toPrecision(HISTORY_DIGITS)))} sayAxis={short} />)}
       {!series?.fields.length && <p className="s2">There is no history yet. The monitor stores the numbers of each message body every 10 seconds.</p>}
     </Panel>
   );
