@@ -250,6 +250,12 @@ impl Directory {
         }
     }
 
+    /// Returns whether other users cannot reach the volumes. Some file servers do not let this service set the mode. Blocks.
+    pub(super) fn is_private(&self) -> Result<bool, Errno> {
+        let modes = rustix::fs::fstat(&self.0.volumes)?.st_mode | rustix::fs::fstat(&self.0.staging)?.st_mode;
+        Ok(!Mode::from_raw_mode(modes).intersects(Mode::XGRP | Mode::XOTH))
+    }
+
     pub(super) fn staging(&self) -> &OwnedFd {
         &self.0.staging
     }

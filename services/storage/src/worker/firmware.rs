@@ -95,6 +95,10 @@ fn stage(directory: &Directory, content: &FirmwareContent) -> Result<StagedFile,
         || WorkerError::Invalid(format!("the {} file of the disk is invalid or too large", ending(content.file)));
     let staged = StagedFile::with_content(directory, &content.bytes().ok_or_else(invalid)?)?;
     if content.file == FirmwareFile::Tpm {
+        if !directory.is_private().map_err(WorkerError::errno("read the mode of the pool's directories"))? {
+            let why = "cannot store a TPM, because other users could read it: give the pool's directories mode 0700";
+            return Err(WorkerError::Invalid(why.to_owned()));
+        }
         staged
             .file()
             .set_permissions(Permissions::from_mode(TPM_MODE))

@@ -1,6 +1,6 @@
 //! Each snapshot, clone and copy has the UEFI variables and the TPM of its time.
 
-use std::fs;
+use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use acp_base::ByteSize;
 use acp_dev_dice::Random;
@@ -48,4 +48,14 @@ async fn the_state_follows_its_disk_through_random_snapshots_reverts_and_merges(
         }
         rig.wait_files("all state to go with its layers", Vec::is_empty).await;
     }
+}
+
+#[tokio::test]
+async fn a_tpm_is_not_stored_where_other_users_could_read_it() {
+    let rig = Rig::start();
+    rig.create("a", Some(ByteSize::mib(1))).await.expect("made");
+    fs::write(rig.file("volumes/a.tpm"), "keys").expect("written");
+    fs::set_permissions(rig.file("volumes"), fs::Permissions::from_mode(0o755)).expect("opened");
+    assert!(rig.copy("a", "b").await.is_err_and(|failure| failure.message.contains("mode 0700")));
+    assert_eq!(state(&rig, "b"), [None, None, None]);
 }
