@@ -187,7 +187,7 @@ fn grows(cluster: &Cluster) -> Result<()> {
     )?;
     run(cluster, "system restart db")?;
     has_size("1 512")?;
-    answers(cluster, "db", "(sleep 2; poweroff -f) >&- & echo soon", "soon")?;
+    answers(cluster, "db", "poweroff -f -d 2 >/dev/null & echo soon", "soon")?;
     eventually(cluster, "event list", "the guest powered off")
 }
 
