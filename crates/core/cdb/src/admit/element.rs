@@ -1,11 +1,11 @@
 //! Validates elements.
 
-use acp_wire_model::{Kind, element::ElementSpec};
+use acp_wire_model::element::ElementSpec;
 
 use super::{Subject, text};
 use crate::{refusal::Refusal, spec::Spec, state::State};
 
-/// Checks the texts and the nodes. A node that was removed since may stay in the list, so that an element never prevents that.
+/// Checks the texts and the nodes.
 pub(super) fn admit(state: &State, subject: Subject<'_>, mut spec: ElementSpec) -> Result<ElementSpec, Refusal> {
     let ElementSpec { model, serial, place, url, support_until, source, .. } = &spec;
     let texts = [("model", model), ("serial", serial), ("place", place), ("url", url), ("source", source)];
@@ -22,8 +22,7 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, mut spec: ElementSpec) 
         Some(Spec::Element(old)) => old.serves.as_slice(),
         _ => &[],
     };
-    let mut added = spec.serves.iter().filter(|node| !before.contains(node));
-    added.try_for_each(|node| state.require(Kind::Node, node).map(drop))?;
+    super::require_added_nodes(state, before, &spec.serves)?;
     spec.serves.sort();
     spec.serves.dedup();
     Ok(spec)

@@ -26,7 +26,7 @@ pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
     spec.secure_boot.get_or_insert(is_uefi && old.is_none_or(SystemSpec::has_secure_boot));
     spec.tpm.get_or_insert(old.map_or(is_uefi, SystemSpec::has_tpm));
     spec.clock.get_or_insert(old.map_or(Clock::Local, |old| old.clock.unwrap_or_default()));
-    // A new device is like one for which the guest has a driver.
+    // A new device gets the type of an existing one, because the guest has that driver.
     for (name, disk) in &mut spec.disks.0 {
         let like = old.and_then(|old| old.disks.0.get(name).or_else(|| Some(old.first_disk()?.1)));
         disk.bus.get_or_insert(like.map_or(DiskBus::Sata, |like| like.bus.unwrap_or_default()));

@@ -1,6 +1,6 @@
 //! Validation of schedules.
 
-use acp_wire_model::{Kind, schedule::ScheduleSpec};
+use acp_wire_model::schedule::ScheduleSpec;
 
 use super::Subject;
 use crate::{refusal::Refusal, spec::Spec, state::State};
@@ -21,5 +21,5 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &ScheduleSpec) ->
         Some(Spec::Schedule(old)) => old.replicate.as_deref().unwrap_or_default(),
         _ => &[],
     };
-    nodes.iter().filter(|node| !before.contains(node)).try_for_each(|node| state.require(Kind::Node, node).map(drop))
+    super::require_added_nodes(state, before, nodes)
 }

@@ -1,6 +1,6 @@
 //! Validates maintenance windows.
 
-use acp_wire_model::{Kind, window::WindowSpec};
+use acp_wire_model::window::WindowSpec;
 
 use super::Subject;
 use crate::{refusal::Refusal, spec::Spec, state::State};
@@ -19,15 +19,11 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: WindowSpec) -> Re
     if nodes.is_empty() {
         return Err(Refusal::invalid("nodes: give at least one node, or pause the window"));
     }
-    // A node that was removed since may stay in the list, so that a window never prevents a removal.
     let before = match subject.old {
         Some(Spec::Window(old)) => old.nodes.as_deref().unwrap_or_default(),
         _ => &[],
     };
-    nodes
-        .iter()
-        .filter(|node| !before.contains(node))
-        .try_for_each(|node| state.require(Kind::Node, node).map(drop))?;
+    super::require_added_nodes(state, before, nodes)?;
     Ok(spec)
 }
 
