@@ -54,7 +54,7 @@ pub(crate) struct HotplugResult {
     pub(crate) left: Vec<Change>,
     /// Volumes that were expanded, with their new sizes.
     pub(crate) grown: Vec<(String, ByteSize)>,
-    /// All processors and memory that the guest has got since its start.
+    /// All processors and memory that were added since the guest started.
     pub(crate) additions: Additions,
     /// Failure of the first change that failed.
     pub(crate) failure: Option<Failure>,

@@ -61,7 +61,7 @@ pub(super) struct Calls {
     pub(super) released: CancellationToken,
 }
 
-/// The disks that the source is going to send, and the devices that its guest has got since its start.
+/// The disks that the source is going to send, and the hot-plugged processors and memory of its guest.
 #[derive(Debug, Default)]
 pub(super) struct ExpectedDisks {
     pub(super) sizes: Named<ByteSize>,

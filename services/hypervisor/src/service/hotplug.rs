@@ -152,7 +152,7 @@ impl Owner {
 }
 
 impl Entry {
-    /// Records the processors and the memory that the guest has now, and releases memory that it has not got.
+    /// Records the processors and the memory that the guest has now, and releases the unused reservation.
     fn record_additions(&mut self, additions: &Additions) {
         let Some(run) = self.started.as_mut().filter(|run| run.hotplug) else { return };
         run.cpus = additions.cpus().and_then(BoundedU32::new).unwrap_or(run.cpus);

@@ -25,6 +25,11 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
     arguments(&machine)
 }
 
+fn emulated(name: &Name, spec: &SystemSpec, disks: &[Disk], nics: &[Nic]) -> Vec<String> {
+    let (uid, accelerator, additions) = (Uid::from_u128(7), Accelerator::Tcg, &Additions::default());
+    arguments(&Machine { name, uid, spec, accelerator, vendor: Vendor::Amd, additions, disks, nics })
+}
+
 fn values<'a>(line: &'a [String], option: &str) -> Vec<&'a str> {
     line.windows(2).filter(|pair| pair[0] == option).map(|pair| pair[1].as_str()).collect()
 }
@@ -33,19 +38,7 @@ fn values<'a>(line: &'a [String], option: &str) -> Vec<&'a str> {
 fn the_disc_boots_after_the_disks_and_the_cloud_init_disk_comes_last() {
     let name = |text: &str| -> Name { text.parse().expect("a name") };
     let mut spec = SystemSpec { cd: Some(name("netinst")), ..SystemSpec::on(name("n1")) };
-    let line = |spec: &SystemSpec| {
-        let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
-        arguments(&Machine {
-            name: &name("demo"),
-            uid,
-            spec,
-            accelerator,
-            vendor: Vendor::Amd,
-            additions: &Additions::default(),
-            disks: &[],
-            nics: &[],
-        })
-    };
+    let line = |spec: &SystemSpec| emulated(&name("demo"), spec, &[], &[]);
     let installs = line(&spec);
     assert_eq!(values(&installs, "-add-fd")[1], "fd={fd:cd.0},set=2,opaque=cd.0=netinst");
     assert_eq!(values(&installs, "-device").last(), Some(&"ide-cd,id=cd,bus=ide.0,bootindex=17,drive=cd.0"));
@@ -134,17 +127,7 @@ fn a_machine_with_shares_has_memory_that_their_servers_write() {
     let name: Name = "docs".parse().expect("a name");
     let share = SharedSpec { slot: SlotNumber::new(2), ..SharedSpec::default() };
     let spec = SystemSpec { shares: [(name.clone(), share)].into_iter().collect(), ..SystemSpec::on(name.clone()) };
-    let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
-    let line = arguments(&Machine {
-        name: &name,
-        uid,
-        spec: &spec,
-        accelerator,
-        vendor: Vendor::Amd,
-        additions: &Additions::default(),
-        disks: &[],
-        nics: &[],
-    });
+    let line = emulated(&name, &spec, &[], &[]);
     assert!(values(&line, "-machine")[0].ends_with(",memory-backend=ram"), "{line:?}");
     assert!(values(&line, "-object").contains(&"memory-backend-memfd,id=ram,size=256M,share=on"));
     assert!(values(&line, "-chardev").contains(&"socket,id=share2,fd={fd:share2}"));
@@ -169,17 +152,7 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
         layers: vec![TOP],
     });
     let nics = [Nic { slot: 1, mac: "00:50:56:00:00:01".to_owned() }];
-    let (uid, accelerator) = (Uid::from_u128(7), Accelerator::Tcg);
-    let line = arguments(&Machine {
-        name: &name,
-        uid,
-        spec: &spec,
-        accelerator,
-        vendor: Vendor::Amd,
-        additions: &Additions::default(),
-        disks: &disks,
-        nics: &nics,
-    });
+    let line = emulated(&name, &spec, &disks, &nics);
     assert_eq!(values(&line, "-rtc"), ["base=localtime"]);
     let devices = values(&line, "-device");
     for start in [

@@ -11,7 +11,7 @@ use super::SystemSpec;
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
 pub enum Firmware {
-    /// The BIOS of old.
+    /// Legacy BIOS.
     #[default]
     Bios,
     /// UEFI, which some newer disk images need.
