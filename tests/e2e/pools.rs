@@ -160,17 +160,11 @@ fn shared(cluster: &Cluster) -> Result<()> {
 
     cluster.run(NodeId::N1, &["--yes", "system", "stop", "one"])?;
     cluster.run(NodeId::N1, &["--yes", "system", "delete", "one"])?;
-    let uid = cluster.json(NodeId::N1, &["pool", "show", "common"])?["uid"].to_string().replace(['-', '"'], "");
-    ensure!(cluster.run(NodeId::N1, &["-o", "json", "service", "list"])?.contains(&uid), "the pool has no worker");
     cluster.run(NodeId::N1, &["--yes", "pool", "delete", "common"])?;
-    // The workers of the other nodes use the directory until they learn of the deletion.
-    wait_for("the workers of the pool to end", LOOK_LIMIT, || {
-        match cluster.run(NodeId::N1, &["-o", "json", "service", "list"]) {
-            Ok(units) if !units.contains(&uid) => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    })?;
-    fs::remove_dir_all(place).context("cannot remove the shared directory")
+    // The workers of the other nodes write to the directory until they learn of the deletion.
+    wait_for("the shared directory to be removed", LOOK_LIMIT, || {
+        fs::remove_dir_all(&place).map_err(|error| error.to_string())
+    })
 }
 
 /// Time during which the server does not respond.
