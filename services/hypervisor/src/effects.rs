@@ -322,7 +322,7 @@ impl StepContext {
         saved.iter().for_each(|additions| self.additions.clone_from(additions));
         let (mut request, mut fds) = match self.system.spec.is_container() {
             true => container::request(&self.client, &self.system, self.mountable(parts.disks).await?).await?,
-            false => self.qemu_request(parts),
+            false => self.qemu_request(parts)?,
         };
         // Copying disks needs no firmware, drives or shares.
         let is_whole = self.purpose != Purpose::Copy;
@@ -360,7 +360,10 @@ impl StepContext {
         Ok(Outcome::Spawned(reply.unit))
     }
 
-    pub(crate) fn qemu_request(&self, parts: Parts) -> (SpawnUnitRequest, Vec<OwnedFd>) {
+    pub(crate) fn qemu_request(&self, parts: Parts) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
+        // A guest that is migrated brings the time of its clock with it.
+        let zone = self.system.spec.time_zone.as_deref().filter(|_| self.purpose == Purpose::Run);
+        let local_time = zone.map(|zone| crate::host::local_time(zone, jiff::Timestamp::now())).transpose()?;
         let disks: Vec<Disk> = parts.disks.iter().map(|open| open.disk.clone()).collect();
         let nics: Vec<Nic> = parts.nics.iter().map(|open| open.nic.clone()).collect();
         let machine = Machine {
@@ -370,6 +373,7 @@ impl StepContext {
             accelerator: parts.accelerator,
             vendor: crate::host::vendor(),
             additions: &self.additions,
+            local_time: local_time.as_deref(),
             disks: &disks,
             nics: &nics,
         };
@@ -402,7 +406,7 @@ impl StepContext {
             limits: framework::Limits { memory_bytes: Some(limit.0), cpu_percent, tasks: None },
             ..SpawnUnitRequest::default()
         };
-        (request, fds)
+        Ok((request, fds))
     }
 
     async fn spawn_vmm(&self) -> Result<Outcome, Failure> {

@@ -1,8 +1,8 @@
-//! Measurements of the host, read from `/proc`.
+//! Measurements of the host, read from `/proc`, and its time zones.
 
 use std::{io, sync::LazyLock};
 
-use acp_base::{ByteSize, fnv1a};
+use acp_base::{ByteSize, Failure, fnv1a};
 use acp_core_system::cpu::Vendor;
 
 /// Measurements at one point in time.
@@ -83,6 +83,16 @@ pub(crate) fn memory_available() -> io::Result<ByteSize> {
     Ok(memory_line(&std::fs::read_to_string("/proc/meminfo")?, "MemAvailable:"))
 }
 
+/// Returns the time in a time zone, in the format of QEMU.
+pub(crate) fn local_time(zone: &str, now: jiff::Timestamp) -> Result<String, Failure> {
+    let local = now.in_tz(zone).map_err(|_unknown| {
+        Failure::precondition(format!(
+            "its node does not know the time zone {zone}: install or update the package tzdata there"
+        ))
+    })?;
+    Ok(local.strftime("%Y-%m-%dT%H:%M:%S").to_string())
+}
+
 /// Identifies the model of the host's processor: its name, and a hash of its feature flags.
 pub(crate) fn processor() -> String {
     processor_in(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default())
@@ -147,6 +157,14 @@ mod tests {
         assert!(look.memory_total >= look.memory_available && look.memory_available.0 > 0, "{look:?}");
         assert!(look.ticks.1 > 0 && look.uptime_s > 0, "{look:?}");
         assert_eq!(boot_id().expect("a boot id").len(), 36);
+    }
+
+    #[test]
+    fn local_time_follows_daylight_saving_time() {
+        let at = |zone, time: &str| local_time(zone, time.parse().expect("a time"));
+        assert_eq!(at("Europe/Oslo", "2026-03-29T00:59:59.5Z").expect("known"), "2026-03-29T01:59:59");
+        assert_eq!(at("Europe/Oslo", "2026-03-29T01:00:00Z").expect("known"), "2026-03-29T03:00:00");
+        assert!(at("../../../etc/localtime", "2026-03-29T01:00:00Z").is_err());
     }
 
     #[test]

@@ -59,9 +59,16 @@ pub(crate) async fn unit(client: Client, owner: mpsc::Sender<Message>, name: Str
 
 /// Watches one machine until the task is aborted. `watch` distinguishes it from earlier watches of the same system.
 pub(crate) async fn machine(client: Client, owner: mpsc::Sender<Message>, uid: Uid, watch: u64) {
+    // The first status may count resets that an earlier hypervisor process has reported.
+    let mut watchdog_resets = None;
     while !owner.is_closed() {
         if let Ok(mut replies) = client.instance(VMM, &uid.simple()).stream::<Watch>(Empty {}).await {
             while let Some(Ok(status)) = replies.next().await {
+                let before = watchdog_resets.replace(status.watchdog_resets);
+                if before.is_some_and(|before| before < status.watchdog_resets) {
+                    // The owner task may have ended.
+                    drop(owner.send(Message::WatchdogReset { uid }).await);
+                }
                 let (is_stuck, is_looping) = (status.run_state == "io-error", status.is_looping);
                 let (is_healthy, restarts) = (status.is_healthy, status.restarts);
                 let (guest, said) = (guest(&status), status.reason);

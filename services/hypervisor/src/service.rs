@@ -98,6 +98,8 @@ pub(crate) enum Message {
         is_healthy: Option<bool>,
         restarts: u32,
     },
+    /// The watchdog of a machine has reset its guest.
+    WatchdogReset { uid: Uid },
     /// All units with their measurements; empty if they are not available.
     Measured(Vec<Unit>),
     /// Request to cancel a job.
@@ -271,6 +273,7 @@ impl Owner {
                     self.drive(uid, Input::Machine(guest));
                 }
             }
+            Message::WatchdogReset { uid } => self.notes.tell(uid, "", "the guest hung, and its watchdog reset it"),
             Message::Measured(units) => self.measured(&units),
             Message::CancelJob { uid, job } => self.cancel_job(uid, job),
             Message::SpecMissing { uid } => self.spec_missing(uid),

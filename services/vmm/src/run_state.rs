@@ -73,6 +73,8 @@ pub(crate) enum Notice {
     },
     /// The guest has restarted itself.
     Restarted,
+    /// The watchdog has expired. QEMU resets the machine next.
+    WatchdogExpired,
     /// The state may have changed and must be queried.
     Changed {
         /// Problem that caused it, if any.
@@ -98,7 +100,7 @@ impl Notice {
             "MIGRATION" | "JOB_STATUS_CHANGE" => return Self::Step,
             "STOP" | "RESUME" | "RESET" | "SUSPEND" | "SUSPEND_DISK" | "WAKEUP" => None,
             "GUEST_PANICKED" | "GUEST_CRASHLOADED" => Some(panicked()),
-            "WATCHDOG" => Some(format!("the guest's watchdog expired; action: {}", text("action"))),
+            "WATCHDOG" => return Self::WatchdogExpired,
             "BLOCK_IO_ERROR" => {
                 let disk = if text("device").is_empty() { text("node-name") } else { text("device") };
                 Some(format!("disk {disk}: {} failed: {}", text("operation"), text("reason")))

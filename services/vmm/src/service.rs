@@ -198,6 +198,7 @@ impl Monitor {
             is_looping: false,
             is_healthy: None,
             restarts: 0,
+            watchdog_resets: 0,
             reason: String::new(),
             console_readers: 0,
         };
@@ -294,6 +295,10 @@ impl Monitor {
         match notice {
             Notice::Nothing => {}
             Notice::Step => self.steps.send_modify(|steps| *steps = steps.wrapping_add(1)),
+            Notice::WatchdogExpired => {
+                warn!("the guest's watchdog has expired");
+                self.status.send_modify(|status| status.watchdog_resets += 1);
+            }
             Notice::Restarted => {
                 self.restarts.add(Instant::now());
                 self.status.send_modify(|status| status.restarts += 1);

@@ -1,5 +1,5 @@
 //! The TPM and the UEFI variables follow the boot disk through every operation, and running guests get more processors and
-//! memory. The guest itself reads all results.
+//! memory. Clock and watchdog survive a migration. The guest itself reads all results.
 
 use std::{
     fs,
@@ -28,6 +28,10 @@ pub(crate) const CASES: &[Case<Cluster>] = &[
     },
     Case { name: "nodes::machines_tpm_and_uefi_variables_survive_a_failover", run: |_shared| in_own_lab(&[floating]) },
     Case { name: "nodes::machines_grow_while_they_run", run: |_shared| in_own_lab(&[grows]) },
+    Case {
+        name: "nodes::machines_keep_their_time_zone_and_watchdog",
+        run: |_shared| in_own_lab(&[clock_and_watchdog]),
+    },
 ];
 
 /// Commands of TPM 2.0 for one byte at the index 0x1500016, authorised by the owner's empty password. `WRITE` lacks the byte
@@ -46,6 +50,9 @@ const TPM: &str =
 /// Commands that make a UEFI variable available as the file `$v`.
 const VARIABLE: &str = "insmod /lib/modules/efivarfs.ko 2>&-; mount -t efivarfs e /root 2>&-; \
                         v=/root/PlatformLang-8be4df61-93ca-11d2-aa0d-00e098032b8c";
+
+/// Commands that set the watchdog to two seconds and enable it, in its PCI configuration. The guest has no driver for it.
+const ARM_WATCHDOG: &str = r"cd /sys/bus/pci/devices/0000:00:06.0; printf '\7\0' | dd of=config bs=2 seek=48; printf '\2' | dd of=config bs=1 seek=104";
 
 fn in_own_lab(steps: &[fn(&Cluster) -> Result<()>]) -> Result<()> {
     let dir = PathBuf::from(format!("/tmp/acp-machines-{}", std::process::id()));
@@ -189,6 +196,37 @@ fn grows(cluster: &Cluster) -> Result<()> {
     has_size("1 512")?;
     answers(cluster, "db", "poweroff -f -d 2 >/dev/null & echo soon", "soon")?;
     eventually(cluster, "event list", "the guest powered off")
+}
+
+fn clock_and_watchdog(cluster: &Cluster) -> Result<()> {
+    // Reads the hardware clock, and rounds its distance from UTC to quarters of an hour.
+    let is_ahead = |minutes| {
+        let script = format!(
+            "echo $(( ($(cat /sys/class/rtc/rtc0/since_epoch) - {} + 450) / 900 * 15 ))",
+            UNIX_EPOCH.elapsed()?.as_secs()
+        );
+        answers(cluster, "pc", &script, minutes)
+    };
+    let hangs = |times| {
+        answers(cluster, "pc", &format!("touch /mark; (sleep 1; {ARM_WATCHDOG}) >/dev/null 2>&1 & echo soon"), "soon")?;
+        wait_for("the event of the watchdog", BOOT_LIMIT, || match output(cluster, "event list") {
+            Ok(events) if events.matches("its watchdog reset it").count() == times => Ok(()),
+            other => Err(format!("{other:?}")),
+        })?;
+        answers(cluster, "pc", "test -e /mark || echo new", "new")
+    };
+    says(cluster, "system create pc --image demo --time-zone Asia/Katmando", "list-timezones")?;
+    run(cluster, "system create pc --on n1 --image demo --time-zone Asia/Kathmandu --watchdog --start")?;
+    is_ahead("345")?;
+    run(cluster, "system move pc n2")?;
+    hangs(1)?;
+    is_ahead("345")?;
+
+    // A new hypervisor does not repeat the event. A reset applies pending changes, like every reboot.
+    cluster.unit(NodeId::N2, "hypervisor")?.signal(Signal::KILL)?;
+    eventually(cluster, "system set pc --time-zone Asia/Tokyo", "time-zone")?;
+    hangs(2)?;
+    is_ahead("540")
 }
 
 fn open_directory(cluster: &Cluster, name: &str) -> Result<String> {

@@ -57,6 +57,7 @@ const SLOT_SERIAL: usize = 0x02;
 const SLOT_USB: usize = 0x03;
 const SLOT_RNG: usize = 0x04;
 const SLOT_BALLOON: usize = 0x05;
+const SLOT_WATCHDOG: usize = 0x06;
 const BRIDGES: [(&str, usize); 2] = [("disks", 0x10), ("nics", 0x11)];
 /// Bridge of shares. It only exists in machines with shares.
 const BRIDGE_SHARES: (&str, usize) = ("shares", 0x12);
@@ -182,6 +183,8 @@ pub struct Machine<'a> {
     pub vendor: Vendor,
     /// Processors and memory that were hot-plugged into the guest that this machine takes over.
     pub additions: &'a Additions,
+    /// Current time in the time zone of the spec, like `2026-12-22T15:04:05`. Absent if the spec has no time zone.
+    pub local_time: Option<&'a str>,
     /// Disks.
     pub disks: &'a [Disk],
     /// Network interfaces.
@@ -227,6 +230,9 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
     }
     if machine.spec.has_tpm() {
         line.tpm();
+    }
+    if machine.spec.watchdog {
+        line.option("-device", format!("i6300esb,id=watchdog0,addr={SLOT_WATCHDOG:#04x}"));
     }
     line.disks(machine, &mut fdset);
     if machine.spec.is_seeded() {

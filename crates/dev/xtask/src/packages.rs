@@ -32,8 +32,8 @@ pub(crate) const IMAGE: &[&str] = &["syslinux", "dosfstools", "mtools", "qemu-ut
 
 /// Additional packages for the tests: system call traces, UEFI, a TPM, a disk image with programs but without debug
 /// information, pools on devices, wrong clocks, a guest's DHCP client, a browser, containers and a registry, ingresses
-/// and an ACME server, encryption
-/// between nodes, DNS queries, backups in a public format, and servers for backups.
+/// and an ACME server, encryption between nodes, DNS queries, backups in a public format, servers for backups, time zones,
+/// and Open vSwitch.
 pub(crate) const TESTS: &[&str] = &[
     "strace",
     "iputils-ping",
@@ -58,6 +58,8 @@ pub(crate) const TESTS: &[&str] = &[
     "rclone",
     "openssh-client",
     "openssl",
+    "tzdata",
+    "openvswitch-switch",
 ];
 
 /// Installs the missing packages, as a step that is printed when it has ended.

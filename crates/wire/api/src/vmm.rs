@@ -97,6 +97,9 @@ pub struct MachineStatus {
     /// Number of times that the guest has restarted by itself, since its monitor started.
     #[serde(default)]
     pub restarts: u32,
+    /// Number of times that its watchdog has reset the guest, since its monitor started.
+    #[serde(default)]
+    pub watchdog_resets: u32,
     /// The last problem, as a sentence; empty if there was none.
     #[serde(default)]
     pub reason: String,

@@ -29,7 +29,10 @@ use acp_wire_model::{
 };
 use serde::Deserialize as _;
 use serde_json::{Value, json, to_value};
-use tokio::{sync::oneshot, time::sleep};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 
 use super::{
     App,
@@ -48,6 +51,12 @@ const TROUBLE_MIN: Duration = Duration::from_millis(500);
 /// Maximum time that a write waits until its entry arrives here.
 const APPLY_MAX: Duration = Duration::from_secs(10);
 
+/// Maximum time that a new system waits for the probe of its node, which takes some seconds after the node has started.
+const PROBE_MAX: Duration = Duration::from_secs(10);
+
+/// Pause between two checks of that probe.
+const PROBE_LOOK_EVERY: Duration = Duration::from_millis(100);
+
 /// Space in an entry for everything except the spec or patch.
 const ENTRY_FRAME_BYTES: usize = 4 << 10;
 
@@ -59,6 +68,7 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteRep
     if kind == Kind::System && spec.is_object() && spec["node"].is_null() {
         spec["node"] = json!(app.node_for(&name, &spec).await?);
     }
+    app.wait_for_probe(kind, &spec).await?;
     if kind == Kind::System
         && spec.is_object()
         && spec["cpu_model"].is_null()
@@ -71,6 +81,7 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteRep
     }
     check_conditions(kind, &spec)?;
     check_first_boot(kind, &spec)?;
+    check_time_zone(kind, &spec)?;
     let host = app.check_host(kind, &spec).await?;
     if let Some(newest) = host.and_then(|host| host.machine_newest)
         && spec["machine"].is_null()
@@ -135,6 +146,18 @@ pub(super) fn check_first_boot(kind: Kind, spec: &Value) -> Result<(), Failure> 
     match spec["cloud"]["user_data"].as_str().filter(|_| kind == Kind::System) {
         Some(text) => seed::check_user_data(text).map_err(|why| Failure::invalid(format!("cloud.user_data: {why}"))),
         None => Ok(()),
+    }
+}
+
+/// Rejects an unknown time zone. This is checked here because the log must not depend on files of a host.
+pub(super) fn check_time_zone(kind: Kind, spec: &Value) -> Result<(), Failure> {
+    let is_known = |zone| jiff::tz::TimeZone::get(zone).is_ok_and(|zone| !zone.is_unknown());
+    match spec["time_zone"].as_str().filter(|_| kind == Kind::System) {
+        Some(zone) if !is_known(zone) => Err(Failure::invalid(format!(
+            "time_zone: {zone:?} is not in the package tzdata of this node; give a name like Europe/Oslo; to list all: timedatectl \
+             list-timezones"
+        ))),
+        _ => Ok(()),
     }
 }
 
@@ -266,6 +289,7 @@ impl App {
     ) -> Result<(), Failure> {
         check_size(patch)?;
         check_first_boot(kind, patch)?;
+        check_time_zone(kind, patch)?;
         self.check_only(kind, patch).await?;
         self.check_cpu_reserve(uid, patch).await?;
         let mut disks = patch["disks"].as_object().into_iter().flatten();
@@ -339,6 +363,17 @@ impl App {
     async fn node_for(&self, name: &Name, spec: &Value) -> Result<Name, Failure> {
         let is_alone = self.peers.borrow().is_alone();
         if is_alone { Ok(self.here()) } else { self.placer.place(name, spec).await }
+    }
+
+    /// Waits while the node of a new system probes its QEMU. The result determines the machine type and the CPU model.
+    async fn wait_for_probe(&self, kind: Kind, spec: &Value) -> Result<(), Failure> {
+        let until = Instant::now() + PROBE_MAX;
+        while self.check_host(kind, spec).await?.is_some_and(|host| host.accelerator.is_empty())
+            && Instant::now() < until
+        {
+            sleep(PROBE_LOOK_EVERY).await;
+        }
+        Ok(())
     }
 
     /// Returns the status of a new system's node. Rejects a spec that the node can never fulfil: more processors or

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::{
     App,
     conditions::check_conditions,
-    objects::{check_first_boot, check_size, is_running, random_key},
+    objects::{check_first_boot, check_size, check_time_zone, is_running, random_key},
     secrets::check_declares,
 };
 
@@ -111,6 +111,7 @@ impl App {
         self.check_only(step.kind, spec).await?;
         check_conditions(step.kind, spec)?;
         check_first_boot(step.kind, spec)?;
+        check_time_zone(step.kind, spec)?;
         self.check_host(step.kind, spec).await.map(drop)
     }
 }

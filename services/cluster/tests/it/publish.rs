@@ -89,6 +89,29 @@ async fn a_system_cannot_exceed_the_resources_of_its_node() {
 }
 
 #[tokio::test]
+async fn a_new_system_waits_for_the_probe_of_its_node() {
+    let directory = directory();
+    let node = Node::start(directory.path());
+    let uid = node.status().await.node_uid;
+    let publish = async |sequence, accelerator: &str, cpu_model: Option<&str>| {
+        let data = json!({
+            "cpus": 2, "memory_bytes": 4_u64 << 30, "accelerator": accelerator, "cpu_model": cpu_model,
+            "accelerator_reason": "", "kernel": "", "qemu": "", "cgroups": ""
+        });
+        let status = Report { kind: Kind::Node, uid, name: None, facet: Facet::Status, data: Some(data) };
+        let request = PublishRequest { incarnation: 5, sequence, reports: vec![status], replace: false };
+        node.service().call::<api::Publish>(request).await.expect("taken");
+    };
+    publish(1, "", None).await;
+    let mut creating = Box::pin(node.create(Kind::System, "a", system()));
+    let early = tokio::time::timeout(std::time::Duration::from_millis(300), &mut creating).await;
+    assert!(early.is_err(), "it has not waited: {early:?}");
+    publish(2, "tcg", Some("x86-64-v3")).await;
+    assert_eq!(creating.await.expect("free").spec["cpu_model"], "x86-64-v3");
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn the_boot_disk_of_a_running_guest_cannot_be_detached() {
     let directory = directory();
     let node = Node::start(directory.path());

@@ -108,6 +108,7 @@ async fn a_real_qemu_takes_the_command_line() {
         },
         accelerator: Accelerator::Tcg,
         vendor: acp_core_system::cpu::Vendor::Other,
+        local_time: None,
         additions: &acp_core_system::additions::Additions::default(),
         disks: &(1..=DISKS).map(disk).collect::<Vec<_>>(),
         nics: &[],

@@ -178,6 +178,63 @@ fn a_bridge_of_the_host_stays_as_it_is() {
     });
 }
 
+/// A daemon of Open vSwitch. Dropping it kills the daemon.
+struct SwitchDaemon(Child);
+
+impl Drop for SwitchDaemon {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+#[test]
+fn a_port_of_open_vswitch_is_attached_again_when_it_returns() {
+    on_node(|node| async move {
+        let directory = tempfile::tempdir().expect("a directory");
+        let command = |line: &str| {
+            let mut command = Command::new("env");
+            command.args(line.split(' ')).current_dir(&directory);
+            command.envs(["OVS_RUNDIR", "OVS_DBDIR", "OVS_LOGDIR"].map(|name| (name, directory.path())));
+            command
+        };
+        let start = |line| SwitchDaemon(command(line).spawn().expect("Open vSwitch is installed"));
+        let succeeds = |line: &str| assert!(command(line).status().is_ok_and(|status| status.success()), "{line}");
+        let configure = |line| succeeds(&format!("ovs-vsctl --retry --timeout=20 {line}"));
+        succeeds("ovsdb-tool create");
+        let _database = start("ovsdb-server --remote=punix:db.sock");
+        configure("--no-wait init");
+        let switch = start("ovs-vswitchd");
+        let (site, guest) = (Space::new(), Space::new());
+        site.cable("eth7", "eth0");
+        ip(&["link", "set", "eth7", "up"]);
+        assert!(site.run("ip address add 192.0.2.1/24 dev eth0"));
+        configure("add-br br0 -- set Bridge br0 datapath_type=netdev -- add-port br0 eth7 tag=40");
+        configure("add-port br0 guests40 tag=40 -- set Interface guests40 type=internal");
+
+        let status = declare(&node, WIRE, "wire", json!({ "uplink": "guests40" })).await;
+        assert_eq!((status.uplink, status.reason.as_str()), (Some(UplinkState::Attached), ""));
+        guest.cable("guest", "eth0");
+        ip(&["link", "set", "guest", "master", &bridge_link(WIRE), "up"]);
+        assert!(guest.run("ip address add 192.0.2.2/24 dev eth0"));
+        wait_reached(&guest, "192.0.2.1").await;
+
+        drop(switch);
+        ip(&["link", "delete", "guests40"]);
+        let is_missed = |status: &Option<NetworkStatus>| {
+            status.as_ref().is_some_and(|it| it.reason.contains("guests40 does not exist"))
+        };
+        wait_for_async("the report of the missing port", LIMIT, async || seen(node.status(WIRE), is_missed))
+            .await
+            .expect("it is reported");
+        let _switch = start("ovs-vswitchd");
+        wait_reached(&guest, "192.0.2.1").await;
+        drop(guest);
+        node.delete("wire").await;
+        assert_eq!(node.link("guests40").await.map(|link| link.master), Some(None));
+    });
+}
+
 #[test]
 fn a_vlan_goes_on_when_a_cable_is_pulled() {
     on_node(|node| async move {

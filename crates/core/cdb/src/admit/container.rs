@@ -237,7 +237,9 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         ("tpm", spec.tpm.is_some()),
         ("hotplug", spec.hotplug),
         ("cpu_model", spec.cpu_model.is_some()),
+        ("time_zone", spec.time_zone.is_some()),
         ("clock", spec.clock.is_some()),
+        ("watchdog", spec.watchdog),
         ("bus", spec.disks.0.values().any(|disk| disk.bus.is_some())),
         ("model", spec.nics.0.values().any(|nic| nic.model.is_some())),
     ];

@@ -1,4 +1,4 @@
-//! Defaults and validation of the firmware of virtual machines, and the defaults for Windows.
+//! Defaults and validation of the firmware and the clock of virtual machines, and the defaults for Windows.
 //!
 //! **Invariant**: the spec of a Windows system names all hardware that has a default for Windows. So a clone or a restored
 //! system has the hardware of its original, and `os: windows` changes no device of an existing system.
@@ -14,10 +14,13 @@ pub(super) fn windows_template() -> Value {
     json!({ "cpus": 2, "memory_bytes": ByteSize::gib(4) })
 }
 
-/// Fills in the firmware, and the hardware of Windows.
+/// Fills in the firmware, the clock, and the hardware of Windows.
 pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
     if spec.has_secure_boot() {
         spec.firmware.get_or_insert(Firmware::Uefi);
+    }
+    if spec.time_zone.is_some() {
+        spec.clock.get_or_insert(Clock::Local);
     }
     if !spec.is_windows() {
         return;
@@ -40,6 +43,11 @@ pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
 pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
     if spec.has_secure_boot() && spec.firmware().is_bios() {
         return Err(Refusal::invalid("secure_boot: Secure Boot needs UEFI; give --firmware uefi, or --secure-boot=no"));
+    }
+    if spec.time_zone.is_some() && spec.clock == Some(Clock::Utc) {
+        return Err(Refusal::invalid(
+            "time_zone: a clock in UTC has no time zone; give --clock local, or --unset time-zone",
+        ));
     }
     if spec.has_tpm() && !spec.has_volumes() {
         return Err(Refusal::invalid(

@@ -24,7 +24,11 @@ fn only_a_new_system_gets_the_hardware_for_windows() {
     }
     assert_eq!(hardware(&world, "new"), json!([2, "uefi", true, true, "local", "sata", "sata"]));
     assert_eq!(hardware(&world, "old"), json!([1, "bios", false, false, "utc", "virtio", "virtio"]));
-    for (patch, why) in [(json!({"firmware": "bios"}), "needs UEFI"), (json!({"disks": null}), "with the boot disk")] {
+    for (patch, why) in [
+        (json!({"firmware": "bios"}), "needs UEFI"),
+        (json!({"disks": null}), "with the boot disk"),
+        (json!({"clock": "utc", "time_zone": "Europe/Oslo"}), "no time zone"),
+    ] {
         assert!(world.update(Kind::System, new, patch).expect_err(why).message.contains(why));
     }
 }

@@ -62,7 +62,8 @@ impl Line {
     }
 
     fn clock(&mut self, machine: &Machine<'_>) {
-        let base = if machine.spec.clock == Some(Clock::Local) { "localtime" } else { "utc" };
+        let base =
+            if machine.spec.clock == Some(Clock::Local) { machine.local_time.unwrap_or("localtime") } else { "utc" };
         // Windows counts the interrupts of the clock, so those that it has missed are repeated.
         let counts_ticks = machine.spec.is_windows() && machine.accelerator == Accelerator::Kvm;
         self.option("-rtc", format!("base={base}{}", if counts_ticks { ",driftfix=slew" } else { "" }));

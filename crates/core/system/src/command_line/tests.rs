@@ -18,6 +18,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
         spec: &SystemSpec::on(name("n1")),
         accelerator,
         vendor: Vendor::Intel,
+        local_time: None,
         additions: &Additions::default(),
         disks: &(1..).zip(layers).map(disk).collect::<Vec<_>>(),
         nics: &(1..=nics).map(nic).collect::<Vec<_>>(),
@@ -27,7 +28,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
 
 fn emulated(name: &Name, spec: &SystemSpec, disks: &[Disk], nics: &[Nic]) -> Vec<String> {
     let (uid, accelerator, additions) = (Uid::from_u128(7), Accelerator::Tcg, &Additions::default());
-    arguments(&Machine { name, uid, spec, accelerator, vendor: Vendor::Amd, additions, disks, nics })
+    arguments(&Machine { name, uid, spec, accelerator, vendor: Vendor::Amd, local_time: None, additions, disks, nics })
 }
 
 fn values<'a>(line: &'a [String], option: &str) -> Vec<&'a str> {
@@ -84,6 +85,7 @@ fn qemu_for_disks_only_has_no_machine() {
         spec: &spec,
         accelerator,
         vendor: Vendor::Amd,
+        local_time: None,
         additions: &Additions::default(),
         disks: &[disk],
         nics: &[],
@@ -182,6 +184,7 @@ fn the_hardware_of_windows_never_changes() {
         spec: &serde_json::from_value(spec).expect("a spec"),
         accelerator: Accelerator::Kvm,
         vendor: Vendor::Intel,
+        local_time: None,
         additions: &Additions::default(),
         disks: &[Disk { name: name.clone(), slot: 1, volume: String::new(), layers: vec![TOP], backup: None }],
         nics: &[Nic { slot: 1, mac: "52:54:00:00:00:01".into() }],

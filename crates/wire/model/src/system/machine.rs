@@ -34,7 +34,7 @@ pub enum Clock {
     /// UTC, which Linux expects.
     #[default]
     Utc,
-    /// Local time of the node, which Windows expects.
+    /// Local time, which Windows expects.
     Local,
 }
 

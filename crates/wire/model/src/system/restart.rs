@@ -17,6 +17,8 @@ impl SystemSpec {
             ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),
             ("cpu-model", now.cpu_model() != then.cpu_model()),
             ("clock", now.clock.unwrap_or_default() != then.clock.unwrap_or_default()),
+            ("time-zone", now.time_zone != then.time_zone),
+            ("watchdog", now.watchdog != then.watchdog),
             ("shares", now.shares != then.shares),
             ("cloud", now.cloud != then.cloud),
             ("command", now.command != then.command),

@@ -69,7 +69,7 @@ export function Parts({ system, open, edit }: PartsProps) {
   return (
     <ul onKeyDown={onKey}>
       {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.hotplug && "hot-plug"].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "hotplug", "burst", "layered-disks"))}
-      {spec.type !== "container" && row("firmware", IconShieldLock, spec.firmware === "uefi" ? "UEFI" : "BIOS", [spec.os === "windows" && "Windows", spec.secure_boot && "Secure Boot", spec.tpm && "TPM 2.0", spec.clock === "local" && "clock in local time"].filter(Boolean).join(", "), later("firmware", "secure-boot", "tpm", "os", "clock"))}
+      {spec.type !== "container" && row("firmware", IconShieldLock, spec.firmware === "uefi" ? "UEFI" : "BIOS", [spec.os === "windows" && "Windows", spec.secure_boot && "Secure Boot", spec.tpm && "TPM 2.0", spec.clock === "local" && `clock in ${spec.time_zone ?? "the node's time zone"}`, spec.watchdog && "watchdog"].filter(Boolean).join(", "), later("firmware", "secure-boot", "tpm", "os", "clock", "time-zone", "watchdog"))}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
         const room = [size(disk.size_bytes ?? written?.size_bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
@@ -267,17 +267,22 @@ function Size({ system, close }: FormProps) {
 }
 
 function Firmware({ system, close }: FormProps) {
-  const { os = "linux", firmware = "bios", secure_boot = false, tpm = false } = system.spec;
-  const [from] = useState<Json>({ os, firmware, secure_boot, tpm });
+  const { os = "linux", firmware = "bios", secure_boot = false, tpm = false, clock = "utc", time_zone = null, watchdog = false } = system.spec;
+  const [from] = useState<Json>({ os, firmware, secure_boot, tpm, clock, time_zone, watchdog });
   const [now, setNow] = useState(from);
   const set = (fields: Json) => setNow({ ...now, ...fields });
   const patch = Object.fromEntries(Object.entries(now).filter(([field, value]) => value !== from[field]));
   const isChanged = Object.keys(patch).length > 0;
+  const changesHardware = Object.keys(patch).some((field) => field !== "clock" && field !== "time_zone");
   return (
     <>
       <div className="pair">
         <NativeSelect label="Operating system" value={now.os} onChange={(event) => set({ os: event.target.value })} data={OPERATING_SYSTEMS} />
         <NativeSelect label="Firmware" value={now.firmware} onChange={(event) => set({ firmware: event.target.value, secure_boot: from.secure_boot && event.target.value === "uefi" })} data={[{ value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />
+      </div>
+      <div className="pair">
+        <NativeSelect label="Hardware clock" value={now.clock} onChange={(event) => set({ clock: event.target.value, time_zone: event.target.value === "local" ? from.time_zone : null })} data={[{ value: "utc", label: "UTC" }, { value: "local", label: "Local time" }]} />
+        {now.clock === "local" && <TextInput label="Time zone" placeholder="like Europe/Oslo" value={now.time_zone ?? ""} onChange={(event) => set({ time_zone: event.target.value.trim() || null })} />}
       </div>
       {now.firmware === "uefi" && (
         <label className="row">
@@ -287,7 +292,10 @@ function Firmware({ system, close }: FormProps) {
       <label className="row">
         <Tick checked={now.tpm} change={() => set({ tpm: !now.tpm })} /> TPM 2.0: its keys are kept with the boot disk
       </label>
-      {from.tpm && isChanged && <p className="warn small wrapped">An encrypted disk may ask for its recovery key after this change.</p>}
+      <label className="row">
+        <Tick checked={now.watchdog} change={() => set({ watchdog: !now.watchdog })} /> Watchdog: the guest can use it to be reset if it hangs
+      </label>
+      {from.tpm && changesHardware && <p className="warn small wrapped">An encrypted disk may ask for its recovery key after this change.</p>}
       <Save system={system} close={close} patch={patch} fault={isChanged ? undefined : "No changes yet."} />
     </>
   );
