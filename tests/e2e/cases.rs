@@ -146,6 +146,9 @@ pub(crate) fn all() -> Cases {
         cases.push(case("pools::machines_an_unresponsive_server_fails_only_its_pool", pools::silent_server));
         cases.push(case("containers::machines_layered_disks_survive_their_server", containers::layered));
     }
+    if std::env::var_os("ACP_ZFS").is_some() {
+        cases.push(case("pools::zfs_keeps_disks_and_explains_its_failures", pools::zfs));
+    }
     // Cases that need kernel features that this host may lack: `cargo xtask soak nets`.
     if std::env::var_os("ACP_NETS").is_some() {
         cases.extend_from_slice(nets::CASES);

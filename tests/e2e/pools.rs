@@ -220,3 +220,13 @@ pub(crate) fn silent_server(world: &World) -> Result<()> {
     ensure!(held.trim_end().ends_with("took 0 s"), "writes still take long: {held}");
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }
+
+/// Runs `pools/zfs.sh` in a machine with Debian's kernel.
+pub(crate) fn zfs(world: &World) -> Result<()> {
+    let dir = Directory::closed("zfs")?;
+    let (lab, programs) = (dir.0.join("acp"), world.bin.to_string_lossy());
+    xtask(&["lab", "up", "--vm", "--nodes", "1", "--bin-dir", &programs], &lab)?;
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/pools/zfs.sh");
+    xtask(&["lab", "exec", "n1", "--", "sh", script, &std::env::var("ACP_ZFS")?], &lab)?;
+    xtask(&["lab", "down", "--purge"], &lab).map(drop)
+}

@@ -3,15 +3,17 @@
 use std::{io, sync::LazyLock};
 
 use acp_base::{ByteSize, Failure, fnv1a};
-use acp_core_system::cpu::Vendor;
+use acp_core_system::{cpu::Vendor, limits::HostMemory};
 
 /// Measurements at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct HostSample {
     /// `MemTotal`.
     pub(crate) memory_total: ByteSize,
-    /// `MemAvailable`.
+    /// `MemAvailable`, and what the cache of ZFS can release.
     pub(crate) memory_available: ByteSize,
+    /// Part of the available memory that is kept for the cache of ZFS.
+    cache_reserve: ByteSize,
     /// Load average over one minute.
     pub(crate) load_1: f64,
     /// Seconds since boot.
@@ -25,13 +27,21 @@ impl HostSample {
     pub(crate) fn take() -> io::Result<Self> {
         let text = |name: &str| std::fs::read_to_string(format!("/proc/{name}"));
         let memory = text("meminfo")?;
+        let cache = ZfsCache::read();
         Ok(Self {
             memory_total: memory_line(&memory, "MemTotal:"),
-            memory_available: memory_line(&memory, "MemAvailable:"),
+            memory_available: ByteSize(memory_line(&memory, "MemAvailable:").0 + cache.releasable),
+            cache_reserve: ByteSize(cache.reserved),
             load_1: first_number(&text("loadavg")?),
             uptime_s: whole_seconds(&text("uptime")?),
             ticks: ticks(&text("stat")?),
         })
+    }
+
+    /// Returns the available memory, and the part of it that systems may not use.
+    pub(crate) const fn memory(&self, host_reserve_bytes: u64) -> HostMemory {
+        let reserve = ByteSize(host_reserve_bytes.saturating_add(self.cache_reserve.0));
+        HostMemory { available: self.memory_available, reserve }
     }
 
     /// Returns the CPU usage since an earlier measurement, 0 to 100.
@@ -39,6 +49,32 @@ impl HostSample {
         let busy = self.ticks.0.saturating_sub(earlier.ticks.0);
         let all = self.ticks.1.saturating_sub(earlier.ticks.1);
         if all == 0 { 0.0 } else { percent(busy, all) }
+    }
+}
+
+/// The cache of ZFS (ARC), which the kernel counts as used memory. Both sizes are bytes above its minimum, and 0 without ZFS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ZfsCache {
+    /// Its current size.
+    releasable: u64,
+    /// Its configured limit, or 0 without one.
+    reserved: u64,
+}
+
+impl ZfsCache {
+    fn read() -> Self {
+        let text = |path| std::fs::read_to_string(path).unwrap_or_default();
+        Self::parse(&text("/proc/spl/kstat/zfs/arcstats"), &text("/sys/module/zfs/parameters/zfs_arc_max"))
+    }
+
+    fn parse(statistics: &str, limit: &str) -> Self {
+        let last_number =
+            |line: &str| line.split_whitespace().next_back().and_then(|word| word.parse().ok()).unwrap_or(0_u64);
+        let value = |key| statistics.lines().find(|line| line.split(' ').next() == Some(key)).map_or(0, last_number);
+        Self {
+            releasable: value("size").saturating_sub(value("c_min")),
+            reserved: last_number(limit).min(value("c_max")).saturating_sub(value("c_min")),
+        }
     }
 }
 
@@ -76,11 +112,6 @@ fn percent(part: u64, whole: u64) -> f64 {
 /// Returns the kernel's boot ID, which changes with each boot of the host.
 pub(crate) fn boot_id() -> io::Result<String> {
     Ok(std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
-}
-
-/// Returns the memory that is available to new programs.
-pub(crate) fn memory_available() -> io::Result<ByteSize> {
-    Ok(memory_line(&std::fs::read_to_string("/proc/meminfo")?, "MemAvailable:"))
 }
 
 /// Returns the time in a time zone, in the format of QEMU.
@@ -157,6 +188,14 @@ mod tests {
         assert!(look.memory_total >= look.memory_available && look.memory_available.0 > 0, "{look:?}");
         assert!(look.ticks.1 > 0 && look.uptime_s > 0, "{look:?}");
         assert_eq!(boot_id().expect("a boot id").len(), 36);
+    }
+
+    #[test]
+    fn only_a_configured_limit_of_the_zfs_cache_is_reserved() {
+        let statistics = "name type data\nc_min   4   100\nc_max   4   900\nl2_size 4   7\nsize    4   600\n";
+        assert_eq!(ZfsCache::parse(statistics, "0\n"), ZfsCache { releasable: 500, reserved: 0 });
+        assert_eq!(ZfsCache::parse(statistics, "900\n"), ZfsCache { releasable: 500, reserved: 800 });
+        assert_eq!(ZfsCache::parse("", ""), ZfsCache { releasable: 0, reserved: 0 });
     }
 
     #[test]

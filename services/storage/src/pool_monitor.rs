@@ -31,7 +31,7 @@ use crate::{
 pub(crate) const fn template(driver: PoolDriver) -> &'static str {
     match driver {
         PoolDriver::Directory => "storage-worker",
-        PoolDriver::Btrfs | PoolDriver::Nfs => "storage-mount",
+        PoolDriver::Btrfs | PoolDriver::Nfs | PoolDriver::Zfs => "storage-mount",
     }
 }
 
@@ -238,7 +238,7 @@ impl PoolMonitor {
                          node; guests wait for it and then continue by themselves",
                         self.pool.path.display()
                     ),
-                    PoolDriver::Directory | PoolDriver::Btrfs => format!(
+                    PoolDriver::Directory | PoolDriver::Btrfs | PoolDriver::Zfs => format!(
                         "its worker did not answer within {limit} s, for example because the file system hangs; it is \
                          being replaced"
                     ),

@@ -34,6 +34,7 @@ mod staged;
 mod tool;
 mod volume;
 mod writing;
+mod zfs;
 
 use std::{
     collections::BTreeSet,

@@ -37,7 +37,7 @@ pub struct MemoryReservation {
 /// Memory of the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HostMemory {
-    /// Memory that new programs could use, according to the kernel (`MemAvailable`).
+    /// Memory that new programs could use, including caches that can shrink.
     pub available: ByteSize,
     /// Memory that is reserved for the host itself.
     pub reserve: ByteSize,
@@ -47,8 +47,8 @@ pub struct HostMemory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "it needs {needed} ({memory} for the guest, the rest for {}), but the host has only {free} free: {available} \
-     available, less {promised} that running systems may still use, less {reserve} reserved for the host; stop \
-     another system or give this one less memory",
+     available, less {promised} that running systems may still use, less {reserve} reserved for the host and its \
+     caches; stop another system or give this one less memory",
     accelerator.companion_program()
 )]
 pub struct Shortage {
@@ -60,7 +60,7 @@ pub struct Shortage {
     pub accelerator: Accelerator,
     /// Memory that is free for systems.
     pub free: ByteSize,
-    /// `MemAvailable`.
+    /// Memory that new programs could use.
     pub available: ByteSize,
     /// Memory that other systems may still use within their limits.
     pub promised: ByteSize,

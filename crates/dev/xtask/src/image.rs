@@ -65,6 +65,11 @@ pub(crate) fn path() -> PathBuf {
     directory().join("demo.qcow2")
 }
 
+/// Returns the release of the kernel in the image and in the machines of a lab, as `uname -r` prints it.
+pub(crate) fn kernel_release() -> Result<String> {
+    Ok(Sources::find()?.kernel_package.trim_start_matches("linux-image-").to_owned())
+}
+
 fn directory() -> PathBuf {
     workspace().join("target/acp-image")
 }

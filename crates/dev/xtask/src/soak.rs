@@ -7,6 +7,7 @@ mod package;
 mod systems;
 pub(crate) mod tools;
 mod upgrade;
+mod zfs;
 
 use std::{
     fs,
@@ -57,6 +58,8 @@ enum SoakKind {
     Nets,
     /// Tests a repository and a pool on an NFS server that stops responding, in a virtual machine, once.
     Pools,
+    /// Tests pools on ZFS in a virtual machine, once. The first run builds the kernel modules.
+    Zfs,
     /// Tests and measures the layered disks of a container, in a virtual machine, once.
     Layers,
     /// Runs a Debian guest with cloud-init and SSH, and Debian's installer, once.
@@ -216,6 +219,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             backup_worker::build_for(build)?;
             command.env("ACP_MACHINES", "1").args(["--", "pools::machines_"]);
         }
+        SoakKind::Zfs => drop(command.env("ACP_ZFS", out::step("ZFS", zfs::build)?).args(["--", "pools::zfs_"])),
         SoakKind::Layers => {
             packages::install(packages::TESTS)?;
             backup_worker::build_for(build)?;

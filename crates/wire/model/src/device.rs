@@ -1,4 +1,4 @@
-//! A storage device of a node: a disk or a RAID array.
+//! A storage device of a node: a disk, a RAID array or a zpool.
 
 use acp_base::{ByteSize, Name};
 use serde::{Deserialize, Serialize};

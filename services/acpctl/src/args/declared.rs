@@ -463,7 +463,7 @@ mod tests {
     fn what_is_wrong_is_said_with_what_would_be_right() {
         let cases = [
             ("ingress create web", "--host <HOST>"),
-            ("pool create fast --driver tape", "use one of directory, btrfs, nfs"),
+            ("pool create fast --driver tape", "use one of directory, btrfs, nfs, zfs"),
             (
                 "system create web --disk data,siez=1GiB",
                 "there is no \"siez\": KEY is one of pool, volume, size, image",

@@ -255,10 +255,10 @@ impl Owner {
         room.map_err(|shortage| Failure::new(Code::ResourceExhausted, shortage.to_string()))
     }
 
-    fn host_memory(&self) -> Result<HostMemory, Failure> {
-        let available = host::memory_available()
+    pub(super) fn host_memory(&self) -> Result<HostMemory, Failure> {
+        let sample = host::HostSample::take()
             .map_err(|error| Failure::unavailable(format!("cannot read the host's free memory: {error}")))?;
-        Ok(HostMemory { available, reserve: acp_base::ByteSize(self.config.host_reserve_bytes) })
+        Ok(sample.memory(self.config.host_reserve_bytes))
     }
 
     /// Lists the memory reserved for all other systems, including guests that are being migrated to this node.

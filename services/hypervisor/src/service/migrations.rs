@@ -5,8 +5,7 @@
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_core_system::{
-    Input, Origin, System,
-    limits::{self, HostMemory},
+    Input, Origin, System, limits,
     migration_source::End,
     work::{Admission, Work},
 };
@@ -24,7 +23,6 @@ use super::{Change, Message, Owner, floating, work::Cancel};
 use crate::{
     effects::Subject,
     entry::{Entry, LeaseState},
-    host,
     migration_source::{MigrationPlan, OutgoingMigration},
     persist::{OutgoingRecord, Record},
 };
@@ -191,11 +189,10 @@ impl Owner {
             return Some(format!("data of an earlier migration of {} is still being removed", entry.name));
         }
         let accelerator = self.verdict.borrow().as_ref()?.accelerator;
-        let available = match host::memory_available() {
-            Ok(available) => available,
-            Err(error) => return Some(format!("cannot read the host's free memory: {error}")),
+        let host = match self.host_memory() {
+            Ok(host) => host,
+            Err(failure) => return Some(failure.message),
         };
-        let host = HostMemory { available, reserve: ByteSize(self.config.host_reserve_bytes) };
         let (memory, cpu_reserve) = needs?;
         match limits::check(memory, accelerator, host, &self.promises(None)) {
             Ok(()) => self.can_reserve_cpu(uid, cpu_reserve).err().map(|failure| failure.message),

@@ -239,7 +239,8 @@ impl Owner {
             cpu_percent: look.cpu_percent_since(&self.last_look),
             memory_available_bytes: look.memory_available.0,
             memory_committed_bytes: committed,
-            memory_systems_bytes: (look.memory_available.0 + used).saturating_sub(self.config.host_reserve_bytes),
+            memory_systems_bytes: (look.memory_available.0 + used)
+                .saturating_sub(look.memory(self.config.host_reserve_bytes).reserve.0),
             load_1: look.load_1,
             uptime_s: look.uptime_s,
             // The framework, the network service and the ingress service report the rest.

@@ -1,4 +1,4 @@
-//! Evaluates the output of `lsblk` and `smartctl`.
+//! Evaluates the output of `lsblk` and `smartctl`, and the states of arrays and zpools.
 //!
 //! **Invariant**: a disk counts as failing only if it reports this itself. The state of a disk that does not answer is unknown.
 
@@ -46,6 +46,8 @@ struct Block {
     model: Option<String>,
     serial: Option<String>,
     uuid: Option<String>,
+    fstype: Option<String>,
+    label: Option<String>,
     #[serde(default)]
     children: Vec<Block>,
 }
@@ -53,8 +55,13 @@ struct Block {
 impl Block {
     /// Returns whether the device can fail on its own: disks, and `md` arrays.
     fn counts(&self) -> bool {
-        let is_disk = self.r#type == "disk" && !self.path.starts_with("/dev/zram");
+        let is_disk = self.r#type == "disk" && !["/dev/zram", "/dev/zd"].iter().any(|kind| self.path.starts_with(kind));
         (is_disk || self.r#type.starts_with("raid")) && self.size.is_some_and(|size| size > 0)
+    }
+
+    /// Returns the zpool to which the device belongs.
+    fn zpool(&self) -> Option<&str> {
+        self.label.as_deref().filter(|_label| self.fstype.as_deref() == Some("zfs_member"))
     }
 
     fn all(&self) -> Vec<&Self> {
@@ -68,7 +75,10 @@ impl Block {
         let kernel_name = self.path.rsplit('/').next().unwrap_or_default();
         let part = |block: &Self| {
             let uuid = block.uuid.as_ref().map(|uuid| format!("UUID={uuid}"));
-            [Some(block.path.clone()), Some(block.number.clone()), uuid].into_iter().flatten().collect::<Vec<_>>()
+            [Some(block.path.clone()), Some(block.number.clone()), uuid, block.zpool().map(zpool_part)]
+                .into_iter()
+                .flatten()
+                .collect::<Vec<_>>()
         };
         Device {
             has_serial: serial.is_some(),
@@ -118,9 +128,37 @@ pub(super) fn read(answer: &str, before: &[Device]) -> Vec<Device> {
         }
     }
     devices
+        .extend(documents.iter().filter_map(|document| Device::zpool(document, blocks.as_deref().unwrap_or_default())));
+    devices
+}
+
+/// Returns the name of a dataset's zpool among the parts of a device.
+fn zpool_part(dataset: &str) -> String {
+    format!("zpool={}", dataset.split('/').next().unwrap_or_default())
 }
 
 impl Device {
+    /// Reads a zpool. Its size is the sum of its disks, because the tools of ZFS can hang while it is suspended.
+    fn zpool(document: &Value, blocks: &[Block]) -> Option<Self> {
+        let (name, state) = (document["zpool"].as_str()?, document["state"].as_str()?.to_lowercase());
+        let members = blocks.iter().flat_map(Block::all).filter(|block| block.zpool() == Some(name));
+        let remedy = format!("follow the advice of: zpool status {name}");
+        let is_healthy = matches!(state.as_str(), "online" | "transitioning");
+        Some(Self {
+            name: format!("zpool-{}", name.replace(' ', "-")),
+            has_serial: false,
+            status: DeviceStatus {
+                state: if is_healthy { DeviceState::Healthy } else { DeviceState::Failing },
+                path: name.to_owned(),
+                model: "ZFS".to_owned(),
+                size_bytes: ByteSize(members.filter_map(|block| block.size).sum()),
+                ..DeviceStatus::default()
+            },
+            trouble: (!is_healthy).then(|| (format!("it is {state}"), remedy)),
+            parts: vec![zpool_part(name)],
+        })
+    }
+
     /// Takes over the status of an `md` array: the number of missing disks.
     fn take_array(&mut self, array: &Value) {
         let missing = array["degraded"].as_u64().unwrap_or_default();
@@ -166,9 +204,9 @@ impl Device {
                 let link = std::fs::canonicalize(&pool.path).unwrap_or_default();
                 is_part(&pool.path.to_string_lossy()) || is_part(&link.to_string_lossy())
             }
-            PoolDriver::Directory => {
-                mount_of(&pool.path, mounts).is_some_and(|(number, source)| is_part(number) || is_part(source))
-            }
+            PoolDriver::Directory => mount_of(&pool.path, mounts)
+                .is_some_and(|(number, source)| is_part(number) || is_part(source) || is_part(&zpool_part(source))),
+            PoolDriver::Zfs => is_part(&zpool_part(&pool.path.to_string_lossy())),
             PoolDriver::Nfs => false,
         }
     }
@@ -250,6 +288,20 @@ mod tests {
         assert!(of(3).unknown.contains("apt install smartmontools"));
         let failed = read(&[BLOCKS, &smart("/dev/sda", r#""smart_status":{"passed":false}"#)].concat(), &[]);
         assert_eq!(failed[0].status(Vec::new()).reason, "it reports that it is failing: replace it");
+    }
+
+    #[test]
+    fn a_degraded_zpool_is_reported_with_its_pools() {
+        let blocks = BLOCKS.replace(r#""uuid":"aa-1""#, r#""fstype":"zfs_member","label":"tank""#);
+        let states = r#"{"zpool":"tank","state":"DEGRADED"}{"zpool":"tank2","state":"ONLINE"}"#;
+        let devices = read(&[&blocks, states].concat(), &[]);
+        for pool in [pool(PoolDriver::Zfs, "tank/acp"), pool(PoolDriver::Directory, "/srv/x")] {
+            let below = devices.iter().filter(|device| device.has(&pool, "30 22 0:40 / /srv rw - zfs tank/srv rw"));
+            assert_eq!(below.map(|device| device.name.as_str()).collect::<Vec<_>>(), ["S-1", "zpool-tank"]);
+        }
+        let [tank, other] = [4, 5].map(|at| devices[at].status(Vec::new()));
+        assert_eq!((tank.state, tank.size_bytes.0, other.state), (DeviceState::Failing, 900, DeviceState::Healthy));
+        assert_eq!(tank.reason, "it is degraded: follow the advice of: zpool status tank");
     }
 
     #[test]

@@ -194,7 +194,7 @@ impl Root {
             Ok(Some(found)) if found.parse::<Uid>().is_err() => {
                 Err(WorkerError::Mark { path: self.path(), found, uid: self.pool.uid })
             }
-            Ok(Some(owner)) => Err(WorkerError::Foreign { path: self.path(), owner }),
+            Ok(Some(owner)) => Err(self.foreign(owner)),
             Ok(None) if self.prepared.is_set() => Err(WorkerError::NotMounted(self.path())),
             Ok(None) => self.mark(&root),
             Err(errno) => Err(self.refused(errno, "read the pool's mark")),
@@ -209,12 +209,14 @@ impl Root {
         write_mark(&root, self.pool.uid).map_err(|errno| self.refused(errno, "mark the pool's directory"))?;
         // Another worker may have marked the directory at the same time.
         match read_mark(&root) {
-            Ok(Some(owner)) if owner != self.pool.uid.to_string() => {
-                Err(WorkerError::Foreign { path: self.path(), owner })
-            }
+            Ok(Some(owner)) if owner != self.pool.uid.to_string() => Err(self.foreign(owner)),
             Ok(_) => Ok(()),
             Err(errno) => Err(self.refused(errno, "read the pool's mark")),
         }
+    }
+
+    fn foreign(&self, owner: String) -> WorkerError {
+        WorkerError::Foreign { path: self.path(), owner, remedy: mount::how_to_remove(&self.pool, MARK) }
     }
 
     fn subdirectory(&self, root: &OwnedFd, name: &str) -> Result<OwnedFd, WorkerError> {

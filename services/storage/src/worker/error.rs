@@ -88,12 +88,14 @@ pub enum WorkerError {
         entry: String,
     },
     /// The directory belongs to another pool.
-    #[error("the directory {path} belongs to the pool with the uid {owner}; to take it over, remove {path}/.acp-pool")]
+    #[error("the directory {path} belongs to the pool with the uid {owner}; to take it over, {remedy}")]
     Foreign {
         /// The directory.
         path: String,
         /// Uid of the other pool.
         owner: String,
+        /// How to remove the marker file.
+        remedy: String,
     },
     /// This version does not know the content of the marker file.
     #[error(

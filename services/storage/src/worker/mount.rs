@@ -1,4 +1,4 @@
-//! Pools on a device or a server. This process mounts their file system for itself only, with [`acp_io_mount`].
+//! Pools on a device, a ZFS dataset or a server. This process mounts their file system for itself only, with [`acp_io_mount`].
 
 use std::{os::fd::OwnedFd, path::Path, process::ExitCode};
 
@@ -9,9 +9,9 @@ use rustix::{
     io::Errno,
 };
 
-use super::{Pool, StorageWorker, WorkerError, directory::CONFINED};
+use super::{Pool, StorageWorker, WorkerError, directory::CONFINED, zfs};
 
-/// Directory of the pool in a file system on a device, because the root directory belongs to root.
+/// Directory of the pool on a device or a dataset, because the root directory belongs to root.
 const DIRECTORY: &str = "acp";
 
 /// Exit status of `blkid` when it recognises nothing.
@@ -31,9 +31,21 @@ pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
     let pool = pool.clone();
     let mounted = acp_io_mount::once(move || match pool.driver {
         PoolDriver::Nfs => acp_io_mount::nfs(&pool.path.to_string_lossy()).map_err(WorkerError::Mount),
+        PoolDriver::Zfs => zfs::mount(&pool),
         PoolDriver::Btrfs | PoolDriver::Directory => btrfs(&pool),
     });
     mounted.ok_or_else(|| WorkerError::Defect("the thread that may mount is gone".to_owned()))?
+}
+
+/// Returns how an operator removes a file from the pool's directory, which the host may not have mounted.
+pub(super) fn how_to_remove(pool: &Pool, file: &str) -> String {
+    let source = pool.path.display();
+    match pool.driver {
+        PoolDriver::Directory | PoolDriver::Nfs => format!("remove {source}/{file}"),
+        PoolDriver::Btrfs => format!("run: mount {source} /mnt && rm /mnt/{DIRECTORY}/{file} && umount /mnt"),
+        // Without `-i`, the helper of ZFS refuses datasets that have their own mount point.
+        PoolDriver::Zfs => format!("run: mount -i -t zfs {source} /mnt && rm /mnt/{DIRECTORY}/{file} && umount /mnt"),
+    }
 }
 
 /// Mounts a device. Creates btrfs first if the device is empty. The UUID of the file system is the pool's uid, so it is found even if the
@@ -53,7 +65,7 @@ fn btrfs(pool: &Pool) -> Result<OwnedFd, WorkerError> {
     };
     let failed = |errno: Errno| WorkerError::Mount(format!("{device} cannot be mounted: {errno}"));
     let root = acp_io_mount::attach("btrfs", &[("source", &device)]).map_err(failed)?;
-    own_directory(&root).map_err(failed)
+    own_directory(&root).and_then(without_copy_on_write).map_err(failed)
 }
 
 /// Creates btrfs on an empty device.
@@ -87,22 +99,26 @@ fn probe(arguments: &[&str]) -> Result<Option<String>, WorkerError> {
 }
 
 /// Runs a tool from this thread, so that it inherits the capabilities.
-fn run(command: Command) -> Result<Output, WorkerError> {
+pub(super) fn run(command: Command) -> Result<Output, WorkerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(WorkerError::io("run a tool"))?;
     runtime
         .block_on(command.run())
-        .map_err(|source: ProcessError| WorkerError::Tool { doing: "preparing the device", source })
+        .map_err(|source: ProcessError| WorkerError::Tool { doing: "preparing the pool", source })
 }
 
-/// Opens the pool's directory. Copy-on-write is turned off there, because random writes of a guest would fragment its disk.
-fn own_directory(root: &OwnedFd) -> Result<OwnedFd, Errno> {
+/// Opens the pool's directory, and creates it if necessary.
+pub(super) fn own_directory(root: &OwnedFd) -> Result<OwnedFd, Errno> {
     match rustix::fs::mkdirat(root, DIRECTORY, Mode::RWXU) {
         Ok(()) | Err(Errno::EXIST) => {}
         Err(errno) => return Err(errno),
     }
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
-    let directory = rustix::fs::openat2(root, DIRECTORY, flags, Mode::empty(), CONFINED)?;
+    rustix::fs::openat2(root, DIRECTORY, flags, Mode::empty(), CONFINED)
+}
+
+/// Turns off copy-on-write for new files, because random writes of a guest would fragment its disk on btrfs.
+fn without_copy_on_write(directory: OwnedFd) -> Result<OwnedFd, Errno> {
     let present = rustix::fs::ioctl_getflags(&directory)?;
     if !present.contains(IFlags::NOCOW) {
         rustix::fs::ioctl_setflags(&directory, present | IFlags::NOCOW)?;

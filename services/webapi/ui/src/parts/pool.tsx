@@ -20,13 +20,14 @@ import { Upload, type Uploaded } from "./import";
 import { Panel } from "./page";
 import { Tags } from "./tags";
 
-const DRIVERS = { directory: "directory", btrfs: "device (btrfs)", nfs: "NFS server" } as const;
+const DRIVERS = { directory: "directory", btrfs: "device (btrfs)", zfs: "ZFS dataset", nfs: "NFS server" } as const;
 type Driver = keyof typeof DRIVERS;
 const driverOf = (words: string): Driver => (Object.keys(DRIVERS) as Driver[]).find((one) => DRIVERS[one] === words) ?? "directory";
 
 /** The mistake in the location of a new pool. */
 function fault(driver: Driver, source: string, isShared: boolean, on: string): string | undefined {
   if (driver === "nfs") return /^[^/]+:\/./.test(source) ? undefined : "Enter a server and its directory, like 10.0.0.5:/vms.";
+  if (driver === "zfs") return /^[a-z][^/]*\/./i.test(source) ? undefined : "Enter a dataset in an existing zpool, like tank/acp.";
   if (driver === "btrfs" && !/^(\/dev\/.|UUID=)/.test(source)) return "Enter a device, like /dev/sdb or UUID=...";
   if (driver === "btrfs" && !on) return "Select the nodes that have this device.";
   if (isShared && !source) return "Enter a directory that all nodes share, like /srv/cluster.";
@@ -38,7 +39,7 @@ export function poolQuestion(nodes: string[], pool?: Thing): Question {
   const where = {
     name: { label: "Name", hint: "fast" },
     driver: { label: "Storage", choices: Object.values(DRIVERS), value: DRIVERS.directory },
-    source: { label: "Location", hint: "/srv/fast, /dev/sdb or 10.0.0.5:/vms; empty: automatic" },
+    source: { label: "Location", hint: "/srv/fast, /dev/sdb, tank/acp or nas:/vms; empty: automatic" },
     shared: { label: "Shared: all nodes see the same files, as on a cluster file system", choices: YES_NO, only: ({ driver }: Record<string, string>) => driver === DRIVERS.directory },
   };
   const fields = {
