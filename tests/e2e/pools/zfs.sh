@@ -84,7 +84,7 @@ SCRIPT
 a system create scribe --memory 128MiB --disk root,image=demo,pool=vms --disk data,size=128MiB,pool=vms --user-data /run/script
 boots ''
 a system snapshot scribe once
-kill -9 $(cat /sys/fs/cgroup/*/storage-mount@vms/cgroup.procs)
+kill -9 $(cat /sys/fs/cgroup/*/storage-mount@*/cgroup.procs)
 zpool offline tank "$left"
 a system stop scribe
 boots x
