@@ -10,9 +10,9 @@ use acp_core_system::{cpu::Vendor, limits::HostMemory};
 pub(crate) struct HostSample {
     /// `MemTotal`.
     pub(crate) memory_total: ByteSize,
-    /// `MemAvailable`, and what the cache of ZFS can release.
+    /// `MemAvailable`, and what the ZFS cache can release.
     pub(crate) memory_available: ByteSize,
-    /// Part of the available memory that is kept for the cache of ZFS.
+    /// Part of the available memory that is kept for the ZFS cache.
     cache_reserve: ByteSize,
     /// Load average over one minute.
     pub(crate) load_1: f64,
@@ -52,7 +52,7 @@ impl HostSample {
     }
 }
 
-/// The cache of ZFS (ARC), which the kernel counts as used memory. Both sizes are bytes above its minimum, and 0 without ZFS.
+/// The ZFS cache (ARC), which the kernel counts as used memory. Both sizes are bytes above its minimum, and 0 without ZFS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ZfsCache {
     /// Its current size.

@@ -24,6 +24,7 @@ counts_cache() { [ "$(available)" -gt $(($(awk '/^MemAvailable/ { print $2 }' /p
 
 # The single emulated processor is always busy.
 for unit in monitor telemetry dns ingress webapi api; do a service stop $unit; done
+echo 3 | tee /sys/fs/cgroup/*/hub/cpu.weight /sys/fs/cgroup/*/cluster/cpu.weight
 
 step "the pool waits for the module, the zpool and the key"
 a pool create tank --driver zfs --source tank/locked/acp --reserve 16MiB --no-wait
@@ -60,6 +61,10 @@ a volume delete tank/kept
 a pool delete tank
 zfs create -s -V 8M tank/zvol
 is_refused tank/zvol 'not a zvol'
+zfs create tank/open
+mkdir -m 777 /tank/open/acp
+chown 4321 /tank/open/acp
+is_refused tank/open 'belongs to user ID 4321'
 
 step "an existing dataset keeps its files, and a deleted pool can be taken over"
 zfs create tank/vms

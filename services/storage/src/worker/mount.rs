@@ -65,7 +65,7 @@ fn btrfs(pool: &Pool) -> Result<OwnedFd, WorkerError> {
     };
     let failed = |errno: Errno| WorkerError::Mount(format!("{device} cannot be mounted: {errno}"));
     let root = acp_io_mount::attach("btrfs", &[("source", &device)]).map_err(failed)?;
-    own_directory(&root).and_then(without_copy_on_write).map_err(failed)
+    without_copy_on_write(own_directory(&root, &device, failed)?).map_err(failed)
 }
 
 /// Creates btrfs on an empty device.
@@ -107,14 +107,29 @@ pub(super) fn run(command: Command) -> Result<Output, WorkerError> {
         .map_err(|source: ProcessError| WorkerError::Tool { doing: "preparing the pool", source })
 }
 
-/// Opens the pool's directory, and creates it if necessary.
-pub(super) fn own_directory(root: &OwnedFd) -> Result<OwnedFd, Errno> {
+/// Opens the pool's directory in the file system `source`, and creates it if necessary.
+///
+/// Rejects a directory of another user, who could replace the disks of guests.
+pub(super) fn own_directory(
+    root: &OwnedFd,
+    source: &str,
+    failed: impl Fn(Errno) -> WorkerError,
+) -> Result<OwnedFd, WorkerError> {
     match rustix::fs::mkdirat(root, DIRECTORY, Mode::RWXU) {
         Ok(()) | Err(Errno::EXIST) => {}
-        Err(errno) => return Err(errno),
+        Err(errno) => return Err(failed(errno)),
     }
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
-    rustix::fs::openat2(root, DIRECTORY, flags, Mode::empty(), CONFINED)
+    let directory = rustix::fs::openat2(root, DIRECTORY, flags, Mode::empty(), CONFINED).map_err(&failed)?;
+    let owner = rustix::fs::fstat(&directory).map_err(&failed)?.st_uid;
+    let uid = rustix::process::geteuid().as_raw();
+    if owner != uid {
+        return Err(WorkerError::Mount(format!(
+            "the directory `{DIRECTORY}` in {source} belongs to user ID {owner}, not to the storage service: rename it, \
+             or, if you trust its contents, run `chown -R {uid}` on it"
+        )));
+    }
+    Ok(directory)
 }
 
 /// Turns off copy-on-write for new files, because random writes of a guest would fragment its disk on btrfs.

@@ -30,9 +30,10 @@ pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
         Err(Errno::NOENT) if !pool.is_prepared && is_imported(&dataset) => create(&dataset).map(|()| attach())?,
         attached => attached,
     };
-    let directory = root.and_then(|root| own_directory(&root)).map_err(|errno| explain(&dataset, errno))?;
+    let failed = |errno| explain(&dataset, errno);
+    let directory = own_directory(&root.map_err(failed)?, &dataset, failed)?;
     if let Err(error) = limit_cache() {
-        tracing::warn!(%error, "cannot limit the cache of ZFS: set zfs_arc_max");
+        tracing::warn!(%error, "cannot limit the ZFS cache: set zfs_arc_max");
     }
     Ok(directory)
 }
@@ -79,6 +80,6 @@ fn limit_cache() -> io::Result<()> {
     let memory = host.totalram.saturating_mul(host.mem_unit.into());
     // ZFS ignores a limit that is not above its minimum, which is 1/32 of the memory.
     let limit = (memory / 10).min(ByteSize::gib(16).0).max(memory / 30);
-    tracing::info!(limit = %ByteSize(limit), "limiting the cache of ZFS");
+    tracing::info!(limit = %ByteSize(limit), "limiting the ZFS cache");
     fs::write(CACHE_LIMIT, limit.to_string())
 }
