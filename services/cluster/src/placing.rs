@@ -262,10 +262,17 @@ fn host(object: &Object, now: BootInstant) -> Option<Host> {
     object.status().filter(|word| now.since(word.stood) <= WORD_AGE_MAX)?;
     let status: NodeStatus = said(object, Facet::Status).filter(|status: &NodeStatus| status.cpus > 0)?;
     let stats: Option<NodeStats> = said(object, Facet::Stats);
+    let hugepages = ByteSize(stats.as_ref().and_then(|stats| stats.hugepages_systems_bytes).unwrap_or(0));
     let memory = stats.map(|stats| stats.memory_systems_bytes).filter(|bytes| *bytes > 0);
     let accelerator = if status.accelerator == Accelerator::Kvm.name() { Accelerator::Kvm } else { Accelerator::Tcg };
     let machines = status.machine_oldest.zip(status.machine_newest).map(<[_; 2]>::from);
-    Some(Host { cpus: status.cpus, memory: ByteSize(memory.unwrap_or(status.memory_bytes)), accelerator, machines })
+    Some(Host {
+        cpus: status.cpus,
+        memory: ByteSize(memory.unwrap_or(status.memory_bytes)),
+        hugepages,
+        accelerator,
+        machines,
+    })
 }
 
 /// Returns the first slot of this facet that can be decoded.
@@ -339,7 +346,13 @@ mod tests {
     fn memory_is_reserved_for_starting_systems() {
         let (mut view, mut recent) = (View::default(), Recent::new());
         for name in ["n1", "n2"] {
-            let host = Host { cpus: 100, memory: ByteSize::gib(10), accelerator: Accelerator::Kvm, machines: None };
+            let host = Host {
+                cpus: 100,
+                memory: ByteSize::gib(10),
+                hugepages: ByteSize(0),
+                accelerator: Accelerator::Kvm,
+                machines: None,
+            };
             let node = Node {
                 standing: NodeStanding::Online,
                 parked: false,

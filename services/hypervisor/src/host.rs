@@ -3,7 +3,12 @@
 use std::{io, sync::LazyLock};
 
 use acp_base::{ByteSize, Failure, fnv1a};
-use acp_core_system::{cpu::Vendor, limits::HostMemory};
+use acp_core_system::{
+    cpu::Vendor,
+    limits::HostMemory,
+    memory::{HUGE_PAGES_DIRECTORY, HugePages},
+};
+use acp_wire_model::system::SystemSpec;
 
 /// Measurements at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -50,6 +55,17 @@ impl HostSample {
         let all = self.ticks.1.saturating_sub(earlier.ticks.1);
         if all == 0 { 0.0 } else { percent(busy, all) }
     }
+}
+
+/// Counts the huge pages of the host, of which systems have `committed`. A kernel without huge pages has none.
+pub(crate) fn huge_pages(committed: ByteSize) -> HugePages {
+    let bytes = |name: &str| {
+        let count = std::fs::read_to_string(format!("{HUGE_PAGES_DIRECTORY}/{name}_hugepages")).unwrap_or_default();
+        count.trim().parse().unwrap_or(0_u64) * SystemSpec::HUGE_PAGE.0
+    };
+    // A page that is mapped but not yet touched counts as both free and reserved.
+    let unmapped = ByteSize(bytes("free").saturating_sub(bytes("resv")));
+    HugePages { total: ByteSize(bytes("nr")), unmapped, committed }
 }
 
 /// The ZFS cache (ARC), which the kernel counts as used memory. Both sizes are bytes above its minimum, and 0 without ZFS.

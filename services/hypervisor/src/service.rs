@@ -20,7 +20,7 @@ mod work;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use acp_base::{ByteSize, Failure, Name, Uid};
+use acp_base::{Failure, Name, Uid};
 use acp_core_system::{Guest, Input, Step, Task, migration_source::End, work::Work};
 use acp_io_client::{Client, Mirror, Reporter};
 use acp_io_daemon::{Context, boot_now};
@@ -29,7 +29,7 @@ use acp_wire_api::{framework::Unit, hub::RenewSessionReply, hypervisor::GetNodeR
 use acp_wire_model::{
     Kind,
     node::{NodeStats, NodeStatus},
-    system::PowerIntent,
+    system::{PowerIntent, SystemSpec},
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -128,7 +128,7 @@ pub(crate) enum Message {
     Moved { uid: Uid, end: End },
     /// Asks whether this node has room for an incoming system. The reply is the obstacle, if there is one. For a live
     /// migration, `needs` has its memory and its reserved processor time.
-    AskRoom { uid: Uid, needs: Option<(ByteSize, u32)>, reply: oneshot::Sender<Option<String>> },
+    AskRoom { uid: Uid, needs: Option<Box<SystemSpec>>, reply: oneshot::Sender<Option<String>> },
     /// All data of an incoming system has arrived, and the log has given the system to this node.
     Arrived { record: Box<Record>, reply: oneshot::Sender<Option<LeaseWatch>> },
     /// Change of a system's record. The operation continues after the reply, when the change is durable.
@@ -293,7 +293,7 @@ impl Owner {
             Message::PlanMove { name, to, reply } => drop(reply.send(self.plan_move(&name, to))),
             Message::Reverted { uid, outcome } => self.reverted(uid, &outcome),
             Message::Moved { uid, end } => self.moved(uid, end),
-            Message::AskRoom { uid, needs, reply } => drop(reply.send(self.lacks_room(uid, needs))),
+            Message::AskRoom { uid, needs, reply } => drop(reply.send(self.lacks_room(uid, needs.as_deref()))),
             Message::Arrived { record, reply } => self.arrived(*record, reply),
             Message::WriteDown { uid, change, reply } => drop(reply.send(self.persist_change(uid, change))),
             Message::Settled { uid } => self.settled(uid),

@@ -1,5 +1,5 @@
 //! The TPM and the UEFI variables follow the boot disk through every operation, and running guests get more processors and
-//! memory. Clock and watchdog survive a migration. The guest itself reads all results.
+//! memory. Clock, watchdog and huge pages survive a migration. The guest itself reads all results.
 
 use std::{
     fs,
@@ -32,6 +32,7 @@ pub(crate) const CASES: &[Case<Cluster>] = &[
         name: "nodes::machines_keep_their_time_zone_and_watchdog",
         run: |_shared| in_own_lab(&[clock_and_watchdog]),
     },
+    Case { name: "nodes::machines_use_huge_pages", run: |_shared| with_huge_pages() },
 ];
 
 /// Commands of TPM 2.0 for one byte at the index 0x1500016, authorised by the owner's empty password. `WRITE` lacks the byte
@@ -53,6 +54,9 @@ const VARIABLE: &str = "insmod /lib/modules/efivarfs.ko 2>&-; mount -t efivarfs 
 
 /// Commands that set the watchdog to two seconds and enable it, in its PCI configuration. The guest has no driver for it.
 const ARM_WATCHDOG: &str = r"cd /sys/bus/pci/devices/0000:00:06.0; printf '\7\0' | dd of=config bs=2 seek=48; printf '\2' | dd of=config bs=1 seek=104";
+
+/// Number of huge pages of the host, which all nodes of the lab share.
+const HUGE_PAGES: &str = "/sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages";
 
 fn in_own_lab(steps: &[fn(&Cluster) -> Result<()>]) -> Result<()> {
     let dir = PathBuf::from(format!("/tmp/acp-machines-{}", std::process::id()));
@@ -227,6 +231,40 @@ fn clock_and_watchdog(cluster: &Cluster) -> Result<()> {
     eventually(cluster, "system set pc --time-zone Asia/Tokyo", "time-zone")?;
     hangs(2)?;
     is_ahead("540")
+}
+
+fn with_huge_pages() -> Result<()> {
+    ensure!(fs::read_to_string(HUGE_PAGES)?.trim() == "0", "this case needs a host without huge pages: {HUGE_PAGES}");
+    let result = in_own_lab(&[huge_pages]);
+    fs::write(HUGE_PAGES, "0")?;
+    result
+}
+
+fn huge_pages(cluster: &Cluster) -> Result<()> {
+    let available = |mib: u64| {
+        eventually(cluster, "-o json node show n3", &format!("\"hugepages_available_bytes\": {}", mib << 20))
+    };
+    says(cluster, "system create db --image demo --hugepages --start", "of huge pages left")?;
+    run(cluster, "system create db --on n1 --image demo --hugepages --hotplug")?;
+    says(cluster, "system start db", &format!("echo 128 >{HUGE_PAGES}"))?;
+    fs::write(HUGE_PAGES, "128")?;
+    run(cluster, "system start db; system restart db")?;
+    // The guest must not return the pages that it has freed.
+    let frees = "insmod /lib/modules/virtio_balloon.ko 2>&-; head -c 50000000 /dev/zero >/tmp/x; rm /tmp/x; sleep 5";
+    let mark = "echo online | tee /sys/devices/system/memory/auto_online_blocks /mark";
+    answers(cluster, "db", &format!("{frees}; {mark}"), "online")?;
+    says(cluster, "system move db n2", "has 0B of 256MiB left")?;
+    says(cluster, "system set db --memory 512MiB", "echo 256 >")?;
+
+    fs::write(HUGE_PAGES, "384")?;
+    run(cluster, "system set db --memory 384MiB")?;
+    available(384)?;
+    eventually(cluster, "system move db n2", "")?;
+    run(cluster, "system snapshot db warm --memory; system revert db warm --restart")?;
+    answers(cluster, "db", "cat /mark", "online")?;
+    says(cluster, "system set db --hugepages=no", "with its next start or reboot: hugepages")?;
+    run(cluster, "system restart db")?;
+    available(768)
 }
 
 fn open_directory(cluster: &Cluster, name: &str) -> Result<String> {

@@ -57,6 +57,8 @@ impl Measurements {
                 }
                 (Kind::Node, Facet::Stats) => {
                     let size = object.slots.iter().find_map(|slot| slot.data["memory_bytes"].as_f64());
+                    // Huge pages are never available to the host.
+                    let size = size.map(|size| size - number("hugepages_bytes").unwrap_or(0.0));
                     if let Some(free) = percent(number("memory_available_bytes"), size) {
                         self.memory.insert((object.uid, node.clone()), free);
                     }

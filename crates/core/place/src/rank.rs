@@ -159,7 +159,13 @@ fn fits(system: &System, host: Host, load: Load) -> Result<Share, RejectReason> 
         let free = ByteSize(host.memory.0.saturating_sub(running.0));
         return Err(RejectReason::Memory { free, takes: ByteSize(with.running(host).0 - running.0) });
     }
+    let (free, takes) = (ByteSize(host.hugepages.0.saturating_sub(load.huge_running.0)), system.spec.huge_memory());
+    // A system that is off needs no pages now, but it must be able to start on its node.
+    if takes > if system.is_on { free } else { host.hugepages } {
+        return Err(RejectReason::HugePages { free, takes });
+    }
     let is_emulated = host.accelerator == Accelerator::Tcg && !system.spec.is_container();
-    let (memory, memory_most, cpus, cpus_most) = (with.asked, host.memory, with.cpus, host.cpus);
-    Ok(Share { apart: 0, together: 0, is_emulated, memory, memory_most, cpus, cpus_most })
+    let (memory, memory_most) =
+        if system.spec.hugepages { (with.huge_asked, host.hugepages) } else { (with.asked, host.memory) };
+    Ok(Share { apart: 0, together: 0, is_emulated, memory, memory_most, cpus: with.cpus, cpus_most: host.cpus })
 }

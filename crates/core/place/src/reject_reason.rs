@@ -14,7 +14,7 @@ pub struct Share {
     pub together: usize,
     /// Whether the processors would be emulated, which is many times slower.
     pub is_emulated: bool,
-    /// Memory of all systems, whether they run or not.
+    /// Memory of all systems, whether they run or not. For a system with huge pages, only huge pages count.
     pub memory: ByteSize,
     /// Memory of the node for systems.
     pub memory_most: ByteSize,
@@ -106,6 +106,13 @@ pub enum RejectReason {
         /// Memory of the system, including its overhead.
         takes: ByteSize,
     },
+    /// The node has too few huge pages.
+    HugePages {
+        /// Free huge pages.
+        free: ByteSize,
+        /// Memory of the system.
+        takes: ByteSize,
+    },
 }
 
 impl fmt::Display for RejectReason {
@@ -125,6 +132,9 @@ impl fmt::Display for RejectReason {
             Self::Processors { has, wants } => write!(f, "has {has} processors, but the system needs {wants}"),
             Self::CpuReserve { free, wants } => {
                 write!(f, "has {free}% of processor time left to reserve, but this system reserves {wants}%")
+            }
+            Self::HugePages { free, takes } => {
+                write!(f, "has {free} of huge pages left (sysctl vm.nr_hugepages), but this system needs {takes}")
             }
             Self::Memory { free, takes } => write!(f, "has {free} free for systems, but this system needs {takes}"),
         }

@@ -22,7 +22,13 @@ fn name(text: &str) -> Name {
 
 fn node(gib: u64) -> Node {
     let cpus = u32::try_from(gib).expect("few");
-    let host = Host { cpus, memory: ByteSize::gib(gib), accelerator: Accelerator::Kvm, machines: None };
+    let host = Host {
+        cpus,
+        memory: ByteSize::gib(gib),
+        hugepages: ByteSize(0),
+        accelerator: Accelerator::Kvm,
+        machines: None,
+    };
     Node {
         standing: NodeStanding::Online,
         parked: false,
@@ -314,4 +320,20 @@ fn reserved_processor_time_is_not_overcommitted() {
     assert!(best(&rank(&view, &reserving("db"))).is_some());
     let refused = refusals(&rank(&view, &reserving("web")));
     assert_eq!(refused, ["n1 has 160% of processor time left to reserve, but this system reserves 200%"]);
+}
+
+#[test]
+fn huge_pages_and_normal_memory_do_not_replace_each_other() {
+    let mut view = view(&[("huge", 2), ("plain", 64)]);
+    view.node_mut(&name("huge")).and_then(|node| node.host.as_mut()).expect("a host").hugepages = ByteSize::gib(16);
+    let huge = |called, gib| with(system(called, "huge", gib), |spec| spec.hugepages = true);
+    view.put(with(huge("first", 10), |spec| spec.priority = Some(Priority::Low)));
+    let nodes = |system: System| -> Vec<Name> {
+        rank(&view, &system).into_iter().filter(|(_node, share)| share.is_ok()).map(|(node, _share)| node).collect()
+    };
+    assert_eq!(nodes(huge("db", 6)), [name("huge")]);
+    assert!(nodes(huge("db", 7)).is_empty() && view.after_preemption(&huge("db", 7)).is_none());
+    assert_eq!(nodes(System { is_on: false, ..huge("db", 7) }), [name("huge")]);
+    assert_eq!(nodes(system("web", "huge", 1)).len(), 2);
+    assert_eq!(nodes(system("web", "huge", 4)), [name("plain")]);
 }

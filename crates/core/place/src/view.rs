@@ -6,7 +6,11 @@ use std::{
 };
 
 use acp_base::{ByteSize, Name};
-use acp_core_system::{command_line::Accelerator, limits::memory_limit, priority::to_preempt};
+use acp_core_system::{
+    command_line::Accelerator,
+    limits::memory_limit,
+    priority::{may_preempt, to_preempt},
+};
 use acp_wire_model::{
     Kind,
     cpu_model::CpuModel,
@@ -24,6 +28,8 @@ pub struct Host {
     pub cpus: u32,
     /// Memory for all systems together: that of the host without the part for the host itself.
     pub memory: ByteSize,
+    /// Huge pages for all systems together. They are not part of `memory`.
+    pub hugepages: ByteSize,
     /// Accelerator for virtual machines. It determines the memory overhead of each machine.
     pub accelerator: Accelerator,
     /// Oldest and newest machine type that its QEMU supports; `None` if unknown.
@@ -89,8 +95,12 @@ pub(crate) struct Load {
     pub(crate) machines: (u64, ByteSize),
     /// Number and memory of containers that run or should run.
     pub(crate) containers: (u64, ByteSize),
-    /// Memory of all systems, whether they run or not.
+    /// Memory of all systems without huge pages, whether they run or not.
     pub(crate) asked: ByteSize,
+    /// Huge pages of the systems that run or should run.
+    pub(crate) huge_running: ByteSize,
+    /// Huge pages of all systems.
+    pub(crate) huge_asked: ByteSize,
     /// Processors of all systems.
     pub(crate) cpus: u64,
     /// Reserved processor time of the systems that run or should run, in percent of one processor.
@@ -99,13 +109,15 @@ pub(crate) struct Load {
 
 impl Load {
     fn of(system: &System) -> Self {
-        let memory = system.spec.memory_bytes;
+        let (memory, huge) = (system.spec.normal_memory(), system.spec.huge_memory());
         let running = if system.is_on { (1, memory) } else { (0, ByteSize(0)) };
         let is_container = system.spec.is_container();
         Self {
             machines: if is_container { (0, ByteSize(0)) } else { running },
             containers: if is_container { running } else { (0, ByteSize(0)) },
             asked: memory,
+            huge_running: if system.is_on { huge } else { ByteSize(0) },
+            huge_asked: huge,
             cpus: system.spec.cpus.get().into(),
             cpu_reserved: if system.is_on { system.spec.cpu_reserve().into() } else { 0 },
         }
@@ -117,6 +129,8 @@ impl Load {
             machines: both(self.machines, other.machines),
             containers: both(self.containers, other.containers),
             asked: ByteSize(sum(self.asked.0, other.asked.0)),
+            huge_running: ByteSize(sum(self.huge_running.0, other.huge_running.0)),
+            huge_asked: ByteSize(sum(self.huge_asked.0, other.huge_asked.0)),
             cpus: sum(self.cpus, other.cpus),
             cpu_reserved: sum(self.cpu_reserved, other.cpu_reserved),
         }
@@ -212,10 +226,11 @@ impl View {
     }
 
     /// Returns the view for a system that no node has room for in a failover: systems of low priority count as off.
-    /// Returns `None` if that would change nothing, or if the system has low priority itself.
+    /// Returns `None` if that would change nothing, or if the system may not preempt others.
     pub fn after_preemption(&self, system: &System) -> Option<Self> {
         let is_low = |system: &System| system.spec.priority() == Priority::Low;
-        let mut low = self.systems().filter(|other| other.is_on && is_low(other) && !is_low(system)).peekable();
+        let mut low =
+            self.systems().filter(|other| other.is_on && is_low(other) && may_preempt(&system.spec)).peekable();
         low.peek()?;
         let mut view = self.clone();
         low.for_each(|other| view.put(System { is_on: false, ..other.clone() }));

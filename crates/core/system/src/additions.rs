@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::{
     change::{plain, undone},
     command_line::Accelerator,
-    cpu,
+    cpu, memory,
 };
 
 /// Factor by which a machine can grow. Guests reserve some memory for everything that may be added.
@@ -168,12 +168,12 @@ fn core(run: &SystemSpec, accelerator: Accelerator, number: u32) -> Value {
     json!({ "driver": driver, "id": core_id(number), "socket-id": 0, "core-id": number, "thread-id": 0 })
 }
 
-/// Returns the memory object and the device of a module. The servers of shares need access to all memory.
+/// Returns the memory object and the device of a module.
 fn module(run: &SystemSpec, from: u64, to: u64) -> [Value; 2] {
-    let (id, is_shared) = (module_id(from, to), !run.shares.is_empty());
-    let (backend, kind) = (format!("{id}.ram"), if is_shared { "memory-backend-memfd" } else { "memory-backend-ram" });
+    let id = module_id(from, to);
+    let backend = format!("{id}.ram");
     [
-        json!({ "qom-type": kind, "id": backend, "size": (to - from) << 20, "share": is_shared }),
+        memory::object(run, &backend, ByteSize::mib(to - from)),
         json!({ "driver": "pc-dimm", "id": id, "memdev": backend }),
     ]
 }

@@ -66,9 +66,6 @@ const BRIDGE_SHARES: (&str, usize) = ("shares", 0x12);
 /// and the guest cannot use devices that are added later.
 const RESERVED: &str = "io-reserve=4K,mem-reserve=1M,pref64-reserve=1M";
 
-/// ID of the memory object of a machine with shares. The servers of the shares read and write this memory.
-const SHARED_MEMORY: &str = "ram";
-
 /// Slot of the disk for cloud-init. It comes after all other disks, so that it does not change their names in the
 /// guest.
 const SLOT_SEED: usize = 0x1f;
@@ -223,7 +220,7 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
     line.identity(machine);
     line.board(machine);
     line.channels();
-    line.extras();
+    line.extras(machine.spec);
     let mut fdset = FDSET_CONSOLE_LOG + 1;
     if machine.spec.firmware() == Firmware::Uefi {
         line.firmware(&mut fdset);
@@ -243,7 +240,7 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
         line.nic(nic, machine.spec);
     }
     if !machine.spec.shares.is_empty() {
-        line.shares(machine);
+        line.shares(machine.spec);
     }
     line.0
 }
@@ -304,17 +301,17 @@ impl Line {
         self.option("-device", format!("{port},chardev={FD_AGENT}"));
     }
 
-    fn extras(&mut self) {
+    fn extras(&mut self, spec: &SystemSpec) {
         self.option("-device", format!("VGA,id=vga0,addr={SLOT_VGA:#04x}"));
         // A tablet reports absolute positions. With a mouse, the guest's pointer would differ from the viewer's.
         self.option("-device", format!("qemu-xhci,id=usb0,addr={SLOT_USB:#04x}"));
         self.option("-device", "usb-tablet,bus=usb0.0");
         self.option("-object", "rng-builtin,id=rng0");
         self.option("-device", format!("virtio-rng-pci,rng=rng0,addr={SLOT_RNG:#04x}"));
-        self.option(
-            "-device",
-            format!("virtio-balloon-pci,id=balloon0,deflate-on-oom=on,free-page-reporting=on,addr={SLOT_BALLOON:#04x}"),
-        );
+        // Another program could take a huge page that the guest has returned. QEMU would crash when it needs the page again.
+        let reporting = if spec.hugepages { "off" } else { "on" };
+        let balloon = "virtio-balloon-pci,id=balloon0,deflate-on-oom=on";
+        self.option("-device", format!("{balloon},free-page-reporting={reporting},addr={SLOT_BALLOON:#04x}"));
         for (number, (name, slot)) in (1..).zip(BRIDGES) {
             self.option(
                 "-device",
@@ -377,10 +374,9 @@ impl Line {
     }
 
     /// Adds the shared directories. Each one uses a connection to its server.
-    fn shares(&mut self, Machine { spec, additions, .. }: &Machine<'_>) {
+    fn shares(&mut self, spec: &SystemSpec) {
         let (bridge, addr) = BRIDGE_SHARES;
-        let (size, number) = (additions.memory_range(spec).0.bytes() >> 20, BRIDGES.len() + 1);
-        self.option("-object", format!("memory-backend-memfd,id={SHARED_MEMORY},size={size}M,share=on"));
+        let number = BRIDGES.len() + 1;
         self.option(
             "-device",
             format!("pci-bridge,id={bridge},chassis_nr={number},shpc=off,{RESERVED},addr={addr:#04x}"),

@@ -31,6 +31,11 @@ pub fn cpu_weights(cpus: u32, running: &[&SystemSpec]) -> Vec<u32> {
     running.iter().map(|spec| (spec.cpu_reserve() + share(spec)).max(1)).collect()
 }
 
+/// Returns whether systems of low priority may be shut down for this system. Nothing is shut down to free huge pages.
+pub fn may_preempt(spec: &SystemSpec) -> bool {
+    spec.priority() != Priority::Low && !spec.hugepages
+}
+
 /// Selects systems of low priority that together free the missing memory. Each candidate comes with the memory that it
 /// would free. Systems with a low start order are spared first, then large ones. Returns `None` if all are not enough.
 pub fn to_preempt<'a, K>(

@@ -302,6 +302,9 @@ fn render(node: &Node, services: &str) -> String {
                 "Host:",
                 format!("{} cpus, {memory} memory, {available} available, load {:.2}", status.cpus, stats.load_1),
             );
+            if let Some((total, available)) = stats.hugepages_bytes.zip(stats.hugepages_available_bytes) {
+                line("Huge pages:", format!("{}, {} available", ByteSize(total), ByteSize(available)));
+            }
             line("Software:", format!("Linux {}, QEMU {}, cgroups {}", status.kernel, status.qemu, status.cgroups));
         }
         None if node.services.iter().any(|row| row["name"] == "hypervisor" && row["health"] == "withheld") => {

@@ -110,7 +110,7 @@ impl IncomingMigration {
         let arrival = Self {
             uid: record.uid,
             from,
-            memory: is_running.then_some(record.spec.memory_bytes),
+            memory: is_running.then_some(record.spec.normal_memory()),
             takes_frozen: tokio::sync::Mutex::new(disks.has_snapshots && is_running),
             disks,
             record: Mutex::new(record),

@@ -73,7 +73,7 @@ impl IncomingMigrations {
             obstacles.push(format!("{here} has {cpus} processors, but {name} needs {}", spec.cpus.get()));
         }
         let (reply, answer) = oneshot::channel();
-        let needs = request.machine.is_some().then(|| (spec.memory_bytes, spec.cpu_reserve()));
+        let needs = request.machine.is_some().then(|| Box::new(spec.clone()));
         let ending = || Failure::unavailable("the hypervisor is ending");
         let asked = Message::AskRoom { uid: request.system, needs, reply };
         self.shared.owner.send(asked).await.map_err(|_closed| ending())?;

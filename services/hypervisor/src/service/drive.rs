@@ -5,6 +5,7 @@ use acp_core_system::{
     Durable, Effect, Input, Step, Task,
     command_line::Accelerator,
     limits::{self, HostMemory, MemoryReservation, Shortage},
+    memory::HugePages,
     work::Work,
 };
 use acp_io_daemon::boot_now;
@@ -197,7 +198,7 @@ impl Owner {
         self.has_room_for(uid, accelerator)?;
         self.choose_machine(uid)?;
         if let Some(entry) = self.entries.get_mut(&uid) {
-            entry.limit = Some(limits::memory_limit(entry.run().memory_bytes, accelerator));
+            entry.limit = Some(limits::memory_limit(entry.run().normal_memory(), accelerator));
             entry.accelerator = Some(accelerator);
             entry.used = acp_base::ByteSize(0);
             entry.gathered.accelerator = Some(accelerator);
@@ -237,18 +238,28 @@ impl Owner {
         let Some(entry) = self.entries.get(&uid) else { return Ok(()) };
         let memory = self.check_memory(entry, decided)?;
         let room = memory.map_err(|shortage| Failure::new(Code::ResourceExhausted, shortage.to_string()));
-        room.and_then(|()| self.can_reserve_cpu(uid, entry.spec.cpu_reserve()))
+        room.and_then(|()| self.huge_pages(Some(uid)).check(entry.run().huge_memory()))
+            .and_then(|()| self.can_reserve_cpu(uid, entry.spec.cpu_reserve()))
             .map_err(|failure| failure.context(format!("system {}", entry.name)))
     }
 
     /// Returns whether the host lacks memory for a system, or fails if the free memory is unknown.
     pub(super) fn check_memory(&self, entry: &Entry, decided: Accelerator) -> Result<Result<(), Shortage>, Failure> {
         let accelerator = self.accelerator_of(entry.uid, decided);
-        Ok(limits::check(entry.run().memory_bytes, accelerator, self.host_memory()?, &self.promises(Some(entry.uid))))
+        Ok(limits::check(
+            entry.run().normal_memory(),
+            accelerator,
+            self.host_memory()?,
+            &self.promises(Some(entry.uid)),
+        ))
     }
 
     /// Checks that the host has the memory in the spec of a system that already runs.
     pub(super) fn has_room_to_grow(&self, entry: &Entry, accelerator: Accelerator) -> Result<(), Failure> {
+        if entry.run().hugepages {
+            let added = entry.spec.memory_bytes.0.saturating_sub(entry.run().memory_bytes.0);
+            return self.huge_pages(None).check(acp_base::ByteSize(added));
+        }
         let mut host = self.host_memory()?;
         host.available.0 += entry.used.0;
         let room = limits::check(entry.spec.memory_bytes, accelerator, host, &self.promises(Some(entry.uid)));
@@ -259,6 +270,12 @@ impl Owner {
         let sample = host::HostSample::take()
             .map_err(|error| Failure::unavailable(format!("cannot read the host's free memory: {error}")))?;
         Ok(sample.memory(self.config.host_reserve_bytes))
+    }
+
+    /// Returns the huge pages of the host, with those of all other systems.
+    pub(super) fn huge_pages(&self, except: Option<Uid>) -> HugePages {
+        let others = self.entries.values().filter(|entry| Some(entry.uid) != except && entry.limit.is_some());
+        host::huge_pages(acp_base::ByteSize(others.map(|entry| entry.run().huge_memory().0).sum()))
     }
 
     /// Lists the memory reserved for all other systems, including guests that are being migrated to this node.

@@ -97,7 +97,7 @@ impl Owner {
         let (run, wanted) = (entry.run().clone(), entry.spec.memory_bytes);
         let accelerator = self.verdict.borrow().as_ref()?.accelerator;
         let reserved = if wanted > run.memory_bytes { self.has_room_to_grow(entry, accelerator) } else { Ok(()) };
-        if reserved.is_ok() {
+        if reserved.is_ok() && !run.hugepages {
             let limit = &mut self.entries.get_mut(&uid)?.limit;
             *limit = (*limit).max(Some(limits::memory_limit(wanted, accelerator)));
         }
@@ -157,7 +157,7 @@ impl Entry {
         let Some(run) = self.started.as_mut().filter(|run| run.hotplug) else { return };
         run.cpus = additions.cpus().and_then(BoundedU32::new).unwrap_or(run.cpus);
         run.memory_bytes = additions.memory().unwrap_or(run.memory_bytes);
-        self.limit = self.accelerator.map(|accelerator| limits::memory_limit(run.memory_bytes, accelerator));
+        self.limit = self.accelerator.map(|accelerator| limits::memory_limit(run.normal_memory(), accelerator));
     }
 
     /// Records the changes that were made in the spec of the current run.

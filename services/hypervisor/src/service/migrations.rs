@@ -3,7 +3,7 @@
 //! **Invariant**: while a system is migrated, its state machine is suspended. It gets no input and performs no steps.
 //! If the system stays, the state machine is created again from the record, as after a restart of this service.
 
-use acp_base::{ByteSize, Code, Failure, Name, Uid};
+use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{
     Input, Origin, System, limits,
     migration_source::End,
@@ -14,7 +14,7 @@ use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
     Kind,
     job::SYSTEM_MOVE,
-    system::{PowerIntent, SystemState},
+    system::{PowerIntent, SystemSpec, SystemState},
 };
 use serde_json::json;
 use tokio::sync::{oneshot, watch};
@@ -183,8 +183,8 @@ impl Owner {
     }
 
     /// Explains why this node has no room for an incoming system; `None` if it has. For a live migration, `needs`
-    /// has its memory and its reserved processor time.
-    pub(super) fn lacks_room(&self, uid: Uid, needs: Option<(ByteSize, u32)>) -> Option<String> {
+    /// is the spec of its guest.
+    pub(super) fn lacks_room(&self, uid: Uid, needs: Option<&SystemSpec>) -> Option<String> {
         if let Some(entry) = self.entries.get(&uid) {
             return Some(format!("data of an earlier migration of {} is still being removed", entry.name));
         }
@@ -193,9 +193,12 @@ impl Owner {
             Ok(host) => host,
             Err(failure) => return Some(failure.message),
         };
-        let (memory, cpu_reserve) = needs?;
-        match limits::check(memory, accelerator, host, &self.promises(None)) {
-            Ok(()) => self.can_reserve_cpu(uid, cpu_reserve).err().map(|failure| failure.message),
+        let spec = needs?;
+        if let Err(failure) = self.huge_pages(None).check(spec.huge_memory()) {
+            return Some(failure.message);
+        }
+        match limits::check(spec.normal_memory(), accelerator, host, &self.promises(None)) {
+            Ok(()) => self.can_reserve_cpu(uid, spec.cpu_reserve()).err().map(|failure| failure.message),
             Err(shortage) => Some(shortage.to_string()),
         }
     }

@@ -10,12 +10,11 @@ use acp_base::{ByteSize, Code, Failure, Uid};
 use acp_core_system::{
     Input, Step,
     command_line::Accelerator,
-    priority::{cpu_weights, reservable_cpu, to_preempt},
+    priority::{cpu_weights, may_preempt, reservable_cpu, to_preempt},
     work::{Admission, Work},
 };
 use acp_io_client::{Client, persistently};
 use acp_wire_api::framework::{CpuLimits, SetCpuLimits, SetCpuLimitsRequest};
-use acp_wire_model::system::Priority;
 use tokio::sync::watch;
 
 use super::Owner;
@@ -93,8 +92,8 @@ impl Owner {
     /// Shuts down systems of low priority if an automatic start needs their memory. Returns whether the start waits for
     /// that.
     pub(super) fn preempts_for(&mut self, uid: Uid, attempt: u32, accelerator: Accelerator) -> bool {
-        let may_preempt = |entry: &&Entry| entry.system.task().is_none() && entry.spec.priority() != Priority::Low;
-        let Some(entry) = self.entries.get(&uid).filter(may_preempt) else { return false };
+        let is_allowed = |entry: &&Entry| entry.system.task().is_none() && may_preempt(&entry.spec);
+        let Some(entry) = self.entries.get(&uid).filter(is_allowed) else { return false };
         let Ok(Err(shortage)) = self.check_memory(entry, accelerator) else { return false };
         if self.can_reserve_cpu(uid, entry.spec.cpu_reserve()).is_err() {
             return false;

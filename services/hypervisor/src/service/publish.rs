@@ -209,7 +209,9 @@ impl Owner {
         entry.used = ByteSize(unit.stats.memory_bytes);
         let busy = CpuUsage::after(entry.measured, unit.stats.cpu_ms, now_ms);
         entry.measured = Some(busy);
-        let stats = SystemStats { cpu_percent: busy.percent, memory_bytes: unit.stats.memory_bytes };
+        // The cgroup usually does not count huge pages.
+        let memory_bytes = entry.used.max(entry.run().huge_memory()).0;
+        let stats = SystemStats { cpu_percent: busy.percent, memory_bytes };
         self.reporter.put(Kind::System, entry.uid, None, Facet::Stats, &stats);
         let before = std::mem::replace(&mut entry.oom_kills, unit.stats.oom_kills);
         if before < entry.oom_kills {
@@ -235,12 +237,16 @@ impl Owner {
         let promises = self.promises(None);
         let committed: u64 = promises.iter().map(|promise| promise.limit.0).sum();
         let used: u64 = promises.iter().map(|promise| promise.used.0.min(promise.limit.0)).sum();
+        let huge = Some(self.huge_pages(None)).filter(|huge| huge.total.0 > 0);
         self.node_stats = acp_wire_model::node::NodeStats {
             cpu_percent: look.cpu_percent_since(&self.last_look),
             memory_available_bytes: look.memory_available.0,
-            memory_committed_bytes: committed,
+            memory_committed_bytes: committed + huge.map_or(0, |huge| huge.committed.0),
             memory_systems_bytes: (look.memory_available.0 + used)
                 .saturating_sub(look.memory(self.config.host_reserve_bytes).reserve.0),
+            hugepages_bytes: huge.map(|huge| huge.total.0),
+            hugepages_available_bytes: huge.map(|huge| huge.available().0),
+            hugepages_systems_bytes: huge.map(|huge| huge.for_systems().0),
             load_1: look.load_1,
             uptime_s: look.uptime_s,
             // The framework, the network service and the ingress service report the rest.

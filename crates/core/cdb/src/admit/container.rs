@@ -236,6 +236,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         ("secure_boot", spec.secure_boot.is_some()),
         ("tpm", spec.tpm.is_some()),
         ("hotplug", spec.hotplug),
+        ("hugepages", spec.hugepages),
         ("cpu_model", spec.cpu_model.is_some()),
         ("time_zone", spec.time_zone.is_some()),
         ("clock", spec.clock.is_some()),

@@ -1,4 +1,4 @@
-//! Defaults and validation of the firmware and the clock of virtual machines, and the defaults for Windows.
+//! Defaults and validation of the firmware, clock and memory of virtual machines, and the defaults for Windows.
 //!
 //! **Invariant**: the spec of a Windows system names all hardware that has a default for Windows. So a clone or a restored
 //! system has the hardware of its original, and `os: windows` changes no device of an existing system.
@@ -48,6 +48,13 @@ pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
         return Err(Refusal::invalid(
             "time_zone: a clock in UTC has no time zone; give --clock local, or --unset time-zone",
         ));
+    }
+    if !spec.huge_memory().0.is_multiple_of(SystemSpec::HUGE_PAGE.0) {
+        let (mib, page) = (spec.memory_bytes.0 >> 20, SystemSpec::HUGE_PAGE);
+        return Err(Refusal::invalid(format!(
+            "memory_bytes: with huge pages, the memory must be a multiple of {page}; give --memory {}MiB",
+            mib + 1
+        )));
     }
     if spec.has_tpm() && !spec.has_volumes() {
         return Err(Refusal::invalid(

@@ -28,6 +28,7 @@ fn only_a_new_system_gets_the_hardware_for_windows() {
         (json!({"firmware": "bios"}), "needs UEFI"),
         (json!({"disks": null}), "with the boot disk"),
         (json!({"clock": "utc", "time_zone": "Europe/Oslo"}), "no time zone"),
+        (json!({"hugepages": true, "memory_bytes": 257 << 20}), "--memory 258MiB"),
     ] {
         assert!(world.update(Kind::System, new, patch).expect_err(why).message.contains(why));
     }

@@ -285,3 +285,11 @@ fn a_missing_quorum_is_listed_first() {
     let first = "-40 majority node | n1; nothing can be changed: 2 of 3 voters are not heard; ; acpctl hub status";
     assert_eq!(said.lines().nth(1), Some(first), "{said}");
 }
+
+#[test]
+fn reserved_huge_pages_are_no_lack_of_memory() {
+    let mut world = World::new(1);
+    let memory = json!({"memory_bytes": 1_000, "memory_available_bytes": 40, "hugepages_bytes": 900});
+    world.put(Kind::Node, 1, "n1", json!({}), "hypervisor@n1", memory);
+    assert_eq!(world.says(301), "100");
+}

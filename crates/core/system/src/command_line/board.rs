@@ -2,8 +2,11 @@
 
 use acp_wire_model::system::{Clock, Firmware};
 
-use super::{Accelerator, FD_TPM, FDS_FIRMWARE, Line, Machine, SHARED_MEMORY, TRANSLATION_BUFFER_MIB};
-use crate::{additions::SLOTS, cpu};
+use super::{Accelerator, FD_TPM, FDS_FIRMWARE, Line, Machine, TRANSLATION_BUFFER_MIB};
+use crate::{additions::SLOTS, cpu, memory};
+
+/// ID of the memory object of a machine that cannot use QEMU's default memory.
+const MEMORY: &str = "ram";
 
 impl Line {
     pub(super) fn board(&mut self, machine: &Machine<'_>) {
@@ -13,10 +16,7 @@ impl Line {
             Firmware::Bios => String::new(),
             Firmware::Uefi => format!(",pflash0={code},pflash1={variables}{smm}"),
         };
-        let memory = match machine.spec.shares.is_empty() {
-            true => String::new(),
-            false => format!(",memory-backend={SHARED_MEMORY}"),
-        };
+        let memory = if memory::is_file(machine.spec) { format!(",memory-backend={MEMORY}") } else { String::new() };
         let board = machine.spec.machine.map_or_else(|| "q35".to_owned(), |board| board.to_string());
         self.option("-machine", format!("{board},usb=off,vmport=off,hpet=off,graphics=off{flash}{memory}"));
         match machine.accelerator {
@@ -56,6 +56,9 @@ impl Line {
         };
         self.option("-smp", format!("cpus={cpus},sockets=1,cores={cpus_max},threads=1{more_cpus}"));
         self.option("-m", format!("size={}M{more_memory}", memory.0 >> 20));
+        if memory::is_file(spec) {
+            self.option("-object", memory::object(spec, MEMORY, memory).to_string());
+        }
         for (name, value) in additions.options(spec, accelerator) {
             self.option(name, value.to_string());
         }

@@ -131,7 +131,8 @@ fn a_machine_with_shares_has_memory_that_their_servers_write() {
     let spec = SystemSpec { shares: [(name.clone(), share)].into_iter().collect(), ..SystemSpec::on(name.clone()) };
     let line = emulated(&name, &spec, &[], &[]);
     assert!(values(&line, "-machine")[0].ends_with(",memory-backend=ram"), "{line:?}");
-    assert!(values(&line, "-object").contains(&"memory-backend-memfd,id=ram,size=256M,share=on"));
+    let memory = json!({"qom-type": "memory-backend-memfd", "id": "ram", "size": 256 << 20, "share": true});
+    assert!(values(&line, "-object").contains(&memory.to_string().as_str()));
     assert!(values(&line, "-chardev").contains(&"socket,id=share2,fd={fd:share2}"));
     let device = "vhost-user-fs-pci,id=share2.0,chardev=share2,tag=docs,bus=shares,addr=0x02";
     assert_eq!(values(&line, "-device").last(), Some(&device));

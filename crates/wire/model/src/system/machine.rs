@@ -1,5 +1,6 @@
 //! Settings that only virtual machines have.
 
+use acp_base::ByteSize;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -52,6 +53,19 @@ pub enum Os {
 }
 
 impl SystemSpec {
+    /// Size of a huge page.
+    pub const HUGE_PAGE: ByteSize = ByteSize::mib(2);
+
+    /// Memory of the guest that consists of huge pages: all or nothing.
+    pub const fn huge_memory(&self) -> ByteSize {
+        if self.hugepages { self.memory_bytes } else { ByteSize(0) }
+    }
+
+    /// Memory of the guest that does not consist of huge pages.
+    pub const fn normal_memory(&self) -> ByteSize {
+        if self.hugepages { ByteSize(0) } else { self.memory_bytes }
+    }
+
     /// Whether its guest is Windows.
     pub fn is_windows(&self) -> bool {
         self.os == Some(Os::Windows)

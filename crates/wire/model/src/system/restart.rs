@@ -14,6 +14,7 @@ impl SystemSpec {
             ("tpm", now.has_tpm() != then.has_tpm()),
             ("os", now.is_windows() != then.is_windows()),
             ("hotplug", now.hotplug != then.hotplug),
+            ("hugepages", now.hugepages != then.hugepages),
             ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),
             ("cpu-model", now.cpu_model() != then.cpu_model()),
             ("clock", now.clock.unwrap_or_default() != then.clock.unwrap_or_default()),

@@ -106,6 +106,7 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
           <Meter name="Memory allocated" value={sizeOf(stats.memory_committed_bytes ?? 0, host.memory_bytes)} part={(stats.memory_committed_bytes ?? 0) / host.memory_bytes} />
         </div>
       )}
+      {isOn && stats.hugepages_bytes && <p className="s2 small" style={{ marginTop: 12 }}>Huge pages: {sizeOf(stats.hugepages_bytes - stats.hugepages_available_bytes, stats.hugepages_bytes)} allocated. All of them count as used memory.</p>}
       {host.accelerator_reason && <p className="warn small" style={{ marginTop: 12 }}>Guests are slow: {host.accelerator_reason}</p>}
       <div className="columns even sec">
         <Units node={member.name} isOn={isOn} />

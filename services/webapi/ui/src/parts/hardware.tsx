@@ -68,7 +68,7 @@ export function Parts({ system, open, edit }: PartsProps) {
   const next = [cpus !== spec.cpus && some(spec.cpus, "CPU"), memory !== spec.memory_bytes && size(spec.memory_bytes)].filter(Boolean).join(", ");
   return (
     <ul onKeyDown={onKey}>
-      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.hotplug && "hot-plug"].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "hotplug", "burst", "layered-disks"))}
+      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.hotplug && "hot-plug", spec.hugepages && "huge pages"].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "hotplug", "hugepages", "burst", "layered-disks"))}
       {spec.type !== "container" && row("firmware", IconShieldLock, spec.firmware === "uefi" ? "UEFI" : "BIOS", [spec.os === "windows" && "Windows", spec.secure_boot && "Secure Boot", spec.tpm && "TPM 2.0", spec.clock === "local" && `clock in ${spec.time_zone ?? "the node's time zone"}`, spec.watchdog && "watchdog"].filter(Boolean).join(", "), later("firmware", "secure-boot", "tpm", "os", "clock", "time-zone", "watchdog"))}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
@@ -221,11 +221,13 @@ function Size({ system, close }: FormProps) {
   const [order, setOrder] = useState(String(from.start_order ?? ""));
   const [model, setModel] = useState<string>(from.cpu_model ?? "host");
   const [hotplug, setHotplug] = useState(!!from.hotplug);
+  const [hugepages, setHugepages] = useState(!!from.hugepages);
   const [isLayered, setLayered] = useState(!!from.layered_disks);
   const [count, bytes, isContainer] = [Number(cpus), readSize(memory), from.type === "container"];
   const patch: Json = {};
   if (isLayered !== !!from.layered_disks) patch.layered_disks = isLayered;
   if (hotplug !== !!from.hotplug) patch.hotplug = hotplug;
+  if (hugepages !== !!from.hugepages) patch.hugepages = hugepages;
   if (count !== from.cpus) patch.cpus = count;
   if (limit !== String(from.cpu_max_percent ?? "")) patch.cpu_max_percent = limit ? Number(limit) : null;
   if (reserve !== String(from.cpu_reserve_percent ?? "")) patch.cpu_reserve_percent = reserve ? Number(reserve) : null;
@@ -250,6 +252,11 @@ function Size({ system, close }: FormProps) {
       {!isContainer && (
         <label className="row">
           <Tick checked={hotplug} change={() => setHotplug(!hotplug)} /> Hot-plug: add CPUs and memory without a restart
+        </label>
+      )}
+      {!isContainer && (
+        <label className="row">
+          <Tick checked={hugepages} change={() => setHugepages(!hugepages)} /> Huge pages: the host must have reserved them
         </label>
       )}
       {isContainer && (
