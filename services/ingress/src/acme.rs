@@ -57,22 +57,9 @@ pub(crate) async fn order(issuer: &IssuerSpec, host: &HostName, directory: &Path
     let account = Account::builder_with_http(Box::new(Curl { authority })).create_from_key(key, issuer.url.clone());
     let (account, _credentials) = account.await?;
     let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(host.to_string())])).await?;
-    let mut authorizations = order.authorizations();
-    while let Some(authorization) = authorizations.next().await {
-        let mut authorization = authorization?;
-        if authorization.status == AuthorizationStatus::Pending {
-            authorization.challenge(ChallengeType::Http01).ok_or("it offers no HTTP challenge")?.set_ready().await?;
-        }
-    }
     let patience = RetryPolicy::new().timeout(ISSUER_LIMIT);
-    match order.poll_ready(&patience).await {
-        Ok(OrderStatus::Ready) => {}
-        other => {
-            return Err(failed_challenge(&mut order, host)
-                .await
-                .or(other.err().map(AnyError::from))
-                .unwrap_or_else(|| "it has rejected the order".into()));
-        }
+    if let Err(error) = verify(&mut order, &patience).await {
+        return Err(failed_challenge(&mut order, host).await.unwrap_or(error));
     }
     let key = order.finalize().await?;
     let chain = order.poll_certificate(&patience).await?;
@@ -89,6 +76,21 @@ pub(crate) async fn order(issuer: &IssuerSpec, host: &HostName, directory: &Path
         renew_ms,
         expires_ms,
     })
+}
+
+/// Lets the issuer verify the host. A fast issuer reports a failed challenge in its first response, a slow one later.
+async fn verify(order: &mut Order, patience: &RetryPolicy) -> Result<(), AnyError> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        if authorization.status == AuthorizationStatus::Pending {
+            authorization.challenge(ChallengeType::Http01).ok_or("it offers no HTTP challenge")?.set_ready().await?;
+        }
+    }
+    match order.poll_ready(patience).await? {
+        OrderStatus::Ready => Ok(()),
+        _ => Err("it has rejected the order".into()),
+    }
 }
 
 /// Returns the issuer's reason for a failed challenge.
