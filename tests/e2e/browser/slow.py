@@ -78,6 +78,11 @@ def silent_cut(chromium):
         line.mend()
         expect(page.get_by_role("link", name="meanwhile")).to_be_visible(timeout=SOON_MS)
         assert page.evaluate("window.isSame"), "the page was loaded anew"
+        # A pointer that rests on the list does not hide new systems.
+        page.get_by_role("link", name="meanwhile").hover()
+        acpctl("system", "create", "later", "--image", "demo")
+        expect(page.get_by_role("link", name="later")).to_be_visible(timeout=SOON_MS)
+        acpctl("--yes", "system", "delete", "later")
 
 
 def lost_answer(chromium):
