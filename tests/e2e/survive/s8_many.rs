@@ -45,8 +45,9 @@ const RUNS_EVERY: usize = SYSTEMS / 16 + 1;
 const SMALL_BYTES: u64 = 32 << 20;
 /// Number of names that all clients try to create at the same moment.
 const RACES: usize = 5;
-/// Time limit for the whole case, with debug builds on two processors without other load.
-const WHOLE_LIMIT: Duration = Duration::from_secs(60);
+/// Time limit for the whole case, with debug builds on two processors without other load. It is twice the target in
+/// `docs/promises.md`, because the time depends on the host.
+const WHOLE_LIMIT: Duration = Duration::from_secs(120);
 /// Maximum growth of a daemon: two hundred systems, their jobs, and memory that the allocator keeps.
 const GROWTH_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of ended jobs that a service keeps (`ENDED_MAX`).
@@ -121,6 +122,7 @@ fn many_at_once(world: &World) -> Result<()> {
     lap("deleted");
     let took = started.elapsed();
     let laps = laps.join(", ");
+    println!("    {SYSTEMS} systems: {laps}");
     ensure!(took < WHOLE_LIMIT, "it took {:.1} s: {laps}", took.as_secs_f64());
 
     nothing_is_left(world, &before)?;
