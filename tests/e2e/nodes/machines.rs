@@ -248,7 +248,7 @@ fn huge_pages(cluster: &Cluster) -> Result<()> {
     run(cluster, "system create db --on n1 --image demo --hugepages --hotplug")?;
     says(cluster, "system start db", &format!("echo 128 >{HUGE_PAGES}"))?;
     fs::write(HUGE_PAGES, "128")?;
-    run(cluster, "system start db; system restart db")?;
+    run(cluster, "system start db; system stop db; system start db")?;
     // The guest must not return the pages that it has freed.
     let frees = "insmod /lib/modules/virtio_balloon.ko 2>&-; head -c 50000000 /dev/zero >/tmp/x; rm /tmp/x; sleep 5";
     let mark = "echo online | tee /sys/devices/system/memory/auto_online_blocks /mark";
