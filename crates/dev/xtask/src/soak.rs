@@ -140,7 +140,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
     }
     match (options.what, options.programs) {
         (SoakKind::Seeds, _) => {}
-        (SoakKind::Package, _) | (SoakKind::Upgrade, Programs::Debug) => {
+        (SoakKind::Package | SoakKind::Upgrade, Programs::Debug) => {
             out::noisy_step("programs", |_note| run(cargo(&["build", "--bins"]).args(EVERYTHING)))?;
             backup_worker::build_for(Build::Debug)?;
         }
@@ -180,12 +180,12 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         SoakKind::Alarms => drop(command.env("ACP_ALARM_ROUNDS", ALARM_ROUNDS).args(["--", "soak::alarms_"])),
         SoakKind::Messages => drop(command.args(["--", "soak::messages_"])),
         SoakKind::Seeds => return seeds(options.rounds),
-        SoakKind::Package => return package::soak(options.release.as_deref()),
+        SoakKind::Package => return package::soak(options.release.as_deref(), &build.dir()),
         SoakKind::Upgrade => {
             let commit = options.from.as_deref().unwrap_or("HEAD~");
             let before = match commit {
                 "HEAD" => build.dir(),
-                _ => out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(commit))?,
+                _ => out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(commit, build))?,
             };
             return upgrade::soak(options.release.as_deref(), &before, &build.dir());
         }
@@ -236,7 +236,8 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         }
         SoakKind::Mixed => {
             let commit = options.from.clone().map_or_else(fits_the_cases, Ok)?;
-            let earlier = out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(&commit))?;
+            let earlier =
+                out::noisy_step(&format!("the earlier version, {commit}"), |_note| earlier(&commit, Build::Debug))?;
             command.env("ACP_E2E_SECOND_BIN", earlier).arg("--").args(MIXED.map(|(cases, _file)| cases));
         }
     }
@@ -278,21 +279,30 @@ fn fits_the_cases() -> Result<String> {
 
 /// Builds the daemons of a commit from a copy of the sources. The copy keeps its target directory, so that later runs
 /// build little. Returns the directory of the programs.
-fn earlier(commit: &str) -> Result<PathBuf> {
+fn earlier(commit: &str, profile: Build) -> Result<PathBuf> {
     let dir = workspace().join("target/mixed");
     let (tree, archive) = (dir.join("tree"), dir.join("tree.tar"));
+    let id = output(command("git", &["rev-parse", "--verify", commit]).current_dir(workspace()))
+        .with_context(|| format!("there is no commit {commit:?}"))?;
+    let programs = dir.join(if profile == Build::Release { "target/release" } else { "target/debug" });
+    let built = programs.join("commit");
+    if fs::read_to_string(&built).is_ok_and(|built| built.trim() == id.trim()) {
+        return Ok(programs);
+    }
+    drop(fs::remove_file(&built));
     if tree.exists() {
         fs::remove_dir_all(&tree).with_context(|| format!("cannot remove {}", tree.display()))?;
     }
     fs::create_dir_all(&tree).with_context(|| format!("cannot make {}", tree.display()))?;
     let mut packed = command("git", &["archive", "--format=tar", "--output"]);
-    output(packed.arg(&archive).arg(commit).current_dir(workspace()))
-        .with_context(|| format!("there is no commit {commit:?}"))?;
+    output(packed.arg(&archive).arg(commit).current_dir(workspace()))?;
     output(command("tar", &["--extract", "--touch", "--file"]).arg(&archive).arg("--directory").arg(&tree))?;
     fs::remove_file(&archive).context("cannot remove the archive")?;
     let mut build = cargo(&["build", "--bins"]);
+    build.args((profile == Build::Release).then_some("--release"));
     run(build.args(EVERYTHING).current_dir(&tree).env("CARGO_TARGET_DIR", dir.join("target")))?;
-    Ok(dir.join("target/debug"))
+    fs::write(&built, id).context("cannot record the commit that was built")?;
+    Ok(programs)
 }
 
 /// Returns a random seed.

@@ -45,12 +45,15 @@ const FILES: [(&str, &str); 4] = [
 ];
 /// Size of the sparse disk
 const DISK_BYTES: u64 = 8 << 30;
-/// The node takes 100 MB, its guest 400.
-const MEMORY_MIB: u32 = 1_536;
+/// The node takes 100 MB, its guest 400. The rest caches the packages. With 3 GiB and without `la57`, a nested guest has
+/// crashed the kernel under QEMU 7.2.
+const MEMORY_MIB: u32 = 2_048;
+/// Processor without the features that QEMU emulates slowly. With `erms`, for example, Linux copies memory byte by byte.
+const CPU: &str = "max,-erms,-fsrm";
 /// Kernel parameters: a panic ends the machine, and slow features and short timeouts are off, because the processor is
 /// emulated.
 const KERNEL: &str = "root=/dev/nvme0n1 rw console=ttyS0 panic=-1 nokaslr mitigations=off tsc=reliable clocksource=tsc \
-                      systemd.getty_auto=no systemd.default_timeout_start_sec=600";
+                      norandmaps init_on_alloc=0 systemd.getty_auto=no systemd.default_timeout_start_sec=600";
 /// Mounts the disk with the additional files at the path that scripts expect.
 const MOUNT: &str = "mountpoint -q /mnt || mount -o ro /dev/vda /mnt";
 /// Start of each script: the first command that fails ends it. `not` fails if its command succeeds.
@@ -58,6 +61,8 @@ const SHELL: &str = "set -e; not() { if \"$@\"; then return 1; fi; };";
 /// Time limit for the machine to reach a state. Its first command takes 30 s on an idle host, and far longer during
 /// builds.
 const WAIT_LIMIT: Duration = Duration::from_secs(1_800);
+/// Pause after a failed check. Without it, the checks take one of the two processors.
+const RETRY_PAUSE_S: u32 = 8;
 /// Time limit of a command. The longest installs ACP and starts a node: a minute on an idle host.
 const COMMAND_LIMIT_S: &str = "1800";
 
@@ -131,7 +136,7 @@ impl Machine {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port().to_string();
         let mut qemu =
             command("setpriv", &["--pdeathsig", "KILL", "qemu-system-x86_64", "-nodefaults", "-no-user-config"]);
-        qemu.args(["-display", "none", "-machine", "q35", "-cpu", "max", "-accel", "tcg", "-smp", "2", "-m"]);
+        qemu.args(["-display", "none", "-machine", "q35", "-cpu", CPU, "-accel", "tcg", "-smp", "2", "-m"]);
         qemu.arg(MEMORY_MIB.to_string()).args(["-kernel", "vmlinuz", "-append", KERNEL, "-serial", "file:console"]);
         // The disks have different types, because two disks of the same type may swap their device names.
         for (file, format, device) in [("own", "qcow2", "nvme,serial=own"), ("brought", "raw", "virtio-blk-pci")] {
@@ -159,7 +164,8 @@ impl Machine {
 
     /// Waits until a script succeeds. Returns its output.
     pub(super) fn wait_until(&self, what: &str, script: &str) -> Result<String> {
-        wait_for(what, WAIT_LIMIT, || self.run(script).map_err(|error| format!("{error:#}")))
+        let script = format!("trap 'test $? = 0 || sleep {RETRY_PAUSE_S}' EXIT; {script}");
+        wait_for(what, WAIT_LIMIT, || self.run(&script).map_err(|error| format!("{error:#}")))
             .with_context(|| format!("see {}", self.dir.join("console").display()))
     }
 

@@ -1,10 +1,15 @@
 //! Tests the package on Debian: installs it, restarts the host and upgrades while a guest runs, removes it, and purges
 //! it.
 
+use std::path::Path;
+
 use anyhow::{Result, ensure};
 
-use super::debian::{self, Machine};
-use crate::{command::workspace, dist, image, out};
+use super::{
+    debian::{self, Machine},
+    upgrade::{SHIM, pack},
+};
+use crate::{backup_worker, command::workspace, image, out, programs::Build};
 
 /// Supported Debian releases.
 pub(super) const RELEASES: [&str; 2] = ["bookworm", "trixie"];
@@ -45,12 +50,13 @@ const GUARDED: &str = "test $(systemctl show --value --property NRestarts acp) -
     systemctl is-active acp
     grep -x '[0-9]*' /sys/fs/cgroup/system.slice/acp.service/acp/qemu@*/memory.max";
 
-/// Runs the test on each release, or only on the given one. Uses the debug build, because upgraded daemons detect that
-/// their files were replaced.
-pub(super) fn soak(release: Option<&str>) -> Result<()> {
-    let (programs, guest) = (workspace().join("target/debug"), image::path());
+/// Runs the test on each release, or only on the given one. Both versions have the same programs, because daemons
+/// detect that their files were replaced.
+pub(super) fn soak(release: Option<&str>, programs: &Path) -> Result<()> {
+    backup_worker::build_for(Build::Debug)?;
+    let (shim, guest) = (programs.join(SHIM), image::path());
     let packages = out::step("two packages", |_note| {
-        Ok([dist::pack(&programs, "0.1.0~soak1", &keys())?, dist::pack(&programs, "0.1.0~soak2", &keys())?])
+        Ok([pack(programs, &shim, "0.1.0~soak1")?, pack(programs, &shim, "0.1.0~soak2")?])
     })?;
     let [first, second] = &packages;
     for release in release.map_or_else(|| RELEASES.to_vec(), |release| vec![release]) {

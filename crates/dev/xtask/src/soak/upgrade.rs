@@ -15,7 +15,7 @@ use super::{
 use crate::{backup_worker, command::workspace, dist, image, out, programs::Build};
 
 /// The program that the faulty package replaces. It is the guard, so the whole node fails.
-const SHIM: &str = "acp-shim";
+pub(super) const SHIM: &str = "acp-shim";
 
 /// Start of the command for an upgrade. Under emulation, services are slow enough to be reported for a moment.
 const START: &str = "acpctl --yes upgrade start --watch 10s";
@@ -64,7 +64,7 @@ pub(super) fn soak(release: Option<&str>, earlier: &Path, programs: &Path) -> Re
 }
 
 /// Builds a package of these programs. No step runs the backup worker, so its debug build is used for all versions.
-fn pack(programs: &Path, shim: &Path, version: &str) -> Result<PathBuf> {
+pub(super) fn pack(programs: &Path, shim: &Path, version: &str) -> Result<PathBuf> {
     let dir = workspace().join("target/dist/programs");
     fs::create_dir_all(&dir)?;
     for (from, program) in [(programs, "acp"), (programs, "acpctl"), (&Build::Debug.dir(), backup_worker::PROGRAM)] {
