@@ -1,7 +1,7 @@
 //! List of all cases in the order in which they run. Those that stop daemons or the node come last.
 
 use crate::{
-    apply, backups, bad_input, browser, cli, console, containers, copies, domain,
+    apply, backups, bad_input, browser, cli, console, containers, copies, disk_moves, domain,
     harness::{Case, Cases, Schedule},
     health, images, import, install, life_cycle, limits, nets, nodes, people, pipelines, plugging, pools, python,
     quick_start, quorum, snapshots, soak, survive, tools, uplinks, volumes,
@@ -90,6 +90,8 @@ pub(crate) fn all() -> Cases {
         case("plugging::hot_plugged_devices_survive_any_crash", plugging::whoever_dies),
         case("install::a_disc_boots_with_an_empty_disk_and_cloud_init_works", install::disc_and_cloud),
         case("copies::a_clone_is_independent_and_screenshots_work", copies::clone),
+        case("disk_moves::a_disk_moves_with_its_snapshots_while_its_guest_writes", disk_moves::with_snapshots),
+        case("disk_moves::no_write_is_lost_by_a_fault_at_any_step", disk_moves::with_faults),
         case("snapshots::a_guest_that_runs_can_have_daily_snapshots_forever", snapshots::one_a_day),
         case("snapshots::a_live_merge_survives_a_crash_at_any_step", snapshots::killed_merges),
         case("backups::a_restored_disk_equals_the_one_that_was_backed_up", backups::whole_life),

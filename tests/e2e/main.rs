@@ -14,6 +14,7 @@ mod cluster;
 mod console;
 mod containers;
 mod copies;
+mod disk_moves;
 mod domain;
 mod failpoints;
 mod harness;

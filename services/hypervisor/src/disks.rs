@@ -246,7 +246,7 @@ pub(crate) async fn delete(client: &Client, made: &CreatedVolumes) -> Result<(),
 }
 
 /// Deletes a volume, or only checks whether it can be deleted. Returns whether it existed.
-async fn delete_one(client: &Client, key: &str, only_check: bool) -> Result<bool, Failure> {
+pub(crate) async fn delete_one(client: &Client, key: &str, only_check: bool) -> Result<bool, Failure> {
     let Some((Ok(pool), Ok(volume))) = key.split_once('/').map(|(pool, volume)| (pool.parse(), volume.parse())) else {
         return Ok(false);
     };

@@ -453,6 +453,9 @@ impl StepContext {
             tracing::warn!(system = %self.system.name, "the system is on another node by now; keeping its disks");
         } else {
             disks::delete(&self.client, &self.system.made).await?;
+            for disk in self.system.spec.disks.0.values() {
+                crate::disk_move::leftover::delete(&self.client, self.system.uid, disk).await?;
+            }
         }
         delete_output(&self.client, self.system.uid, &[machine_template(&self.system.spec), VMM]).await;
         if self.system.spec.is_container()

@@ -18,12 +18,13 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    disk_move::DiskMoveRecord,
     disks::CreatedVolumes,
     effects::Parts,
     host::CpuUsage,
     opening::{OpenDisk, OpenNic},
     persist::{IncomingRecord, OutgoingRecord, PauseReason, Record},
-    service::{Active, Disks, HotplugState, WaitingCall},
+    service::{Active, Disks, HotplugState, LeftoverState, WaitingCall},
 };
 
 /// Channel for the reply to a requested task.
@@ -130,6 +131,9 @@ pub(crate) struct Entry {
     pub(crate) still: Option<PauseReason>,
     /// See [`Record::leaves`].
     pub(crate) leaves: Option<OutgoingRecord>,
+    /// See [`Record::moves_disk`].
+    pub(crate) moves_disk: Option<DiskMoveRecord>,
+    pub(crate) leftover: LeftoverState,
     /// See [`Record::comes`].
     pub(crate) comes: Option<IncomingRecord>,
     /// See [`Record::reverts`].
@@ -208,6 +212,8 @@ impl Entry {
             leased: record.leased,
             still: record.still,
             leaves: record.leaves,
+            moves_disk: record.moves_disk,
+            leftover: LeftoverState::default(),
             comes: record.comes,
             reverts: record.reverts,
             starts_again: record.starts_again,
@@ -245,6 +251,7 @@ impl Entry {
             leased: self.leased,
             still: self.still.clone(),
             leaves: self.leaves.clone(),
+            moves_disk: self.moves_disk.clone(),
             comes: self.comes,
             reverts: self.reverts.clone(),
             starts_again: self.starts_again,
@@ -284,15 +291,9 @@ impl Entry {
     /// Lists the changed parts that the running guest does not have yet.
     pub(crate) fn pending(&self) -> Vec<String> {
         let (now, then) = (&self.spec, self.run());
-        // The end of a restore needs no restart.
+        // The progress of a restore or a move needs no restart.
         let restored = |disks: &Named<DiskSpec>| {
-            Named(
-                disks
-                    .0
-                    .iter()
-                    .map(|(name, disk)| (name.clone(), DiskSpec { restoring: None, ..disk.clone() }))
-                    .collect(),
-            )
+            Named(disks.0.iter().map(|(name, disk)| (name.clone(), disk.without_progress())).collect())
         };
         let (disks_now, disks_then) = (restored(&now.disks), restored(&then.disks));
         let disks = different("disk", &disks_now, &disks_then);
@@ -322,7 +323,7 @@ impl Entry {
 
     /// Returns the current job.
     pub(crate) fn job(&self) -> Option<&JobHandle> {
-        self.leaving().or_else(|| self.tasks.last().map(|task| &task.job))
+        self.suspending_job().or_else(|| self.tasks.last().map(|task| &task.job))
     }
 
     /// Finishes the job of this task, if there is one, and returns the user who requested it.

@@ -11,7 +11,7 @@ use acp_wire_api::{
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::{
         CarryFirmware, CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks, FreezePart, GetNode, GetNodeReply,
-        KeepSystem, MoveSystem, MoveSystemRequest, NoteReplica, NoteReplicaRequest, PauseSystem, PlanMove,
+        KeepSystem, MoveDisk, MoveSystem, MoveSystemRequest, NoteReplica, NoteReplicaRequest, PauseSystem, PlanMove,
         PlanMoveReply, ReceiveSystem, ResetSystem, RestartSystem, ResumeSystem, RevertSystem, RevertSystemRequest,
         ShutdownSystem, ShutdownSystemRequest, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest,
         TakeSnapshot, TakeSnapshotRequest,
@@ -87,6 +87,10 @@ impl Handlers {
         routes.once::<RevertSystem, _>(|this, call| this.revert(call.request, call.caller.actor()));
         routes.once::<GetNode, _>(|this, _call| this.node());
         routes.once::<MoveSystem, _>(|this, call| this.move_system(call.request, call.caller.actor()));
+        routes.once::<MoveDisk, _>(|this, call| async move {
+            let message = |reply| Message::MoveDisk { request: call.request.clone(), by: call.caller.actor(), reply };
+            this.ask_owner(&call.request.name, message).await
+        });
         routes.once::<PlanMove, _>(|this, call| this.plan_move(call.request));
         let mut routes = router.with(&self.arrivals);
         routes.stream::<ReceiveSystem, _>(|arrivals, call, sink| arrivals.receive(call, sink));

@@ -5,6 +5,7 @@ mod audit;
 mod config;
 mod container;
 mod cpu_models;
+mod disk_move;
 mod disk_server;
 mod disks;
 mod effects;

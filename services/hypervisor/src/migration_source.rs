@@ -39,6 +39,8 @@ use crate::{
     service::{Change, Message, persist_change},
 };
 
+pub(crate) use transfer::percent;
+
 /// Time limit for the target to confirm that it has stored everything. Before that, it loads the rest of the memory and
 /// closes the disks.
 const KEEP_DEADLINE: Duration = Duration::from_secs(60);

@@ -104,6 +104,11 @@ impl IncomingMigrations {
         self.shared.live.lock().values().filter_map(|arrival| Some((arrival.uid, arrival.memory?))).collect()
     }
 
+    /// Lists the huge pages of the guests that are being migrated to this node.
+    pub(crate) fn huge_memory(&self) -> Vec<(Uid, ByteSize)> {
+        self.shared.live.lock().values().map(|arrival| (arrival.uid, arrival.huge_memory)).collect()
+    }
+
     /// Replies with the obstacles of a migration. If there are none and the request contains disks, prepares for the
     /// system, and keeps the received data as long as the call is open.
     pub(crate) async fn receive(

@@ -1,6 +1,7 @@
 //! Owner task: the only task that changes the state of the node's systems. Handlers, observers and effects send it
 //! messages. It passes them to the state machines and performs the resulting effects.
 
+mod disk_moves;
 mod disks;
 mod drive;
 mod floating;
@@ -25,7 +26,11 @@ use acp_core_system::{Guest, Input, Step, Task, migration_source::End, work::Wor
 use acp_io_client::{Client, Mirror, Reporter};
 use acp_io_daemon::{Context, boot_now};
 use acp_io_jobs::Jobs;
-use acp_wire_api::{framework::Unit, hub::RenewSessionReply, hypervisor::GetNodeReply};
+use acp_wire_api::{
+    framework::Unit,
+    hub::RenewSessionReply,
+    hypervisor::{GetNodeReply, MoveDiskRequest},
+};
 use acp_wire_model::{
     Kind,
     node::{NodeStats, NodeStatus},
@@ -48,6 +53,7 @@ use crate::{
     snapshots::{LayerOperation, LayerOutcome},
 };
 
+pub(crate) use disk_moves::LeftoverState;
 pub(crate) use disks::Disks;
 pub(crate) use hotplug::HotplugState;
 pub(crate) use migrations::LeaseWatch;
@@ -120,6 +126,12 @@ pub(crate) enum Message {
     Ended { uid: Uid, work: Work },
     /// The disks of a system have been reverted.
     Reverted { uid: Uid, outcome: LayerOutcome },
+    /// Request to move a disk to another pool.
+    MoveDisk { request: MoveDiskRequest, by: String, reply: StartedReply },
+    /// The move of a disk has ended, apart from deleting the unused volume.
+    DiskMoved { uid: Uid, disk: Name, ended: disk_moves::EndedMove },
+    /// Result of deleting that volume. `trouble` is empty on success.
+    LeftoverDeleted { uid: Uid, trouble: String, ended: Option<disk_moves::EndedMove> },
     /// Request to migrate a system to another node.
     Move { name: Name, to: Name, by: String, why: String, reply: StartedReply },
     /// Asks for the data and the obstacles of a migration.
@@ -127,7 +139,7 @@ pub(crate) enum Message {
     /// Result of a migration to another node.
     Moved { uid: Uid, end: End },
     /// Asks whether this node has room for an incoming system. The reply is the obstacle, if there is one. For a live
-    /// migration, `needs` has its memory and its reserved processor time.
+    /// migration, `needs` is the spec of its guest.
     AskRoom { uid: Uid, needs: Option<Box<SystemSpec>>, reply: oneshot::Sender<Option<String>> },
     /// All data of an incoming system has arrived, and the log has given the system to this node.
     Arrived { record: Box<Record>, reply: oneshot::Sender<Option<LeaseWatch>> },
@@ -290,6 +302,11 @@ impl Owner {
             Message::Move { name, to, by, why, reply } => {
                 self.call(&name, PendingCall::Move { to, by: (by, why), reply });
             }
+            Message::MoveDisk { request, by, reply } => {
+                self.call(&request.name.clone(), PendingCall::MoveDisk { request, by, reply })
+            }
+            Message::DiskMoved { uid, disk, ended } => self.disk_moved(uid, disk, ended),
+            Message::LeftoverDeleted { uid, trouble, ended } => self.leftover_deleted(uid, trouble, ended),
             Message::PlanMove { name, to, reply } => drop(reply.send(self.plan_move(&name, to))),
             Message::Reverted { uid, outcome } => self.reverted(uid, &outcome),
             Message::Moved { uid, end } => self.moved(uid, end),
@@ -309,7 +326,7 @@ impl Owner {
     }
 
     fn until_next_deadline(&self) -> Duration {
-        let at_work = self.entries.values().filter(|entry| entry.leaving().is_none());
+        let at_work = self.entries.values().filter(|entry| entry.suspending_job().is_none());
         let next = at_work.filter_map(|entry| entry.system.next_deadline()).min();
         let now = boot_now();
         let next = next.map(|deadline| deadline.since(now));
@@ -321,7 +338,7 @@ impl Owner {
         self.renew_leases();
         let now = boot_now();
         let due = |entry: &&Entry| {
-            entry.leaving().is_none() && entry.system.next_deadline().is_some_and(|deadline| deadline <= now)
+            entry.suspending_job().is_none() && entry.system.next_deadline().is_some_and(|deadline| deadline <= now)
         };
         let due: Vec<Uid> = self.entries.values().filter(due).map(|entry| entry.uid).collect();
         for uid in due {

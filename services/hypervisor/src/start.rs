@@ -14,7 +14,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    job::SYSTEM_MOVE,
+    job::{DISK_MOVE, SYSTEM_MOVE},
     node::NodeSpec,
     system::{ExitReason, PowerIntent},
 };
@@ -56,8 +56,10 @@ pub(crate) async fn run(config: Config, context: Context) -> Result<(), Fatal> {
         // This is written last: if the process ends earlier, the next one repeats the autostart.
         persist::write(&boot_file(&context), &boot).map_err(broken)?;
     }
-    let is_departure = |(job, _detail): &InterruptedJob| job.job().is_some_and(|job| job.verb == SYSTEM_MOVE);
-    let (departures, interrupted): (Vec<_>, Vec<_>) = interrupted.into_iter().partition(is_departure);
+    let has_verb =
+        |verb: &'static str| move |(job, _detail): &InterruptedJob| job.job().is_some_and(|job| job.verb == verb);
+    let (departures, interrupted): (Vec<_>, Vec<_>) = interrupted.into_iter().partition(has_verb(SYSTEM_MOVE));
+    let (disk_moves, interrupted): (Vec<_>, Vec<_>) = interrupted.into_iter().partition(has_verb(DISK_MOVE));
     let at_work = recover(&records, interrupted);
     let entries = entries(records, &at_work, same_boot);
 
@@ -76,6 +78,7 @@ pub(crate) async fn run(config: Config, context: Context) -> Result<(), Fatal> {
     let mut owner = Owner::new(&context, setup, inbox);
     owner.recover(at_work);
     owner.resume_departures(departures)?;
+    owner.recover_disk_moves(disk_moves)?;
     context.ready();
     owner.run(messages).await;
     Ok(())

@@ -16,6 +16,9 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<wire::CopyVolume, _>(|own, call| volumes::copy(own.for_call(&call.context), call));
     routes.upgrade::<wire::WriteVolume, _, _, _>(|own, call| sending::taken(own.for_call(&call.context), call));
     routes.upgrade::<wire::ReadVolume, _, _, _>(|own, call| sending::volume(own.for_call(&call.context), call));
+    routes.stream::<wire::CopyLayers, _>(|own, call, sink| {
+        volumes::copy_layers(own.for_call(&call.context), call.request, sink)
+    });
     routes.once::<wire::ExpandVolume, _>(|own, call| volumes::expand(own.for_call(&call.context), call));
     routes.once::<wire::DeleteVolume, _>(|own, call| volumes::delete(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenVolume, _>(|own, call| volumes::open(own.for_call(&call.context), call));

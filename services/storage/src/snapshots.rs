@@ -198,6 +198,10 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteSnapshot>) -> Result<Empty
     }
     refuse_during_migration(&api, &system, declared.as_ref()).await?;
     let spec = declared.and_then(|found| found.spec_as::<SystemSpec>().ok());
+    if spec.iter().flat_map(|spec| spec.disks.0.values()).any(|disk| disk.moving_to.is_some()) {
+        let text = format!("system {system} is moving a disk with its snapshots: delete the snapshot afterwards");
+        return Err(Failure::new(Code::Conflict, text));
+    }
     let has_disk_in =
         |pool: &Name| spec.iter().flat_map(|spec| spec.disks.0.values()).any(|disk| disk.pool.as_ref() == Some(pool));
     let view = api.synced_view().await?;

@@ -3,16 +3,17 @@
 use std::os::fd::OwnedFd;
 
 use acp_base::{Code, Failure, Name};
-use acp_io_daemon::{Call, Caller};
+use acp_io_daemon::{Call, Caller, Sink};
 use acp_wire_api::{
     Empty,
     cluster::ListRequest,
     jobs::StartedJob,
     storage::{
-        CloneVolume, CopyVolume, CopyVolumeRequest, CreateVolume, CreateVolumeRequest, DeleteVolume, ExpandVolume,
-        OpenVolume, OpenVolumeReply, OpenVolumeRequest, PACK_MAX, VolumeReply,
+        CloneVolume, CopyLayers, CopyLayersRequest, CopyVolume, CopyVolumeRequest, CreateVolume, CreateVolumeRequest,
+        DeleteVolume, ExpandVolume, OpenVolume, OpenVolumeReply, OpenVolumeRequest, PACK_MAX, ReadFirmwareRequest,
+        VolumeReply,
     },
-    worker::{self as worker_api, FileInfo, FileRef, FileRequest},
+    worker::{self as worker_api, CopyReply, FileInfo, FileRef, FileRequest},
 };
 use acp_wire_model::{
     Kind,
@@ -22,7 +23,7 @@ use acp_wire_model::{
 
 use crate::{
     api::{Api, image_file, volume_file},
-    images,
+    firmware, images,
     jobs::{self, CloneDetail, CopyDetail},
     snapshots,
 };
@@ -126,6 +127,40 @@ pub(crate) async fn copy(api: Api, call: Call<CopyVolume>) -> Result<StartedJob,
     jobs::start_copy(&api, CopyDetail { pool, volume, to, target_pool, target, is_moved, is_there: false })
 }
 
+/// Copies a volume with its snapshots to another pool. Fails if the source worker ends, because its successor may merge
+/// the layers.
+pub(crate) async fn copy_layers(
+    api: Api,
+    request: CopyLayersRequest,
+    sink: Sink<CopyLayers>,
+) -> Result<CopyReply, Failure> {
+    let CopyLayersRequest { pool, volume, to, owner, is_running } = request;
+    let ended = || Failure::unavailable("its worker ended during the copy: try again");
+    api.ready_pool(&to).await?;
+    let order = worker_api::ExportLayersRequest { volume: volume.to_string(), is_running };
+    let request = ReadFirmwareRequest { pool: pool.clone(), volume, restore_point: None };
+    let firmware = firmware::read(api.clone(), request).await?.firmware;
+    let mut export = api.worker(&pool).stream::<worker_api::ExportLayers>(order).await?;
+    let (exported, fds) = api.check_reply(&pool, export.next_fds().await.unwrap_or_else(|| Err(ended())))?;
+    let order = worker_api::ImportLayersRequest { layers: exported.layers, owner, firmware, is_running };
+    let import = async {
+        let mut replies = api.worker(&to).stream_fds::<worker_api::ImportLayers>(order, fds).await?;
+        loop {
+            match replies.next().await.ok_or_else(ended)?? {
+                reply if reply.done.is_some() => return Ok(reply),
+                progress => sink.send(progress).await?,
+            }
+        }
+    };
+    let copied = tokio::select! {
+        biased;
+        _end = export.next() => api.check_reply(&pool, Err(ended())),
+        imported = import => api.check_reply(&to, imported),
+    };
+    api.changed(&to).await;
+    copied
+}
+
 /// Enlarges a volume.
 pub(crate) async fn expand(api: Api, call: Call<ExpandVolume>) -> Result<VolumeReply, Failure> {
     let request = call.request;
@@ -180,7 +215,7 @@ pub(crate) async fn check_unused(api: &Api, pool: &Name, volume: &Name) -> Resul
     let request = ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index, here: Some(true) };
     for system in api.cluster().list(request).await? {
         let Ok(spec) = system.spec_as::<SystemSpec>() else { continue };
-        let uses = spec.disks.0.values().any(|disk| disk.place() == Some((pool, volume)));
+        let uses = spec.disks.0.values().flat_map(|disk| disk.places()).any(|place| place == (pool, volume));
         if (shared.is_some() || spec.node == here) && uses {
             let text = format!(
                 "volume {pool}/{volume} is a disk of system {}: detach it first with --unset disk.NAME, or delete the \

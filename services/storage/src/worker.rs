@@ -32,6 +32,7 @@ mod shared;
 mod sidecar;
 mod staged;
 mod tool;
+mod transfer;
 mod volume;
 mod writing;
 mod zfs;
@@ -176,6 +177,8 @@ impl Worker {
         routes.once::<api::EndMerge, _>(|own, call| answer(own.end_merge(call.request)));
         routes.once_fds::<api::OpenLayer, _>(|own, call| answer(own.open_layer(call.request)));
         routes.upgrade::<api::WriteLayer, _, _, _>(|own, call| answer(own.write_layer(call.request)));
+        routes.stream::<api::ExportLayers, _>(|own, call, sink| own.export_layers(call.request, sink));
+        routes.stream::<api::ImportLayers, _>(|own, call, sink| own.import_layers(call.request, call.fds, sink));
         routes.stream::<api::Import, _>(|own, call, sink| own.import(call.request, call.fds, sink));
         routes.upgrade::<api::Read, _, _, _>(|own, call| answer(own.read(call.request)));
         router

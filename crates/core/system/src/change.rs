@@ -131,7 +131,7 @@ pub fn change_disc(disc: Option<&Name>, has: &Hardware) -> Vec<Step> {
 }
 
 /// Adds a file to the machine, with the driver for its format. Takes its descriptor.
-fn give_file(node: &str, name: &str, set: usize, layer: DiskLayer, below: Option<&str>) -> [Step; 3] {
+pub(crate) fn give_file(node: &str, name: &str, set: usize, layer: DiskLayer, below: Option<&str>) -> [Step; 3] {
     let give = json!({ "fdset-id": set, "opaque": name });
     let add = |options: Value| {
         let name = json!({ "node-name": options["node-name"] });
@@ -145,7 +145,7 @@ fn give_file(node: &str, name: &str, set: usize, layer: DiskLayer, below: Option
 }
 
 /// Removes the selected nodes from the top down, then their files.
-fn take_nodes(has: &Hardware, is_such: impl Fn(&str) -> bool) -> Vec<Step> {
+pub(crate) fn take_nodes(has: &Hardware, is_such: impl Fn(&str) -> bool) -> Vec<Step> {
     let mut nodes: Vec<&str> = has.nodes.iter().map(|node| node.name.as_str()).filter(|name| is_such(name)).collect();
     // For example `disk1.0`, `disk1.0.file`, `disk1.1`: each node before the one below it.
     nodes.sort_by_key(|name| (layer(name), name.len()));
@@ -262,7 +262,7 @@ fn address(slot: u32) -> String {
 }
 
 /// Returns whether a node or file belongs to the disk in this slot.
-fn is_of(name: &str, slot: u32) -> bool {
+pub(crate) fn is_of(name: &str, slot: u32) -> bool {
     name.strip_prefix(&disk_id(slot)).is_some_and(|rest| rest.starts_with('.'))
 }
 

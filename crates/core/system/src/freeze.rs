@@ -16,8 +16,11 @@ use crate::{
 /// First descriptor set of new top layers. It is above all sets of disks at the start and of hot-plugged disks.
 const FDSET_FIRST: usize = 10_000;
 
-/// Number of descriptor sets that are reserved for a disk. A disk reaches its maximum number of layers earlier.
-const FDSETS_OF_DISK: usize = 100;
+/// Returns the descriptor sets that new layers can use.
+pub(crate) fn free_sets(has: &Hardware) -> std::ops::RangeFrom<usize> {
+    let used = has.files.iter().filter_map(|file| usize::try_from(file.set).ok());
+    used.map(|set| set + 1).fold(FDSET_FIRST, usize::max)..
+}
 
 /// Returns the top layer of the disk in this slot, which is the node that the guest writes to. Returns `None` if the
 /// machine has no such disk.
@@ -40,12 +43,11 @@ pub fn layers(has: &Hardware, slot: u32) -> Vec<&BlockNode> {
 /// write lock.
 pub fn steps(disks: &[(u32, String)], has: &Hardware) -> Option<Vec<Step>> {
     let (mut steps, mut actions, mut closed) = (Vec::new(), Vec::new(), Vec::new());
-    for (slot, volume) in disks {
+    for ((slot, volume), set) in disks.iter().zip(free_sets(has)) {
         let present = top(has, *slot).filter(|_top| !crate::fetch::is_incomplete(has, *slot))?.name.as_str();
         // The top layer at the start of the machine has the number 0, and layers above it have negative numbers.
         let number = layer(present) - 1;
         let node = format!("disk{slot}.{number}");
-        let set = FDSET_FIRST + usize::try_from(*slot).ok()? * FDSETS_OF_DISK + usize::try_from(-number).ok()?;
         let file = has.files.iter().find(|file| file.name.split('=').next() == Some(present))?;
         let (written, read) = (format!("{node}={volume}"), format!("{present}.read"));
         steps.push(Step {
@@ -72,6 +74,18 @@ mod tests {
     use acp_wire_api::vmm::GivenFile;
 
     use super::*;
+
+    #[test]
+    fn a_disk_with_many_past_snapshots_does_not_use_the_descriptor_set_of_another() {
+        let file = |set, name: &str| GivenFile { set, fd: 0, name: name.into() };
+        let has = Hardware {
+            nodes: vec![BlockNode { name: "disk1.-100".into(), size_bytes: 1 }],
+            files: vec![file(10_200, "disk1.-100=default/web"), file(10_201, "disk2.-1.read")],
+            ..Hardware::default()
+        };
+        let steps = steps(&[(1, "default/web".into())], &has).expect("the disk is there");
+        assert_eq!(steps[0].command.arguments["fdset-id"], 10_202);
+    }
 
     #[test]
     fn each_freeze_adds_a_layer() {

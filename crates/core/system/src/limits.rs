@@ -46,9 +46,10 @@ pub struct HostMemory {
 /// The host lacks memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "it needs {needed} ({memory} for the guest, the rest for {}), but the host has only {free} free: {available} \
+    "it needs {needed} ({}for {}), but the host has only {free} free: {available} \
      available, less {promised} that running systems may still use, less {reserve} reserved for the host and its \
      caches; stop another system or give this one less memory",
+    if memory.0 == 0 { "of normal memory ".to_owned() } else { format!("{memory} for the guest, the rest ") },
     accelerator.companion_program()
 )]
 pub struct Shortage {

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Prefix of the jobs and nodes that copy disks.
-const PREFIX: &str = "move-disk";
+pub(crate) const PREFIX: &str = "move-disk";
 
 /// Maximum bandwidth for the memory in bytes per second. It is practically unlimited.
 const RATE_MAX: u64 = 100 << 30;

@@ -35,6 +35,8 @@ pub enum Work {
     Merge,
     /// Reads frozen layers, possibly for hours: a backup, a replica, or an image that is published.
     Read,
+    /// Moves a disk to another pool.
+    MoveDisk,
     /// Migrates the system to another node.
     Leave,
     /// Receives the system from another node, until its guest has resumed.
@@ -43,7 +45,7 @@ pub enum Work {
 
 impl Work {
     /// All kinds.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Start,
         Self::Stop,
         Self::Delete,
@@ -53,6 +55,7 @@ impl Work {
         Self::Revert,
         Self::Merge,
         Self::Read,
+        Self::MoveDisk,
         Self::Leave,
         Self::Come,
     ];
@@ -69,6 +72,7 @@ impl Work {
             Self::Revert => "revert",
             Self::Merge => "merge",
             Self::Read => "read",
+            Self::MoveDisk => "move-disk",
             Self::Leave => "leave",
             Self::Come => "come",
         }
@@ -76,7 +80,7 @@ impl Work {
 
     /// Returns whether a start must not open the volumes, and a deletion must not remove them, while this is active.
     pub const fn holds_volumes(self) -> bool {
-        matches!(self, Self::Disks | Self::Snapshot | Self::Revert | Self::Leave | Self::Come)
+        matches!(self, Self::Disks | Self::Snapshot | Self::Revert | Self::MoveDisk | Self::Leave | Self::Come)
     }
 
     /// Creates the error for an operation that cannot begin because this one is active. `job` is the job that can be
@@ -92,6 +96,7 @@ impl Work {
             Self::Revert => "is being reverted to a snapshot: wait until that is done",
             Self::Merge => "is having layers of its disks merged: wait until that is done",
             Self::Read => "is being read for a backup or an image: wait until that is done",
+            Self::MoveDisk => "is moving a disk to another pool: wait until that is done",
             Self::Leave => "is being migrated to another node: wait until that is done",
             Self::Come => "has just been migrated from another node: try again",
         };
@@ -150,50 +155,50 @@ enum Rule {
 /// The table. It has no wildcard: a new kind does not compile until each of its pairs is decided.
 const fn rule(active: Work, asked: Work) -> Rule {
     use Rule::{Both, Cancel, Refuse, Wait};
-    use Work::{Come, Delete, Disks, Leave, Merge, Plug, Read, Revert, Snapshot, Start, Stop};
+    use Work::{Come, Delete, Disks, Leave, Merge, MoveDisk, Plug, Read, Revert, Snapshot, Start, Stop};
     match active {
         // The state machine decides about power tasks. Everything else waits until the guest runs or is off.
         Start | Stop | Plug => match asked {
             Start | Stop | Delete | Disks | Read => Both,
-            Plug | Snapshot | Revert | Merge | Leave | Come => Wait,
+            Plug | Snapshot | Revert | Merge | MoveDisk | Leave | Come => Wait,
         },
         // Nothing will be left to work on.
         Delete => match asked {
             Start | Stop | Delete => Both,
-            Disks | Plug | Snapshot | Revert | Merge | Read | Leave => Refuse,
+            Disks | Plug | Snapshot | Revert | Merge | Read | MoveDisk | Leave => Refuse,
             Come => Wait,
         },
         // A start begins and says what it waits for: fetching an image can take minutes.
         Disks => match asked {
             Start | Stop | Delete | Read => Both,
-            Disks | Plug | Snapshot | Revert | Merge | Leave | Come => Wait,
+            Disks | Plug | Snapshot | Revert | Merge | MoveDisk | Leave | Come => Wait,
         },
         // These take moments. Only a stop does not wait for them.
         Snapshot | Revert => match asked {
             Stop | Read => Both,
-            Start | Delete | Disks | Plug | Snapshot | Revert | Merge | Leave | Come => Wait,
+            Start | Delete | Disks | Plug | Snapshot | Revert | Merge | MoveDisk | Leave | Come => Wait,
         },
         // QEMU refuses to change layers while it merges some, and aborts a merge within milliseconds. A merge ends with its guest.
         Merge => match asked {
             Start | Stop | Delete | Disks => Both,
-            Plug | Snapshot | Revert | Merge | Read | Leave => Refuse,
+            Plug | Snapshot | Revert | Merge | Read | MoveDisk | Leave => Refuse,
             Come => Wait,
         },
         // Reading frozen layers does not depend on the guest, but the layers must stay where and as they are.
         Read => match asked {
             Start | Stop | Disks | Plug | Snapshot | Revert | Read => Both,
-            Delete | Merge | Leave => Refuse,
+            Delete | Merge | MoveDisk | Leave => Refuse,
             Come => Wait,
         },
         // A stop does not need the system elsewhere first. A changed spec is carried out on the node where the system ends up.
-        Leave => match asked {
+        MoveDisk | Leave => match asked {
             Stop | Delete => Cancel,
-            Start | Snapshot | Revert | Merge | Read | Leave => Refuse,
+            Start | Snapshot | Revert | Merge | Read | MoveDisk | Leave => Refuse,
             Disks | Plug | Come => Wait,
         },
         // The log has given the system to this node: its guest resumes in a moment.
         Come => match asked {
-            Start | Stop | Delete | Disks | Plug | Snapshot | Revert | Merge | Read | Leave | Come => Wait,
+            Start | Stop | Delete | Disks | Plug | Snapshot | Revert | Merge | Read | MoveDisk | Leave | Come => Wait,
         },
     }
 }

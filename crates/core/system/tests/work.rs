@@ -87,7 +87,7 @@ fn a_stop_is_always_accepted_and_cancels_other_operations() {
 
 #[test]
 fn only_one_operation_changes_the_layers_of_a_disk() {
-    let changes = [Work::Plug, Work::Snapshot, Work::Revert, Work::Merge, Work::Leave];
+    let changes = [Work::Plug, Work::Snapshot, Work::Revert, Work::Merge, Work::MoveDisk, Work::Leave];
     for other in changes.into_iter().chain([Work::Come]) {
         for work in changes {
             let admission = admit(work, &[active(other, true, true)]);

@@ -50,6 +50,8 @@ interface! {
         => POST revertSystem "/systems/{name}/revert" "--yes system revert";
     /// Migrates a system with its disks to another node. A running guest is migrated live.
     Once MoveSystem(MoveSystemRequest) -> StartedJob, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
+    /// Moves a disk of a system to another pool, with its snapshots. A running guest continues.
+    Once MoveDisk(MoveDiskRequest) -> StartedJob, Write, [], system name => POST moveDisk "/systems/{name}/move-disk" "system move-disk";
     /// Returns everything that prevents the migration of a system to another node. Changes nothing. Fails if the system is busy with an operation
     /// that can take hours.
     Once PlanMove(MoveSystemRequest) -> PlanMoveReply, Read, ["node"], system name => POST planMove "/systems/{name}/move-plan";
@@ -212,6 +214,19 @@ pub struct MoveSystemRequest {
     /// Reason for the event log, as a sentence; absent: requested by the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+}
+
+/// See [`MoveDisk`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct MoveDiskRequest {
+    /// The system.
+    pub name: Name,
+    /// The disk, for example `root`.
+    pub disk: Name,
+    /// The target pool.
+    pub to: Name,
 }
 
 /// See [`PlanMove`].

@@ -16,7 +16,11 @@ use acp_wire_model::{
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::{Empty, jobs::StartedJob, worker::ReadReply};
+use crate::{
+    Empty,
+    jobs::StartedJob,
+    worker::{CopyReply, ReadReply},
+};
 
 pub use firmware::{
     FIRMWARE_FILE_BYTES_MAX, FirmwareContent, FirmwareFile, OpenFirmwareRequest, ReadFirmwareReply,
@@ -27,9 +31,9 @@ pub use image::{
     UploadImageRequest, UploadPartEnd, UploadPartRequest,
 };
 pub use layer::{
-    CompleteReplicaRequest, FrozenLayer, LeaveReplicaRequest, ListLayersReply, ListLayersRequest, NameSnapshotReply,
-    NameSnapshotRequest, OPEN_LAYER_MAX, OpenLayerReply, OpenLayerRequest, SetBaseRequest, TrimReplicaRequest,
-    WriteLayerRequest,
+    CompleteReplicaRequest, CopyLayersRequest, FrozenLayer, LeaveReplicaRequest, ListLayersReply, ListLayersRequest,
+    NameSnapshotReply, NameSnapshotRequest, OPEN_LAYER_MAX, OpenLayerReply, OpenLayerRequest, SetBaseRequest,
+    TrimReplicaRequest, WriteLayerRequest,
 };
 
 /// Time limit for combining a volume and the files that it depends on, such as an image, into one file before it is
@@ -64,6 +68,9 @@ interface! {
         => POST resetTpm "/volumes/{pool}/{volume}/reset-tpm" "--yes volume reset-tpm";
     /// Opens a volume for a system. Returns its layers from top to bottom, with one file descriptor each.
     Once OpenVolume(OpenVolumeRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
+    /// Copies a volume with all its snapshots to another pool of this node, and reports the progress. The copy appears
+    /// when it is complete, and depends on no other file.
+    Stream CopyLayers(CopyLayersRequest) -> CopyReply, Internal, ["hypervisor"];
     /// Opens a share: its directory, or the file with its file system if it has a size. The reply contains the file
     /// descriptor.
     Once OpenShare(ShareRequest) -> Empty, Internal, ["hypervisor"];

@@ -69,6 +69,11 @@ interface! {
     Once OpenLayer(OpenLayerRequest) -> OpenLayerReply, Internal, ["storage"];
     /// Creates a frozen layer from the changes that follow. The last message is the result.
     Upgrade WriteLayer(WriteLayerRequest) -> Empty, Internal, ["storage"];
+    /// Opens all files that a volume and its snapshots need. The only reply contains their file descriptors. No layer
+    /// changes until the caller ends the call.
+    Stream ExportLayers(ExportLayersRequest) -> ExportLayersReply, Internal, ["storage"];
+    /// Creates a volume with its snapshots from the file descriptors of `ExportLayers`, and reports the progress.
+    Stream ImportLayers(ImportLayersRequest) -> CopyReply, Internal, ["storage"];
     /// Imports a file: writes it to the staging area from the file descriptor of the call, from a URL or from a frozen
     /// layer, checks it and moves it into place. Reports the progress.
     Stream Import(ImportRequest) -> ImportReply, Internal, ["storage"];
@@ -423,4 +428,46 @@ pub struct ImportReply {
     /// Firmware that can boot it, in the last reply.
     #[serde(default, skip_serializing_if = "Firmware::is_bios")]
     pub firmware: Firmware,
+}
+
+/// See [`ExportLayers`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ExportLayersRequest {
+    /// The volume.
+    pub volume: String,
+    /// Whether a guest writes to the volume. Otherwise it is locked.
+    pub is_running: bool,
+}
+
+/// See [`ExportLayers`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ExportLayersReply {
+    /// The files, each after its backing file. The volume's own file is the last one.
+    pub layers: Vec<ExportedLayer>,
+}
+
+/// A file of an exported volume. Its descriptor is followed by those of its sidecar files.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ExportedLayer {
+    /// The file. It has no label if it belongs to another volume.
+    pub info: FileInfo,
+    /// Extensions of its sidecar files: `firmware`, `memory`.
+    pub sidecars: Vec<String>,
+}
+
+/// See [`ImportLayers`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ImportLayersRequest {
+    /// The exported files.
+    pub layers: Vec<ExportedLayer>,
+    /// Owner of the new volume.
+    pub owner: VolumeOwner,
+    /// UEFI variables and TPM state of the new volume.
+    pub firmware: Vec<FirmwareContent>,
+    /// Whether the top layer stays empty, because a guest writes to the original.
+    pub is_running: bool,
 }

@@ -9,6 +9,9 @@ use crate::Kind;
 /// Name of the migration operation in [`JobStatus`].
 pub const SYSTEM_MOVE: &str = "system-move";
 
+/// Verb of the job that moves a disk of a system to another pool.
+pub const DISK_MOVE: &str = "system-disk-move";
+
 /// State of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -230,7 +230,7 @@ fn sentence(id: &str, kind: &str, object: &str, request: &Fields) -> String {
     let to = request.get("to").and_then(Value::as_str).map(|to| format!(" to {to}")).unwrap_or_default();
     match request.get(&noun).and_then(Value::as_str) {
         _ if kind.is_empty() => format!("{noun} is {done}"),
-        Some(part) if noun != kind => format!("{noun} {part} of {object} is {done}"),
+        Some(part) if noun != kind => format!("{noun} {part} of {object} is {done}{to}"),
         _ if noun == "tpm" => format!("the TPM of {object} is {done}"),
         _ => format!("{object} is {done}{to}"),
     }

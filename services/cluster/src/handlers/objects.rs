@@ -161,6 +161,24 @@ pub(super) fn check_time_zone(kind: Kind, spec: &Value) -> Result<(), Failure> {
     }
 }
 
+/// Rejects changes to the fields of a disk in which a service records its progress.
+fn check_disk_progress(caller: &Caller, patch: &Value) -> Result<(), Failure> {
+    for (name, disk) in patch["disks"].as_object().into_iter().flatten() {
+        if disk.get("restoring").is_some() && caller.daemon() != Some("backup") {
+            return Err(Failure::precondition(format!(
+                "disks.{name}: restoring: only the restore changes this, because the disk lacks data until it is done; to \
+                 give up the restore, delete the system"
+            )));
+        }
+        if disk.get("moving_to").is_some() && caller.daemon() != Some("hypervisor") {
+            return Err(Failure::precondition(format!(
+                "disks.{name}: moving_to: only `acpctl system move-disk` changes this; to end a move, cancel its job"
+            )));
+        }
+    }
+    Ok(())
+}
+
 pub(super) async fn rename(app: Arc<App>, call: Call<Rename>) -> Result<WriteReply, Failure> {
     let RenameRequest { kind, uid, name } = call.request.clone();
     app.propose(&call, &Action::Rename { kind, uid, name }).await.map(write_reply)
@@ -292,15 +310,7 @@ impl App {
         check_time_zone(kind, patch)?;
         self.check_only(kind, patch).await?;
         self.check_cpu_reserve(uid, patch).await?;
-        let mut disks = patch["disks"].as_object().into_iter().flatten();
-        if let Some((name, _disk)) = disks.find(|(_name, disk)| disk.get("restoring").is_some())
-            && caller.daemon() != Some("backup")
-        {
-            return Err(Failure::precondition(format!(
-                "disks.{name}: restoring: only the restore changes this, because the disk lacks data until it is done; to \
-                 give up the restore, delete the system"
-            )));
-        }
+        check_disk_progress(caller, patch)?;
         let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
         if changes(&["cpus", "memory_bytes", "machine", "cpu_model", "node", "of", "when", "systems"]) {
             // If the object does not exist, the log rejects the entry.

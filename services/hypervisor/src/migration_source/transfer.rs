@@ -383,7 +383,8 @@ fn lacks(disk: &Name) -> Failure {
     Failure::precondition(format!("its QEMU does not have disk {disk} yet: try again, or restart it"))
 }
 
-fn percent(done: u64, total: u64) -> Option<u32> {
+/// Returns the progress in percent, or `None` if the total is not known yet.
+pub(crate) fn percent(done: u64, total: u64) -> Option<u32> {
     let percent = u128::from(done.min(total)) * 100 / u128::from(total.max(1));
     u32::try_from(percent).ok().filter(|_| total > 0)
 }

@@ -79,6 +79,8 @@ pub(super) struct IncomingMigration {
     pub(super) from: Option<Uid>,
     /// Memory size of the guest, for a live migration.
     pub(super) memory: Option<ByteSize>,
+    /// Its huge pages, which are not part of `memory`.
+    pub(super) huge_memory: ByteSize,
     pub(super) disks: ExpectedDisks,
     /// Record of the system. It is written when the migration begins, when all data has arrived, and when the log has
     /// given the system to this node.
@@ -111,6 +113,7 @@ impl IncomingMigration {
             uid: record.uid,
             from,
             memory: is_running.then_some(record.spec.normal_memory()),
+            huge_memory: if is_running { record.spec.huge_memory() } else { ByteSize(0) },
             takes_frozen: tokio::sync::Mutex::new(disks.has_snapshots && is_running),
             disks,
             record: Mutex::new(record),

@@ -22,7 +22,7 @@ impl Owner {
     /// Passes an input to the state machine. If the record cannot be written, the new state remains and is written
     /// later, because it reflects what has already happened.
     pub(super) fn drive(&mut self, uid: Uid, input: Input) {
-        let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.leaving().is_none()) else { return };
+        let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.suspending_job().is_none()) else { return };
         let mut effects = Vec::new();
         entry.system.step(boot_now(), input, &mut effects);
         let is_other = entry.begins_run(&effects);
@@ -275,7 +275,13 @@ impl Owner {
     /// Returns the huge pages of the host, with those of all other systems.
     pub(super) fn huge_pages(&self, except: Option<Uid>) -> HugePages {
         let others = self.entries.values().filter(|entry| Some(entry.uid) != except && entry.limit.is_some());
-        host::huge_pages(acp_base::ByteSize(others.map(|entry| entry.run().huge_memory().0).sum()))
+        let coming = self
+            .arrivals
+            .huge_memory()
+            .into_iter()
+            .filter(|(uid, _)| Some(*uid) != except && !self.entries.contains_key(uid));
+        let all = others.map(|entry| entry.run().huge_memory()).chain(coming.map(|(_uid, memory)| memory));
+        host::huge_pages(acp_base::ByteSize(all.map(|memory| memory.0).sum()))
     }
 
     /// Lists the memory reserved for all other systems, including guests that are being migrated to this node.

@@ -28,7 +28,7 @@ impl Owner {
     /// here.
     pub(super) fn agree_on_power(&mut self, uid: Uid) {
         let is_settled = |entry: &&mut Entry| {
-            let is_here = entry.spec.floating && !entry.orphan && entry.leaving().is_none();
+            let is_here = entry.spec.floating && !entry.orphan && entry.suspending_job().is_none();
             is_here && entry.report.is_some() && !entry.system.durable().deleting
         };
         let Some(entry) = self.entries.get_mut(&uid).filter(is_settled) else { return };

@@ -35,7 +35,7 @@ impl Owner {
             .filter(|object| object.kind == Kind::Pool)
             .filter_map(|object| Some((object.uid.to_string().parse().ok()?, object.status_as::<PoolStatus>()?)));
         let pools: BTreeMap<Name, PoolStatus> = pools.collect();
-        let at_work = self.entries.values().filter(|entry| entry.leaving().is_none());
+        let at_work = self.entries.values().filter(|entry| entry.suspending_job().is_none());
         let due: Vec<(Uid, Due)> = at_work.filter_map(|entry| Some((entry.uid, due(entry, &pools)?))).collect();
         for (uid, due) in due {
             match due {

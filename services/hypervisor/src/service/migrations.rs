@@ -49,7 +49,7 @@ impl Owner {
                 obstacles.join("; ")
             )));
         }
-        if self.entries.values().filter(|entry| entry.leaving().is_some()).count() >= DEPARTURES_MAX {
+        if self.entries.values().filter(|entry| entry.is_active(Work::Leave)).count() >= DEPARTURES_MAX {
             let text = format!("{DEPARTURES_MAX} systems are already leaving this node: wait for one of them");
             return Err(Failure::new(Code::ResourceExhausted, text));
         }
@@ -139,7 +139,7 @@ impl Owner {
 
     pub(super) fn moved(&mut self, uid: Uid, end: End) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
-        let Some(job) = entry.leaving().cloned() else { return };
+        let Some(job) = entry.suspending_job().cloned() else { return };
         entry.end_work(Work::Leave);
         match end {
             End::Gone => {
@@ -154,28 +154,34 @@ impl Owner {
             }
             End::Stays(failure) => {
                 tracing::warn!(system = %entry.name, %failure, "a migration failed");
-                entry.forget_machine();
                 entry.leaves = None;
-                let durable = entry.system.durable().clone();
-                let origin = Origin { durable, task: None, same_boot: self.same_boot };
-                entry.system = System::new(entry.name.clone(), uid, origin);
-                self.save_now(uid);
+                self.resume_state_machine(uid);
                 job.finish(Err(failure));
-                if self.objects.is_whole() && self.objects.get(uid).is_none() {
-                    self.drive(uid, Input::SpecGone);
-                    // Changes of the declaration were ignored during the migration.
-                    self.end_if_elsewhere(uid);
-                }
-                self.feed_units(uid);
-                self.make_disks(uid);
-                self.begin_waiting(uid);
             }
         }
     }
 
-    /// Cancels all migrations because the node is shutting down.
+    /// Creates the state machine of a system again after it was suspended.
+    pub(super) fn resume_state_machine(&mut self, uid: Uid) {
+        let Some(entry) = self.entries.get_mut(&uid) else { return };
+        entry.forget_machine();
+        let durable = entry.system.durable().clone();
+        let origin = Origin { durable, task: None, same_boot: self.same_boot };
+        entry.system = System::new(entry.name.clone(), uid, origin);
+        self.save_now(uid);
+        if self.objects.is_whole() && self.objects.get(uid).is_none() {
+            self.drive(uid, Input::SpecGone);
+            // Changes of the declaration were ignored meanwhile.
+            self.end_if_elsewhere(uid);
+        }
+        self.feed_units(uid);
+        self.make_disks(uid);
+        self.begin_waiting(uid);
+    }
+
+    /// Cancels all migrations and moves of disks because the node is shutting down.
     pub(super) fn stop_departures(&self) {
-        for job in self.entries.values().filter_map(|entry| entry.leaving()) {
+        for job in self.entries.values().filter_map(|entry| entry.suspending_job()) {
             if let Err(failure) = job.cancel() {
                 tracing::debug!(%failure, "cannot cancel a migration while the node is shutting down");
             }
@@ -194,7 +200,7 @@ impl Owner {
             Err(failure) => return Some(failure.message),
         };
         let spec = needs?;
-        if let Err(failure) = self.huge_pages(None).check(spec.huge_memory()) {
+        if let Err(failure) = self.huge_pages(Some(uid)).check(spec.huge_memory()) {
             return Some(failure.message);
         }
         match limits::check(spec.normal_memory(), accelerator, host, &self.promises(None)) {
@@ -262,6 +268,9 @@ fn obstacles(entry: &Entry) -> Vec<String> {
     let mut obstacles = Vec::new();
     if entry.spec.is_restoring() {
         obstacles.push(format!("{name} is still being restored: wait until that is done"));
+    }
+    if let Some(disk) = entry.disk_with_leftover() {
+        obstacles.push(format!("the move of disk {disk} is still being cleaned up; see: acpctl system show {name}"));
     }
     if entry.disks.have_trouble() {
         obstacles.push(format!("{name} does not have all of its disks: {}", entry.disks.trouble()));

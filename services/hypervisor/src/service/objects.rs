@@ -61,6 +61,7 @@ impl Owner {
                 }
                 // A running guest needs a lease from now on. Otherwise another node would start the system, too.
                 entry.leased |= floats_now && entry.system.needs_lease();
+                entry.follow_moved_disks(&spec);
                 (entry.spec, entry.name, entry.version) = (spec, name, version);
                 disks::give_up(&entry.spec, &mut entry.made);
                 self.save_now(uid);
@@ -95,7 +96,7 @@ impl Owner {
 
     /// Stops a system here if it is declared on another node. A system whose declaration was deleted keeps running.
     pub(super) fn end_if_elsewhere(&self, uid: Uid) {
-        if self.entries.get(&uid).is_none_or(|entry| entry.leaving().is_some()) {
+        if self.entries.get(&uid).is_none_or(|entry| entry.suspending_job().is_some()) {
             return;
         }
         let (client, inbox) = (self.client.clone(), self.inbox.clone());

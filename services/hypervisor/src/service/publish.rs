@@ -111,6 +111,7 @@ impl Owner {
             "" if entry.spec.is_restoring() && report.state == SystemState::Stopped => {
                 "its disks are not completely restored: start it to continue the restore"
             }
+            "" if entry.disk_with_leftover().is_some() => &entry.leftover.trouble,
             "" => entry.plugging.trouble(),
             trouble => trouble,
         };
@@ -164,6 +165,7 @@ impl Owner {
         self.check_pool_space();
         self.agree_again();
         self.plug_again();
+        self.delete_leftovers();
         self.update_cpu_limits();
         self.report_health();
         metrics::systems(self.entries.len());

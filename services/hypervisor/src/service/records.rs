@@ -8,13 +8,18 @@ use acp_wire_model::system::PowerIntent;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Message, Owner};
-use crate::persist::{OutgoingRecord, Record};
+use crate::{
+    disk_move::DiskMoveRecord,
+    persist::{OutgoingRecord, Record},
+};
 
 /// Change of a record.
 #[derive(Debug)]
 pub(crate) enum Change {
     /// State of a migration to another node.
     Leaves(OutgoingRecord),
+    /// State of the move of a disk. The change fails until this node has the spec with `min_version`.
+    MovesDisk { record: Option<DiskMoveRecord>, min_version: u64 },
     /// Snapshot to which disks are being reverted; `None`: all disks are consistent.
     Reverts(Option<Name>),
     /// Whether a revert that stops the system begins. If it runs now, it starts again after the revert, also after a
@@ -44,12 +49,15 @@ impl Owner {
                 return Err(Failure::precondition(text));
             }
             (Some(entry), Change::Replica(node, exists)) if entry.replicas.contains(node) == *exists => return Ok(()),
-            (entry, Change::Leaves(_) | Change::Reverts(_) | Change::StopsToRevert(_) | Change::Replica(..)) => {
-                entry.ok_or_else(gone)?
+            (Some(entry), Change::MovesDisk { min_version, .. }) if entry.version < *min_version => {
+                return Err(Failure::unavailable("this node does not have the new spec yet"));
             }
+            (entry, _) => entry.ok_or_else(gone)?,
         };
         let before = (entry.leaves.clone(), entry.reverts.clone(), entry.starts_again, entry.replicas.clone());
+        let moved_before = entry.moves_disk.clone();
         match change {
+            Change::MovesDisk { record, .. } => entry.moves_disk = record,
             Change::Leaves(leaves) => entry.leaves = Some(leaves),
             Change::Reverts(snapshot) => entry.reverts = snapshot,
             Change::StopsToRevert(begins) => {
@@ -62,6 +70,7 @@ impl Owner {
         let saved = self.store.save(&entry.record(&entry.system));
         if saved.is_err() {
             (entry.leaves, entry.reverts, entry.starts_again, entry.replicas) = before;
+            entry.moves_disk = moved_before;
             // The file may contain the failed change already, and the service would continue from it after a restart.
             self.save_now(uid);
         }

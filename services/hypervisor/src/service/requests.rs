@@ -52,8 +52,8 @@ impl Owner {
 
     pub(super) fn ask_button(&mut self, name: &Name, pauses: Option<bool>) -> Result<(Uid, bool), Failure> {
         let entry = self.find(name).ok_or_else(|| self.unknown(name))?;
-        if entry.is_active(Work::Leave) {
-            return Err(entry.busy(Work::Leave));
+        if let Some(work) = [Work::Leave, Work::MoveDisk].into_iter().find(|work| entry.is_active(*work)) {
+            return Err(entry.busy(work));
         }
         entry.system.admit_button()?;
         let uid = entry.uid;

@@ -12,7 +12,7 @@ use acp_core_system::{
     work::{ActiveWork, Admission, Work},
 };
 use acp_io_jobs::JobHandle;
-use acp_wire_api::jobs::StartedJob;
+use acp_wire_api::{hypervisor::MoveDiskRequest, jobs::StartedJob};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -84,6 +84,8 @@ pub(crate) enum PendingCall {
     Task { task: Task, by: String, reply: StartedReply },
     /// Takes a snapshot, reverts to one, or merges layers. `is_wanted`: a user has requested it.
     Layers { deed: LayerOperation, is_wanted: bool, reply: SnapshotReply },
+    /// Moves a disk to another pool.
+    MoveDisk { request: MoveDiskRequest, by: String, reply: StartedReply },
     /// Migrates the system. `by` is the user who has requested it, and the reason.
     Move { to: Name, by: (String, String), reply: StartedReply },
 }
@@ -101,13 +103,14 @@ impl PendingCall {
         match self {
             Self::Task { task, .. } => (Work::from(*task), true),
             Self::Layers { deed, is_wanted, .. } => (deed.work(), *is_wanted),
+            Self::MoveDisk { .. } => (Work::MoveDisk, true),
             Self::Move { .. } => (Work::Leave, true),
         }
     }
 
     fn is_abandoned(&self) -> bool {
         match self {
-            Self::Task { reply, .. } | Self::Move { reply, .. } => reply.is_closed(),
+            Self::Task { reply, .. } | Self::Move { reply, .. } | Self::MoveDisk { reply, .. } => reply.is_closed(),
             Self::Layers { reply, .. } => reply.is_closed(),
         }
     }
@@ -115,7 +118,9 @@ impl PendingCall {
     pub(super) fn refuse(self, failure: Failure) {
         // The caller may have ended the call.
         match self {
-            Self::Task { reply, .. } | Self::Move { reply, .. } => drop(reply.send(Err(failure))),
+            Self::Task { reply, .. } | Self::Move { reply, .. } | Self::MoveDisk { reply, .. } => {
+                drop(reply.send(Err(failure)))
+            }
             Self::Layers { reply, .. } => drop(reply.send(Err(failure))),
         }
     }
@@ -145,10 +150,10 @@ impl Entry {
         self.active.iter().any(|active| active.work == work)
     }
 
-    /// Returns the job of the system's migration to another node, if there is one. The state machine gets no input
-    /// during the migration.
-    pub(crate) fn leaving(&self) -> Option<&JobHandle> {
-        let leaving = self.active.iter().find(|active| active.work == Work::Leave)?;
+    /// Returns the job of the system's migration to another node, or of the move of one of its disks. The state machine
+    /// gets no input meanwhile.
+    pub(crate) fn suspending_job(&self) -> Option<&JobHandle> {
+        let leaving = self.active.iter().find(|active| matches!(active.work, Work::Leave | Work::MoveDisk))?;
         if let Cancel::Job(job) = &leaving.cancel { Some(job) } else { None }
     }
 
@@ -234,6 +239,7 @@ impl Owner {
         let admitted = match &call {
             PendingCall::Task { task, .. } => self.may_begin_task(uid, *task),
             PendingCall::Layers { deed, is_wanted, .. } => self.may_begin(uid, deed.work(), *is_wanted),
+            PendingCall::MoveDisk { .. } => self.may_begin(uid, Work::MoveDisk, true),
             // The system is on the target already.
             PendingCall::Move { to, .. } if *to == self.context.node() => Ok(true),
             PendingCall::Move { .. } => self.may_begin(uid, Work::Leave, true),
@@ -245,6 +251,9 @@ impl Owner {
             (Ok(true), PendingCall::Task { task, by, reply }) => drop(reply.send(self.begin_task(uid, task, by))),
             (Ok(true), PendingCall::Layers { deed, is_wanted, reply }) => {
                 self.begin_layers(uid, deed, is_wanted, reply);
+            }
+            (Ok(true), PendingCall::MoveDisk { request, by, reply }) => {
+                drop(reply.send(self.move_disk(uid, request, by)))
             }
             (Ok(true), PendingCall::Move { to, by, reply }) => drop(reply.send(self.depart(uid, to, by))),
         }
@@ -258,7 +267,7 @@ impl Owner {
             Verdict::Nothing => Ok(true),
             Verdict::Refuse(failure) => Err(failure),
             // During a migration, the state machine gets no input, so waiting for it would be useless.
-            Verdict::Wait if !entry.is_active(Work::Leave) => Ok(false),
+            Verdict::Wait if entry.suspending_job().is_none() => Ok(false),
             Verdict::Wait | Verdict::Begin { .. } => self.may_begin(uid, task.into(), true),
         }
     }
@@ -326,6 +335,6 @@ impl Entry {
     /// Returns whether the reason for the wait is known. Until the framework has reported which units run, calls wait
     /// until their callers give up.
     fn can_refuse(&self) -> bool {
-        self.system.report().is_some() || self.is_active(Work::Leave)
+        self.system.report().is_some() || self.suspending_job().is_some()
     }
 }

@@ -366,6 +366,11 @@ pub(super) fn inherit(directory: &Directory, upper: &PoolFile, merged: &File) ->
     has(&file, IS_HOLLOW).and_then(|is_hollow| set_mark(merged, IS_HOLLOW, is_hollow)).map_err(failed())
 }
 
+/// Gives the copy of a layer the marks of the original. Blocks.
+pub(super) fn copy_marks(original: &File, copy: &File) -> std::io::Result<()> {
+    [IS_HOLLOW, IS_MERGED].into_iter().try_for_each(|bit| if has(original, bit)? { mark(copy, bit) } else { Ok(()) })
+}
+
 /// Marks a layer before a running system merges it into the layer below. Blocks.
 pub(super) fn begin_merge(directory: &Directory, upper: &PoolFile) -> Result<(), WorkerError> {
     let failed = || WorkerError::io(format!("mark {upper}"));

@@ -23,7 +23,8 @@ use super::{
     sidecar::beside,
 };
 
-const ENDING: &str = "memory";
+/// Extension of the file.
+pub(super) const ENDING: &str = "memory";
 
 impl Directory {
     /// Creates a file for the memory that belongs to this layer. Removes earlier incomplete ones of the same volume. Blocks.

@@ -109,7 +109,7 @@ pub(super) fn run(command: Command) -> Result<Output, WorkerError> {
 
 /// Opens the pool's directory in the file system `source`, and creates it if necessary.
 ///
-/// Rejects a directory of another user, who could replace the disks of guests.
+/// Rejects a directory that another user owns or can write to. That user could replace the disks of guests.
 pub(super) fn own_directory(
     root: &OwnedFd,
     source: &str,
@@ -121,12 +121,17 @@ pub(super) fn own_directory(
     }
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC;
     let directory = rustix::fs::openat2(root, DIRECTORY, flags, Mode::empty(), CONFINED).map_err(&failed)?;
-    let owner = rustix::fs::fstat(&directory).map_err(&failed)?.st_uid;
-    let uid = rustix::process::geteuid().as_raw();
+    let status = rustix::fs::fstat(&directory).map_err(&failed)?;
+    let (owner, uid) = (status.st_uid, rustix::process::geteuid().as_raw());
     if owner != uid {
         return Err(WorkerError::Mount(format!(
             "the directory `{DIRECTORY}` in {source} belongs to user ID {owner}, not to the storage service: rename it, \
              or, if you trust its contents, run `chown -R {uid}` on it"
+        )));
+    }
+    if Mode::from_raw_mode(status.st_mode).intersects(Mode::WGRP | Mode::WOTH) {
+        return Err(WorkerError::Mount(format!(
+            "other users can write to the directory `{DIRECTORY}` in {source}: if you trust its contents, run `chmod 700` on it"
         )));
     }
     Ok(directory)

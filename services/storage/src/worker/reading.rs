@@ -132,7 +132,7 @@ impl Worker {
 }
 
 /// Returns an error if a running system merges some of these layers.
-async fn check_unwritten<'a>(
+pub(super) async fn check_unwritten<'a>(
     directory: &Directory,
     chains: impl Iterator<Item = &'a Chain>,
 ) -> Result<(), WorkerError> {

@@ -31,6 +31,18 @@ pub(super) async fn create(
     run.map(drop).map_err(|error| failed("making the disk", error))
 }
 
+/// Changes the name of the backing file in the header of a qcow2 file. The backing file is not opened.
+pub(super) async fn set_backing(
+    staged: &StagedFile,
+    (place, format): &(PoolFile, DiskFormat),
+) -> Result<(), WorkerError> {
+    let mut command = Command::new(PROGRAM);
+    let target = path(command.inherit(staged.descriptor()?));
+    let command = command.args(["rebase", "-q", "-u", "-f", "qcow2", "-F", name(*format), "-b"]);
+    let run = command.arg(place.backing_name(*format)).arg(target).run_ok().await;
+    run.map(drop).map_err(|error| failed("linking the copied layers", error))
+}
+
 /// Creates a file system for a container in the staged file, whose length is already set. Space is allocated only when data is written.
 pub(super) async fn make_files(staged: &StagedFile) -> Result<(), WorkerError> {
     let mut command = Command::new("mkfs.ext4");
@@ -39,7 +51,7 @@ pub(super) async fn make_files(staged: &StagedFile) -> Result<(), WorkerError> {
     command.run_ok().await.map(drop).map_err(|error| failed("making a file system", error))
 }
 
-/// Copies a raw file to the staged file. With `is_shared`, both files share their data, which only some file systems support.
+/// Copies a file to the staged file. With `is_shared`, both files share their data, which only some file systems support.
 pub(super) async fn copy(
     from: OwnedFd,
     staged: &StagedFile,

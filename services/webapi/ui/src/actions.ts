@@ -57,6 +57,7 @@ export const shutdown = (name: string): Action => interrupting(act("shutdownSyst
 export const restart = (name: string): Action => interrupting(act("restartSystem", "Restart", { name }), name, "The guest shuts down and starts again. Its services are unavailable in the meantime.");
 
 /** Takes a system to another node; a running guest is migrated live. */
+export const moveDisk = (name: string, disk: string, to: string): Action => act("moveDisk", `Move to ${to}`, { name, disk, to });
 export const moveTo = (name: string, to: string): Action => act("moveSystem", "Move", { name, to });
 /** A migration of rebalancing. Its reason goes into the event log. */
 export const rebalance = (name: string, to: string, why: string): Action => ({ ...moveTo(name, to), body: { to, why } });

@@ -1,6 +1,6 @@
 //! Changes of one disk or interface of a system: what can be asked for, and the action that follows.
 
-import { change, type Action } from "./actions";
+import { change, moveDisk, type Action } from "./actions";
 import { free, type Choice } from "./choices";
 import type { Json, Thing } from "./api/shapes";
 import { ask, type Question } from "./parts/ask";
@@ -16,18 +16,20 @@ function patched(system: Thing, kind: "disks" | "nics", name: string, next: Json
 }
 
 /** `bytes`: the size of its volume. */
-export function diskQuestion(system: Thing, name: string, bytes: number): Question {
-  const { mount } = system.spec.disks[name];
+export function diskQuestion(system: Thing, name: string, bytes: number, pools: Choice[]): Question {
+  const { mount, pool, volume } = system.spec.disks[name];
   const isContainer = system.spec.type === "container";
   const later = isContainer ? "Takes effect when the container restarts." : isOff(system) ? "" : "Takes effect at once. Then extend the partition and the file system in the guest.";
   return ask({
     title: "Save",
-    about: `A disk can only grow. ${later}`,
+    about: `A disk can only grow. ${later}${volume && pools.length > 1 ? " Choose another pool to move the disk there with its snapshots." : ""}`,
     fields: {
       room: { label: "Size", value: size(bytes) },
       mount: { label: "Mount path", value: mount, only: () => isContainer },
+      to: { label: "Pool", value: pool, choices: pools, only: () => !!volume && pools.length > 1 },
     },
-    make: ({ room, mount: path }) => {
+    make: ({ room, mount: path, to }) => {
+      if (to && to !== pool) return room === size(bytes) && (!isContainer || path === mount) ? moveDisk(system.name, name, to) : "Change either the pool or the other fields.";
       const next = room === size(bytes) ? bytes : readSize(room);
       if (!next) return "Enter a size like 20 GiB.";
       if (next < bytes) return `The disk has ${size(bytes)} already, and cannot shrink.`;

@@ -9,6 +9,7 @@ export const jobTitle = (job: Thing): string => {
   const [repository, system] = String(name).split("/");
   if (verb === "backup-create" && system) return `Back up ${system} to ${repository}`;
   if (verb === "replica-sync" && system) return `Replicate ${system} to ${repository}`;
+  if (verb === "system-disk-move") return `Move a disk of ${name}`;
   if (verb === "backup-restore") return `Restore ${system ?? name}`;
   return `${upper(verb.replace(/^system-/, "").split("-").reverse().join(" "))} ${name}`;
 };

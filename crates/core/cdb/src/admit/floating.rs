@@ -25,11 +25,9 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &mut SystemSpec) 
     spec.made.iter_mut().for_each(|made| made.retain(|volume| volumes.contains(volume)));
     let disks = spec.disks.0.iter().filter_map(|(name, disk)| {
         let remedy = match (subject.old, &disk.volume) {
-            (Some(_), Some(volume)) => format!(
-                "stop the system, copy the volume to a shared pool and use the copy instead (`acpctl volume copy \
-                 {}/{volume} NAME/{volume}`",
-                disk.pool.as_ref()?
-            ),
+            (Some(_), Some(_)) => {
+                format!("move it to a shared pool (`acpctl system move-disk {} {name} POOL`", subject.name)
+            }
             _ => format!("use a shared pool (`--disk {name},pool=NAME`"),
         };
         Some(("disk", name, disk.pool.as_ref()?, remedy))
@@ -84,7 +82,7 @@ fn pin(subject: Subject<'_>, spec: &mut SystemSpec) -> Result<(), Refusal> {
     }
 }
 
-fn is_shared(state: &State, pool: &Name) -> bool {
+pub(super) fn is_shared(state: &State, pool: &Name) -> bool {
     let pool = state.find(Kind::Pool, pool.as_str());
     pool.is_some_and(|pool| matches!(&pool.spec, Spec::Pool(spec) if spec.shared))
 }

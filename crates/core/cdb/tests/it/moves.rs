@@ -166,3 +166,32 @@ fn a_replica_is_promoted_only_by_a_controller_and_while_its_source_is_down() {
     let source = format!("@replica-{}", uid(77));
     assert!(disks.values().all(|disk| disk["snapshot"].as_str().is_some_and(|it| it.ends_with(&source))), "{spec}");
 }
+
+#[test]
+fn a_disk_changes_its_pool_only_at_the_end_of_a_move() {
+    let mut world = World::furnished();
+    world.create(Kind::Pool, "other", json!({})).expect("pool");
+    let system = world.create(Kind::System, "web", crate::world::plain_system()).expect("valid").record.uid;
+    let begin = json!({"moving_to": "other"});
+    let cancel = json!({"moving_to": null, "leftover_in": "other"});
+    let commit = json!({"pool": "other", "moving_to": null, "leftover_in": "default"});
+    for (disk, is_accepted) in [
+        (json!({"size_bytes": 512}), true),
+        (json!({"leftover_in": "default"}), false),
+        (commit.clone(), false),
+        (begin.clone(), true),
+        (json!({"pool": "other"}), false),
+        (json!({"size_bytes": 1024}), false),
+        (json!(null), false),
+        (cancel.clone(), true),
+        // A delayed request must not choose the copy that is being deleted.
+        (commit.clone(), false),
+        (json!({"leftover_in": null}), true),
+        (begin, true),
+        (commit, true),
+        (cancel, false),
+    ] {
+        let result = world.update(Kind::System, system, json!({"disks": {"data": disk}}));
+        assert_eq!(result.is_ok(), is_accepted, "{disk}: {:?}", result.err());
+    }
+}

@@ -156,3 +156,19 @@ pub struct LeaveReplicaRequest {
     /// to `VOLUME-superseded-TIME`.
     pub superseded: Vec<super::VolumeRequest>,
 }
+
+/// See [`CopyLayers`](super::CopyLayers).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct CopyLayersRequest {
+    /// The source pool.
+    pub pool: Name,
+    /// The volume. The copy has the same name.
+    pub volume: Name,
+    /// The target pool.
+    pub to: Name,
+    /// Owner of the copy.
+    pub owner: acp_wire_model::system::VolumeOwner,
+    /// Whether a guest writes to the volume. If so, the top layer of the copy stays empty, and QEMU has to fill it.
+    pub is_running: bool,
+}

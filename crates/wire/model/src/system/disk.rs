@@ -54,6 +54,12 @@ pub struct DiskSpec {
     /// Repository from which `backup restore --start` is still fetching the data. Only the restore changes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restoring: Option<Name>,
+    /// Pool to which `system move-disk` is copying the volume. Only the move changes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moving_to: Option<Name>,
+    /// Pool with a copy of the volume that a move still has to delete. Unset it if that pool is lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leftover_in: Option<Name>,
 }
 
 impl DiskSpec {
@@ -70,6 +76,22 @@ impl DiskSpec {
     /// Returns the pool and the name of its volume, which a declared disk always has.
     pub fn place(&self) -> Option<(&Name, &Name)> {
         self.pool.as_ref().zip(self.volume.as_ref())
+    }
+
+    /// Returns the pool and the name of the second copy of its volume, which exists during a move.
+    pub fn second_place(&self) -> Option<(&Name, &Name)> {
+        self.moving_to.as_ref().or(self.leftover_in.as_ref()).zip(self.volume.as_ref())
+    }
+
+    /// Returns the places of both copies.
+    pub fn places(&self) -> impl Iterator<Item = (&Name, &Name)> {
+        self.place().into_iter().chain(self.second_place())
+    }
+
+    /// Returns the disk without the fields that record the progress of a restore or a move.
+    #[must_use]
+    pub fn without_progress(&self) -> Self {
+        Self { restoring: None, moving_to: None, leftover_in: None, ..self.clone() }
     }
 
     /// Returns the owner to record for its volume.

@@ -73,7 +73,7 @@ export function Parts({ system, open, edit }: PartsProps) {
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
         const room = [size(disk.size_bytes ?? written?.size_bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
-        const about = [room, disk.bus === "sata" && "SATA", disk.image && `from ${disk.image}`, disk.mount && `at ${disk.mount}`].filter(Boolean).join(", ");
+        const about = [room, disk.moving_to && `moving to ${disk.moving_to}`, disk.bus === "sata" && "SATA", disk.image && `from ${disk.image}`, disk.mount && `at ${disk.mount}`].filter(Boolean).join(", ");
         return row(`disk ${disk.name}`, IconDatabase, disk.name, about, later(`disk ${disk.name}`) || (written && <Fill used={written.allocated_bytes} whole={written.size_bytes} />));
       })}
       {nics.map((nic) => {
@@ -140,7 +140,8 @@ const FORMS = { disk: { title: "Add disk", Form: Disk }, nic: { title: "Add inte
 function DiskChange({ system, name, close }: FormProps & { name: string }) {
   const { pool, volume, size_bytes: bytes } = system.spec.disks[name];
   const written = useVolumes(nodeOf(system)).find((one) => one.name === `${pool}/${volume}`)?.status.size_bytes;
-  return <Form question={diskQuestion(system, name, bytes ?? written ?? 0)} close={close} isInline />;
+  const pools = offered(useNow().of.pool ?? [], nodeOf(system));
+  return <Form question={diskQuestion(system, name, bytes ?? written ?? 0, pools)} close={close} isInline />;
 }
 
 function NicChange({ system, name, close }: FormProps & { name: string }) {

@@ -39,7 +39,7 @@ export function poolQuestion(nodes: string[], pool?: Thing): Question {
   const where = {
     name: { label: "Name", hint: "fast" },
     driver: { label: "Storage", choices: Object.values(DRIVERS), value: DRIVERS.directory },
-    source: { label: "Location", hint: "/srv/fast, /dev/sdb, tank/acp, nas:/vms" },
+    source: { label: "Location", hint: "empty, /srv/fast, /dev/sdb, tank/acp, nas:/vms" },
     shared: { label: "Shared: all nodes see the same files, as on a cluster file system", choices: YES_NO, only: ({ driver }: Record<string, string>) => driver === DRIVERS.directory },
   };
   const fields = {

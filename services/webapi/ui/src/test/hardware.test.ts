@@ -9,7 +9,7 @@ const system = toThing({
 });
 
 test("a disk grows, and never shrinks", () => {
-  const { make } = diskQuestion(system, "data", 20 * GIB);
+  const { make } = diskQuestion(system, "data", 20 * GIB, []);
   expect(make({ room: "20 GiB", mount: "" })).toBe("No changes yet.");
   expect(make({ room: "10 GiB", mount: "" })).toContain("cannot shrink");
   expect(make({ room: "much", mount: "" })).toContain("Enter a size");
@@ -25,4 +25,10 @@ test("only changed fields of an interface are sent", () => {
   expect(make({ ...now, ports: "web=8080:80" })).toMatchObject({ command: "acpctl system set web --nic lan,forward.web=8080:80 --unset nic.lan.forward.ssh", body: { nics: { lan: { forwards: { web: "8080:80", ssh: null } } } } });
   expect(make({ ...now, to: "dmz" })).toMatchObject({ body: { nics: { lan: { network: "dmz", address: null } } } });
   expect(make({ ...now, ports: "2222" })).toBe("2222: a line is like ssh=2222:22.");
+});
+
+test("another pool moves the disk", () => {
+  const { make } = diskQuestion(system, "data", 20 * GIB, []);
+  expect(make({ room: "20 GiB", mount: "", to: "nas" })).toMatchObject({ command: "acpctl system move-disk web data nas", isJob: true });
+  expect(make({ room: "50 GiB", mount: "", to: "nas" })).toContain("either the pool");
 });

@@ -1,0 +1,144 @@
+//! Disks that move between pools while their guest writes.
+
+use std::fs;
+
+use acp_dev_testkit::{objects, wait_for};
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{
+    failpoints::{Failpoints, Mode},
+    world::{LIMIT, World},
+};
+
+/// Writes consecutive numbers to consecutive sectors behind the files of the demo guest, until `/tmp/stop` exists.
+const WRITER: &str = "(n=0; while [ ! -e /tmp/stop -a $n -lt 9000 ]; do n=$((n+1)); echo $n | dd of=/dev/vda seek=$((120000+n)) \
+                      conv=notrunc,fsync 2>&-; usleep 30000; done; echo $n > /tmp/count) & true";
+
+/// A guest that writes, and two pools for its disk. The second pool has the name of the system.
+struct Writer<'a> {
+    world: &'a World,
+    name: &'static str,
+}
+
+impl<'a> Writer<'a> {
+    fn start(world: &'a World, name: &'static str) -> Result<Self> {
+        let writer = Self { world, name };
+        writer.run("pool create NAME")?;
+        world.create(name)?;
+        world.start_system(name)?;
+        world.wait_greeting(name, 1)?;
+        writer.ask(&format!("{WRITER}; echo 0"))?;
+        Ok(writer)
+    }
+
+    /// Runs commands that are separated by semicolons.
+    fn run(&self, commands: &str) -> Result<()> {
+        let run = |command: &str| self.world.node.run(&command.split_whitespace().collect::<Vec<_>>()).map(drop);
+        commands.replace("NAME", self.name).split(';').try_for_each(run)
+    }
+
+    /// Runs a command in the guest, and returns the number that it prints.
+    fn ask(&self, command: &str) -> Result<u32> {
+        let (mut terminal, mark) = (self.world.terminal(self.name)?, self.world.console(self.name)?.len());
+        terminal
+            .write(format!("\r{{ {command}; }} > /tmp/out; echo is-$(cat /tmp/out)-$(({mark}))-end\r").as_bytes())?;
+        let end = format!("-{mark}-end");
+        terminal.wait_for_text(&end, LIMIT)?;
+        let console = self.world.console(self.name)?;
+        let answer = console.rsplit_once(&end).and_then(|(before, _rest)| before.rsplit("is-").next());
+        answer.and_then(|number| number.parse().ok()).with_context(|| format!("no number in {answer:?}"))
+    }
+
+    /// Stops writing, and checks that the disk has every number. Returns how many there are.
+    fn stop_writing(&self) -> Result<u32> {
+        let written = self.ask("touch /tmp/stop; wait; cat /tmp/count")?;
+        self.has_numbers(written).map(|()| written)
+    }
+
+    fn has_numbers(&self, written: u32) -> Result<()> {
+        let found = self.ask("echo 3 > /proc/sys/vm/drop_caches; dd if=/dev/vda skip=120001 count=9000 2>&- | tr -d '\\0' | awk '$0 == NR' | wc -l")?;
+        ensure!(found == written && written > 0, "the disk has {found} of {written} numbers");
+        Ok(())
+    }
+
+    /// Waits until only the pool of the disk has files of it. Returns the other pool.
+    fn free_pool(&self) -> Result<&'static str> {
+        let check = || -> Result<&'static str> {
+            let system = self.world.node.json(&["system", "show", self.name])?;
+            let disk = &system["spec"]["disks"]["root"];
+            ensure!(
+                [&disk["moving_to"], &disk["leftover_in"], &system["status"]["job"]]
+                    .iter()
+                    .all(|field| field.is_null()),
+                "{system}"
+            );
+            let other = if disk["pool"] == "default" { self.name } else { "default" };
+            for pool in ["default", self.name] {
+                ensure!(
+                    self.world.node.json(&["pool", "show", pool])?["status"]["state"] == "ready",
+                    "pool {pool} is not ready"
+                );
+            }
+            for file in fs::read_dir(objects::pool_dir(self.world.node.layout(), other)?.join("volumes"))? {
+                let name = file?.file_name().display().to_string();
+                ensure!(!name.starts_with(self.name), "pool {other} still has {name}");
+            }
+            Ok(other)
+        };
+        wait_for("the end of the move", LIMIT, || check().map_err(|error| format!("{error:#}")))
+    }
+
+    fn reboot_and_delete(&self, written: u32) -> Result<()> {
+        self.run("--yes system stop NAME; system start NAME")?;
+        self.world.wait_greeting(self.name, 2)?;
+        self.has_numbers(written)?;
+        self.run("--yes system delete NAME --force; --yes pool delete NAME")
+    }
+}
+
+/// The disk moves back and forth, live and offline. Snapshots with memory and those of another branch stay usable.
+pub(crate) fn with_snapshots(world: &World) -> Result<()> {
+    let guest = Writer::start(world, "mover")?;
+    let pid = world.show("mover")?.status["pid"].clone();
+    guest.run("volume create NAME/NAME-root --size 1MiB")?;
+    let taken = guest.run("system move-disk NAME root NAME").err().context("an existing volume was replaced")?;
+    ensure!(format!("{taken:#}").contains("mover/mover-root already exists"), "{taken:#}");
+    guest.run(
+        "--yes volume delete NAME/NAME-root; system snapshot NAME early --memory; system move-disk NAME root NAME",
+    )?;
+    ensure!(guest.free_pool()? == "default");
+    guest.run("system snapshot NAME later; system move-disk NAME root default")?;
+    let (written, status) = (guest.stop_writing()?, world.show("mover")?.status);
+    ensure!(status["pid"] == pid && status["reason"] == "" && status["pending"][0].is_null(), "{status}");
+
+    guest.run("--yes system stop NAME; system snapshot NAME last; --yes system revert NAME early")?;
+    guest.stop_writing()?;
+    guest.run("--yes system stop NAME; system move-disk NAME root NAME; --yes system revert NAME last")?;
+    ensure!(guest.free_pool()? == "default");
+    guest.reboot_and_delete(written)
+}
+
+/// Each step of a move fails once, and each process is killed there. The guest keeps running and loses nothing.
+pub(crate) fn with_faults(world: &World) -> Result<()> {
+    let guest = Writer::start(world, "shaken")?;
+    let (pid, points) = (world.show("shaken")?.status["pid"].clone(), Failpoints::open(world.node.layout())?);
+    guest.run("system snapshot NAME first; system move-disk NAME root NAME")?;
+    points.trace()?;
+    guest.run("system move-disk NAME root default")?;
+    let mut steps = points.traced()?;
+    steps.retain(|(point, _count)| ["move-disk", "import-layers", "vmm.apply"].iter().any(|part| point.contains(part)));
+    let faults = steps.iter().flat_map(|(point, count)| (1..=*count).map(move |pass| (point, pass)));
+    for ((point, pass), mode) in faults.flat_map(|step| [(step, Mode::Error), (step, Mode::Kill)]) {
+        let to = guest.free_pool()?;
+        points.arm(point, mode, pass)?;
+        let result = guest.run(&format!("system move-disk NAME root {to}"));
+        let fault = format!("{mode:?} at pass {pass} of {point}, with {result:?}");
+        ensure!(points.has_fired(point), "not reached: {fault}");
+        points.disarm(point)?;
+        ensure!((guest.free_pool().context(fault.clone())? != to) == result.is_ok(), "wrong result: {fault}");
+        world.wait_state("shaken", "running", LIMIT).context(fault.clone())?;
+        ensure!(world.show("shaken")?.status["pid"] == pid, "the guest has restarted: {fault}");
+    }
+    guest.run("system snapshot NAME second; snapshot show NAME/first")?;
+    guest.reboot_and_delete(guest.stop_writing()?)
+}
