@@ -110,6 +110,10 @@ async fn resume(machine: Machine, lease: Lease, switching: DiskSwitcher) -> Resu
     let _idle = switching.idle().await;
     lease.may_run()?;
     let before = machine.watch().borrow().state;
+    // QEMU repeats a failed write, and reports the error again if it persists.
+    if machine.has_disk_error() {
+        machine.set_reason("");
+    }
     machine.execute("cont").await?;
     let status = machine.ask().await?;
     match before {

@@ -84,10 +84,10 @@ impl DiskSwitcher {
     /// Asks the guest agent to set the clock, in the background. If there is no agent, the machine's status says so.
     pub(crate) async fn set_clock(&self) {
         match self.agent.listens().await {
-            Ok(()) => self.machine.set_reason(""),
+            Ok(()) => self.machine.set_clock_reason(""),
             // A container uses the clock of its node.
             Err(failure) if failure.code == Code::Unimplemented => return,
-            Err(_no_agent) => return self.machine.set_reason(BEHIND),
+            Err(_no_agent) => return self.machine.set_clock_reason(BEHIND),
         }
         let (machine, agent) = (self.machine.clone(), self.agent.clone());
         self.tasks.spawn("clock", async move {
@@ -95,7 +95,7 @@ impl DiskSwitcher {
                 Ok(()) => info!("set the guest's clock"),
                 Err(failure) => {
                     warn!(%failure, "cannot set the guest's clock");
-                    machine.set_reason(BEHIND);
+                    machine.set_clock_reason(BEHIND);
                 }
             }
         });

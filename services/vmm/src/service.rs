@@ -113,6 +113,18 @@ impl Machine {
         });
     }
 
+    /// Sets a remark about the guest's clock as the reason, unless a disk error has occurred since the guest was resumed.
+    pub(crate) fn set_clock_reason(&self, reason: &str) {
+        if !self.has_disk_error() {
+            self.set_reason(reason);
+        }
+    }
+
+    /// Returns whether the reason is an I/O error of a disk.
+    pub(crate) fn has_disk_error(&self) -> bool {
+        self.status.borrow().reason.starts_with("disk ")
+    }
+
     async fn connected(&self) -> Result<Client, ExecuteOrGone> {
         let mut clients = self.client.subscribe();
         loop {
