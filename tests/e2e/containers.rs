@@ -72,6 +72,11 @@ pub(crate) fn protected(world: &World) -> Result<()> {
     world.start_system("copy")?;
     let copied = inside("copy", state)?;
     ensure!(["second\n33:44\n0\n", "second\n33:44\n1\n"].contains(&copied.as_str()), "{copied:?}");
+    // The snapshot and the base of the backup move with their disk.
+    run(&["pool", "create", "shelf"])?;
+    world.stop_system("scribe")?;
+    run(&["system", "move-disk", "scribe", "a", "shelf"])?;
+    world.start_system("scribe")?;
     run(&["--yes", "system", "revert", "scribe", "first", "--restart"])?;
     ensure!(inside("scribe", state)?.starts_with("first\n33:44"), "the snapshot differs");
     run(&["--yes", "backup", "restore", "boxes/scribe", "--start"])?;
@@ -81,6 +86,7 @@ pub(crate) fn protected(world: &World) -> Result<()> {
     ensure!(inside("twin", state)?.starts_with("first\n33:44"), "the clone differs");
     nas.restic(&["check", "--read-data"])?;
     run(&["--yes", "system", "delete", "--force", "twin", "scribe", "copy"])?;
+    run(&["--yes", "pool", "delete", "shelf"])?;
     run(&["--yes", "image", "delete", "writer"])?;
     run(&["--yes", "repository", "delete", "boxes"]).map(drop)
 }

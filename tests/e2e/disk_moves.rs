@@ -4,6 +4,7 @@ use std::fs;
 
 use acp_dev_testkit::{objects, wait_for};
 use anyhow::{Context as _, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
     failpoints::{Failpoints, Mode},
@@ -13,6 +14,9 @@ use crate::{
 /// Writes consecutive numbers to consecutive sectors behind the files of the demo guest, until `/tmp/stop` exists.
 const WRITER: &str = "(n=0; while [ ! -e /tmp/stop -a $n -lt 9000 ]; do n=$((n+1)); echo $n | dd of=/dev/vda seek=$((120000+n)) \
                       conv=notrunc,fsync 2>&-; usleep 30000; done; echo $n > /tmp/count) & true";
+
+/// Failpoint after a layer was copied.
+const COPIED: &str = "storage-worker.import-layers.copied";
 
 /// A guest that writes, and two pools for its disk. The second pool has the name of the system.
 struct Writer<'a> {
@@ -107,11 +111,24 @@ pub(crate) fn with_snapshots(world: &World) -> Result<()> {
         "--yes volume delete NAME/NAME-root; system snapshot NAME early --memory; system move-disk NAME root NAME",
     )?;
     ensure!(guest.free_pool()? == "default");
+    let events = world.node.json(&["event", "list"])?.to_string();
+    ensure!(events.contains("system mover: moved disk root to pool mover"), "no event: {events}");
     guest.run("system snapshot NAME later; system move-disk NAME root default")?;
     let (written, status) = (guest.stop_writing()?, world.show("mover")?.status);
     ensure!(status["pid"] == pid && status["reason"] == "" && status["pending"][0].is_null(), "{status}");
 
-    guest.run("--yes system stop NAME; system snapshot NAME last; --yes system revert NAME early")?;
+    // A stop cancels the move, and does not wait for a target that hangs.
+    let points = Failpoints::open(world.node.layout())?;
+    points.arm(COPIED, Mode::Stop, 1)?;
+    let pool = world.node.json(&["pool", "show", "mover"])?["uid"].to_string().replace(['-', '"'], "");
+    let worker = world.node.json(&["service", "show", &format!("storage-worker@{pool}")])?["status"]["pid"].to_string();
+    guest.run("system move-disk NAME root NAME --no-wait")?;
+    wait_for("the copy", LIMIT, || points.has_fired(COPIED).then_some(()).ok_or("it has not begun"))?;
+    guest.run("--yes system stop NAME")?;
+    kill_process(Pid::from_raw(worker.parse()?).context("the worker has no process")?, Signal::CONT)?;
+    ensure!(guest.free_pool()? == "mover");
+
+    guest.run("system snapshot NAME last; --yes system revert NAME early")?;
     guest.stop_writing()?;
     guest.run("--yes system stop NAME; system move-disk NAME root NAME; --yes system revert NAME last")?;
     ensure!(guest.free_pool()? == "default");

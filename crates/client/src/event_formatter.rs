@@ -184,9 +184,29 @@ impl EventFormatter {
         let words = match kind {
             Kind::Node => maintenance::of_node(patch).map(|words| format!("node {name}: {words}")),
             Kind::Upgrade => Some(maintenance::of_upgrade(patch)),
+            Kind::System => self.disk_move(patch, entry.index).await.map(|words| format!("system {name}: {words}")),
             _ => None,
         };
         words.unwrap_or_else(|| format!("changed {kind} {name}: {}", fields_in_words(&fields)))
+    }
+
+    /// Describes a patch that is only a step of `system move-disk`.
+    async fn disk_move(&mut self, patch: &Value, index: u64) -> Option<String> {
+        let has = |value: &Value, fields| value.as_object().is_some_and(|object| object.len() == fields);
+        let (name, disk) =
+            patch["disks"].as_object()?.iter().next().filter(|_| has(patch, 1) && has(&patch["disks"], 1))?;
+        let is = |fields: &[&str]| has(disk, fields.len()) && fields.iter().all(|field| disk.get(field).is_some());
+        let (verb, pool) = if is(&["moving_to"]) {
+            ("started to move", "moving_to")
+        } else if is(&["moving_to", "leftover_in"]) {
+            ("stopped moving", "leftover_in")
+        } else if is(&["moving_to", "leftover_in", "pool"]) {
+            ("moved", "pool")
+        } else {
+            return is(&["leftover_in"]).then(|| format!("ended the move of disk {name}"));
+        };
+        let pool = self.name(Kind::Pool, disk[pool].as_str()?.parse().ok()?, index).await;
+        Some(format!("{verb} disk {name} to pool {pool}"))
     }
 
     async fn membership(&mut self, entry: &Entry, command: &Value, is_done: bool) -> String {

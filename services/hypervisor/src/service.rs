@@ -131,7 +131,7 @@ pub(crate) enum Message {
     /// The move of a disk has ended, apart from deleting the unused volume.
     DiskMoved { uid: Uid, disk: Name, ended: disk_moves::EndedMove },
     /// Result of deleting that volume. `trouble` is empty on success.
-    LeftoverDeleted { uid: Uid, trouble: String, ended: Option<disk_moves::EndedMove> },
+    LeftoverDeleted { uid: Uid, trouble: String },
     /// Request to migrate a system to another node.
     Move { name: Name, to: Name, by: String, why: String, reply: StartedReply },
     /// Asks for the data and the obstacles of a migration.
@@ -306,7 +306,7 @@ impl Owner {
                 self.call(&request.name.clone(), PendingCall::MoveDisk { request, by, reply })
             }
             Message::DiskMoved { uid, disk, ended } => self.disk_moved(uid, disk, ended),
-            Message::LeftoverDeleted { uid, trouble, ended } => self.leftover_deleted(uid, trouble, ended),
+            Message::LeftoverDeleted { uid, trouble } => self.leftover_deleted(uid, trouble),
             Message::PlanMove { name, to, reply } => drop(reply.send(self.plan_move(&name, to))),
             Message::Reverted { uid, outcome } => self.reverted(uid, &outcome),
             Message::Moved { uid, end } => self.moved(uid, end),

@@ -356,8 +356,9 @@ impl App {
         merge(&mut after, patch);
         let read = |spec: &Value| SystemSpec::deserialize(&*without_notes(spec)).ok();
         let Some((old, new)) = read(&record.value).zip(read(&after)) else { return Ok(()) };
+        // The log lets the pool of a volume change only at the end of a move.
         let is_kept = |(name, disk): &(&Name, &DiskSpec)| {
-            !old.starts_from(name) || new.disks.0.get(*name).is_some_and(|new| new.place() == disk.place())
+            !old.starts_from(name) || new.disks.0.get(*name).is_some_and(|new| new.volume == disk.volume)
         };
         match old.disks.0.iter().find(|disk| !is_kept(disk)) {
             None => Ok(()),

@@ -11,9 +11,13 @@ use acp_io_client::{Backoff, ServiceClient, Unit};
 use acp_io_failpoint::point;
 use acp_wire_api::{
     Empty,
+    framework::SpawnUnitRequest,
     vmm::{Apply, ApplyRequest, BlockJob, GetProgress, Hardware, Inspect, Pause, Resume, Step},
 };
-use acp_wire_model::system::{DiskSpec, Firmware};
+use acp_wire_model::{
+    system::{DiskSpec, Firmware},
+    unit::UnitState,
+};
 use tokio::time::Instant;
 
 use super::DiskMove;
@@ -78,6 +82,7 @@ impl DiskMove {
             Err(failure) if failure.code != Code::NotFound => return Err(failure),
             Ok(_) | Err(_) => return Ok(()),
         }
+        self.replace_ended_monitor().await?;
         let (steps, unused) = match (used, self.mirrors().await?) {
             (Side::Copy, jobs) => (disk_move::switch(&jobs), Side::Original),
             (Side::Original, jobs) => (migrate::give_up(&jobs), Side::Copy),
@@ -99,6 +104,17 @@ impl DiskMove {
         }
         self.apply(mirror.close(unused, &jobs, &self.inspect().await?), Vec::new()).await?;
         Ok(point("hypervisor.move-disk.closed")?)
+    }
+
+    /// Replaces a monitor that the framework has given up. The state machine, which normally does that, is suspended.
+    async fn replace_ended_monitor(&self) -> Result<(), Failure> {
+        let monitor = Unit::new(&self.context.client, VMM, self.system.simple());
+        match monitor.status().await {
+            Err(failure) if failure.code != Code::NotFound => return Err(failure),
+            Ok(status) if !matches!(status.state, UnitState::Failed | UnitState::Stopped) => return Ok(()),
+            Ok(_) | Err(_) => monitor.remove().await?,
+        }
+        monitor.spawn(SpawnUnitRequest::default()).await.map(drop)
     }
 
     /// Waits until each mirror has this status or has ended. With `step`, the job shows the progress.

@@ -18,6 +18,7 @@ use super::{Change, Message, Owner, work::Cancel};
 use crate::{
     disk_move::{DiskMove, DiskMoveRecord, leftover},
     disks,
+    effects::VMM,
     entry::Entry,
     persist::PauseReason,
 };
@@ -28,6 +29,17 @@ pub(crate) struct LeftoverState {
     is_deleting: bool,
     /// Reason why the last attempt has failed, with the remedy.
     pub(super) trouble: String,
+    /// Job that waits for the deletion.
+    waiting: Option<EndedMove>,
+}
+
+impl LeftoverState {
+    /// Ends the job of the move. A system has one job at a time, and a stop must not wait for a pool.
+    pub(super) fn finish_job(&mut self) {
+        if let Some((job, result)) = self.waiting.take() {
+            job.finish(result);
+        }
+    }
 }
 
 /// Job of a move, and its result.
@@ -79,6 +91,8 @@ impl Owner {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
+        // The move may replace the monitor.
+        entry.spawned.remove(VMM);
         entry.begin_work(Work::MoveDisk, true, Cancel::Job(job.clone()));
         let (context, inbox, disk) = (self.context.clone(), self.inbox.clone(), record.disk.clone());
         let result = go(DiskMove { context, owner: inbox.clone(), system: uid, run: None, job: job.clone(), record });
@@ -116,7 +130,8 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         entry.end_work(Work::MoveDisk);
         ended.0.step("deleting the unused volume", None);
-        self.delete_leftover(uid, disk, Some(ended));
+        entry.leftover.waiting = Some(ended);
+        self.delete_leftover(uid, disk);
         self.resume_state_machine(uid);
     }
 
@@ -130,10 +145,10 @@ impl Owner {
                 None => entry.leftover.trouble.clear(),
             }
         }
-        due.into_iter().for_each(|(uid, disk)| self.delete_leftover(uid, disk, None));
+        due.into_iter().for_each(|(uid, disk)| self.delete_leftover(uid, disk));
     }
 
-    fn delete_leftover(&mut self, uid: Uid, disk: Name, ended: Option<EndedMove>) {
+    fn delete_leftover(&mut self, uid: Uid, disk: Name) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         entry.leftover.is_deleting = true;
         let (context, inbox, name) = (self.context.clone(), self.inbox.clone(), entry.name.clone());
@@ -147,17 +162,15 @@ impl Owner {
                 )
             });
             // The owner task may have ended.
-            drop(inbox.send(Message::LeftoverDeleted { uid, trouble: trouble.unwrap_or_default(), ended }).await);
+            drop(inbox.send(Message::LeftoverDeleted { uid, trouble: trouble.unwrap_or_default() }).await);
         });
     }
 
-    pub(super) fn leftover_deleted(&mut self, uid: Uid, trouble: String, ended: Option<EndedMove>) {
+    pub(super) fn leftover_deleted(&mut self, uid: Uid, trouble: String) {
         if let Some(entry) = self.entries.get_mut(&uid) {
-            entry.leftover = LeftoverState { is_deleting: false, trouble };
+            (entry.leftover.is_deleting, entry.leftover.trouble) = (false, trouble);
+            entry.leftover.finish_job();
             self.publish_system(uid);
-        }
-        if let Some((job, result)) = ended {
-            job.finish(result);
         }
     }
 }

@@ -351,6 +351,7 @@ impl Owner {
             tracing::warn!(system = %entry.name, %error, "cannot delete the record of a system");
         }
         self.reporter.remove(acp_wire_model::Kind::System, uid);
+        entry.leftover.finish_job();
         for task in entry.tasks {
             task.job.finish(Err(Failure::not_found("the system was deleted")));
         }

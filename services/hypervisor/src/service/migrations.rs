@@ -42,7 +42,7 @@ impl Owner {
         if to == self.context.node() || here.as_deref() == Some(to.as_str()) {
             return Ok(StartedJob::default());
         }
-        let (name, journey, obstacles) = (&entry.name, self.migration_plan(entry, to.clone()), obstacles(entry));
+        let (name, journey, obstacles) = (&entry.name, self.migration_plan(entry, to.clone()), self.obstacles(entry));
         if !obstacles.is_empty() {
             return Err(Failure::precondition(format!(
                 "system {name} cannot be migrated to {to}: {}",
@@ -71,9 +71,23 @@ impl Owner {
         match entry.admit_work(Work::Leave, true)? {
             Admission::Busy(work) => Err(entry.busy(work)),
             Admission::Begin | Admission::Wait(_) | Admission::Cancel(_) => {
-                Ok((self.migration_plan(entry, to), obstacles(entry)))
+                Ok((self.migration_plan(entry, to), self.obstacles(entry)))
             }
         }
+    }
+
+    /// Lists all obstacles that this node knows. The disks of a pinned system are copied, which a shared pool rules out.
+    fn obstacles(&self, entry: &Entry) -> Vec<String> {
+        let shared = entry.spec.disks.0.iter().filter(|_disk| !entry.spec.floating).find_map(|(disk, spec)| {
+            let pool = self.objects.get(spec.place()?.0.as_str().parse().ok()?).filter(|pool| pool.spec["shared"] == true)?;
+            Some(format!(
+                "it is pinned, and disk {disk} is in the shared pool {}: run `acpctl system set {name} --floating`, or move \
+                 the disk to a local pool with `acpctl system move-disk {name} {disk} POOL`",
+                pool.name,
+                name = entry.name
+            ))
+        });
+        obstacles(entry).into_iter().chain(shared).collect()
     }
 
     fn migration_plan(&self, entry: &Entry, to: Name) -> MigrationPlan {
@@ -250,7 +264,7 @@ impl Owner {
     }
 }
 
-/// Lists the obstacles of a migration that this node knows, each as a sentence.
+/// Lists the obstacles of a migration that lie in the system itself, each as a sentence.
 fn obstacles(entry: &Entry) -> Vec<String> {
     let name = &entry.name;
     let state = entry.report.as_ref().map(|report| report.state);

@@ -24,6 +24,7 @@ impl Owner {
             let why = format!("system {} was asked to {} meanwhile", entry.name, verb(task));
             entry.finish(replaced, Err(Failure::new(Code::Cancelled, why)));
         }
+        entry.leftover.finish_job();
         let name = entry.name.clone();
         let job = self.begin_job(uid, &name, task, &by)?;
         let id = job.id();

@@ -22,7 +22,7 @@ use acp_wire_api::worker::{
 };
 use acp_wire_model::{image::DiskFormat, snapshot::Label};
 use rustix::{fs::OFlags, io::Errno};
-use tokio::time::sleep;
+use tokio::time::interval;
 
 use super::{
     Worker, WorkerError, blocking, covered,
@@ -201,10 +201,11 @@ impl Importer<'_> {
     /// Copies the content of a file. Stops when only the reserve of the pool is left, which running guests need.
     async fn copy_data(&self, source: OwnedFd, staged: &StagedFile) -> Result<(), Failure> {
         let mut copy = pin!(tool::copy(source, staged, false, self.worker.config.copy_limit()));
+        let mut progress = interval(PROGRESS_PAUSE);
         loop {
             tokio::select! {
                 copied = &mut copy => return Ok(copied?),
-                () = sleep(PROGRESS_PAUSE) => {}
+                _instant = progress.tick() => {}
             }
             self.worker.check_space(self.directory, None).await?;
             let percent = (self.done_bytes + allocated_bytes(staged).await?) * 100 / self.total_bytes.max(1);
