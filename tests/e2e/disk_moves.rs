@@ -150,7 +150,8 @@ pub(crate) fn with_faults(world: &World) -> Result<()> {
         points.arm(point, mode, pass)?;
         let result = guest.run(&format!("system move-disk NAME root {to}"));
         let fault = format!("{mode:?} at pass {pass} of {point}, with {result:?}");
-        ensure!(points.has_fired(point), "not reached: {fault}");
+        // If storage has merged two layers meanwhile, the last passes no longer exist.
+        ensure!(points.has_fired(point) || (pass > 1 && result.is_ok()), "not reached: {fault}");
         points.disarm(point)?;
         ensure!((guest.free_pool().context(fault.clone())? != to) == result.is_ok(), "wrong result: {fault}");
         world.wait_state("shaken", "running", LIMIT).context(fault.clone())?;

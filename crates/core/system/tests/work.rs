@@ -53,7 +53,7 @@ fn every_pair_does_what_the_table_says() {
          cancel  the active one is cancelled, and the new one begins\n\
          busy    the new one is refused; or the active one is cancelled, if a schedule or the cluster has started it\n\n          ",
     );
-    asked().for_each(|work| write!(text, "{:<9}", work.name()).expect("a string"));
+    asked().for_each(|work| write!(text, "{:<10}", work.name()).expect("a string"));
     for other in Work::ALL {
         write!(text, "\n{:<10}", other.name()).expect("a string");
         for work in asked() {
@@ -63,7 +63,7 @@ fn every_pair_does_what_the_table_says() {
                 Admission::Wait(_) => "wait",
                 Admission::Busy(_) => "busy",
             };
-            write!(text, "{word:<9}").expect("a string");
+            write!(text, "{word:<10}").expect("a string");
         }
     }
     let lines: Vec<&str> = text.lines().map(str::trim_end).collect();

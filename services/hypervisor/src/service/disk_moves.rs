@@ -169,7 +169,7 @@ impl Owner {
     pub(super) fn leftover_deleted(&mut self, uid: Uid, trouble: String) {
         if let Some(entry) = self.entries.get_mut(&uid) {
             (entry.leftover.is_deleting, entry.leftover.trouble) = (false, trouble);
-            entry.leftover.finish_job();
+            entry.finish_move_if_clean();
             self.publish_system(uid);
         }
     }
@@ -179,6 +179,14 @@ impl Entry {
     /// Returns a disk that has a second volume.
     pub(super) fn disk_with_leftover(&self) -> Option<&Name> {
         self.spec.disks.0.iter().find(|(_name, disk)| disk.second_place().is_some()).map(|(name, _disk)| name)
+    }
+
+    /// Ends the job of a move once this node has the final spec, so that the next command is not rejected. Also ends it if
+    /// the unused volume cannot be deleted.
+    pub(super) fn finish_move_if_clean(&mut self) {
+        if !self.leftover.is_deleting && (self.disk_with_leftover().is_none() || !self.leftover.trouble.is_empty()) {
+            self.leftover.finish_job();
+        }
     }
 
     /// Updates the created volumes and the spec of the current run if a new spec completes a move.

@@ -64,6 +64,7 @@ impl Owner {
                 entry.follow_moved_disks(&spec);
                 (entry.spec, entry.name, entry.version) = (spec, name, version);
                 disks::give_up(&entry.spec, &mut entry.made);
+                entry.finish_move_if_clean();
                 self.save_now(uid);
                 self.claim(uid);
             }
