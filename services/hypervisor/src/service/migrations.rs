@@ -169,8 +169,10 @@ impl Owner {
             End::Stays(failure) => {
                 tracing::warn!(system = %entry.name, %failure, "a migration failed");
                 entry.leaves = None;
-                self.resume_state_machine(uid);
+                self.save_now(uid);
+                // A waiting stop or deletion needs a job of its own.
                 job.finish(Err(failure));
+                self.resume_state_machine(uid);
             }
         }
     }
@@ -182,7 +184,6 @@ impl Owner {
         let durable = entry.system.durable().clone();
         let origin = Origin { durable, task: None, same_boot: self.same_boot };
         entry.system = System::new(entry.name.clone(), uid, origin);
-        self.save_now(uid);
         if self.objects.is_whole() && self.objects.get(uid).is_none() {
             self.drive(uid, Input::SpecGone);
             // Changes of the declaration were ignored meanwhile.
