@@ -91,6 +91,7 @@ pub(crate) fn all() -> Cases {
         case("install::a_disc_boots_with_an_empty_disk_and_cloud_init_works", install::disc_and_cloud),
         case("copies::a_clone_is_independent_and_screenshots_work", copies::clone),
         case("disk_moves::a_disk_moves_with_its_snapshots_while_its_guest_writes", disk_moves::with_snapshots),
+        case("disk_moves::memory_is_not_restored_with_another_volume_of_the_same_name", disk_moves::with_namesake),
         case("disk_moves::no_write_is_lost_by_a_fault_at_any_step", disk_moves::with_faults),
         case("snapshots::a_guest_that_runs_can_have_daily_snapshots_forever", snapshots::one_a_day),
         case("snapshots::a_live_merge_survives_a_crash_at_any_step", snapshots::killed_merges),

@@ -42,6 +42,14 @@ impl DiskChains {
         }
         let before = self.free_name().await?;
         let memory = if no_memory || disk.is_some() { None } else { self.memory(snapshot).await? };
+        // The saved machine only has the names of the volumes, and another pool can have a volume of the same name.
+        if memory.is_some() && back.len() < self.disks.len() {
+            return Err(Failure::precondition(format!(
+                "the memory in {name}/{snapshot} does not match the current disks; to revert only the disks: acpctl system \
+                 revert {name} {snapshot} --no-memory",
+                name = self.name
+            )));
+        }
         // A memory snapshot that was to be loaded at the next start does not match the reverted disks.
         memory::forget(&self.system.memory)?;
         // With a single disk and no firmware state, the revert is atomic and needs no note in the record.
