@@ -25,14 +25,17 @@ struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    fn start(world: &'a World, name: &'static str) -> Result<Self> {
+    fn create(world: &'a World, name: &'static str) -> Result<Self> {
         let writer = Self { world, name };
         writer.run("pool create NAME")?;
         world.create(name)?;
-        world.start_system(name)?;
-        world.wait_greeting(name, 1)?;
-        writer.ask(&format!("{WRITER}; echo 0"))?;
         Ok(writer)
+    }
+
+    fn start(&self) -> Result<()> {
+        self.world.start_system(self.name)?;
+        self.world.wait_greeting(self.name, 1)?;
+        self.ask(&format!("{WRITER}; echo 0")).map(drop)
     }
 
     /// Runs commands that are separated by semicolons.
@@ -102,7 +105,8 @@ impl<'a> Writer<'a> {
 
 /// The disk moves back and forth, live and offline. Snapshots with memory and those of another branch stay usable.
 pub(crate) fn with_snapshots(world: &World) -> Result<()> {
-    let guest = Writer::start(world, "mover")?;
+    let guest = Writer::create(world, "mover")?;
+    guest.start()?;
     let pid = world.show("mover")?.status["pid"].clone();
     guest.run("volume create NAME/NAME-root --size 1MiB")?;
     let taken = guest.run("system move-disk NAME root NAME").err().context("an existing volume was replaced")?;
@@ -137,9 +141,17 @@ pub(crate) fn with_snapshots(world: &World) -> Result<()> {
 
 /// Each step of a move fails once, and each process is killed there. The guest keeps running and loses nothing.
 pub(crate) fn with_faults(world: &World) -> Result<()> {
-    let guest = Writer::start(world, "shaken")?;
-    let (pid, points) = (world.show("shaken")?.status["pid"].clone(), Failpoints::open(world.node.layout())?);
+    let guest = Writer::create(world, "shaken")?;
     guest.run("system snapshot NAME first; system move-disk NAME root NAME")?;
+    // Once the snapshot is merged with the copy of the image, all moves have the same number of steps.
+    let volumes = objects::pool_dir(world.node.layout(), "shaken")?.join("volumes");
+    wait_for("the merge", LIMIT, || {
+        let files = fs::read_dir(&volumes).into_iter().flatten().flatten();
+        let layers = files.filter(|file| file.path().extension().is_some_and(|ending| ending == "qcow2")).count();
+        (layers == 2).then_some(()).ok_or(format!("there are {layers} layers"))
+    })?;
+    guest.start()?;
+    let (pid, points) = (world.show("shaken")?.status["pid"].clone(), Failpoints::open(world.node.layout())?);
     points.trace()?;
     guest.run("system move-disk NAME root default")?;
     let mut steps = points.traced()?;
@@ -150,8 +162,7 @@ pub(crate) fn with_faults(world: &World) -> Result<()> {
         points.arm(point, mode, pass)?;
         let result = guest.run(&format!("system move-disk NAME root {to}"));
         let fault = format!("{mode:?} at pass {pass} of {point}, with {result:?}");
-        // If storage has merged two layers meanwhile, the last passes no longer exist.
-        ensure!(points.has_fired(point) || (pass > 1 && result.is_ok()), "not reached: {fault}");
+        ensure!(points.has_fired(point), "not reached: {fault}");
         points.disarm(point)?;
         ensure!((guest.free_pool().context(fault.clone())? != to) == result.is_ok(), "wrong result: {fault}");
         world.wait_state("shaken", "running", LIMIT).context(fault.clone())?;
