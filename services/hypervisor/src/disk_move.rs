@@ -34,7 +34,7 @@ use crate::{
     service::{Change, Message, persist_change},
 };
 
-/// Shortest and longest pause before a step is repeated that must not be given up.
+/// Shortest and longest pause between two attempts of a step that must succeed.
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
@@ -90,7 +90,7 @@ impl DiskMove {
         self.job.set_cancellable(false);
         let log = self.log();
         let declared = match self.record.is_switching {
-            true => self.insist("waiting for the control plane", || log.cancel()).await,
+            true => self.retry("waiting for the control plane", || log.cancel()).await,
             false => None,
         };
         if declared.is_some_and(|declared| declared.disk.pool.as_ref() == Some(&self.record.to)) {
@@ -146,9 +146,9 @@ impl DiskMove {
         }
         point("hypervisor.move-disk.copied")?;
         self.mirror(disk, &format!("copying the disk to {target}")).await?;
-        // Without a quorum, the guest would be paused until there is one.
+        // Check for a quorum before the guest is paused.
         let version = log.read().await?.ok_or_else(changed)?.version;
-        self.insist("recording the move", || self.save(Some(self.record.clone()), version)).await;
+        self.retry("recording the move", || self.save(Some(self.record.clone()), version)).await;
         Ok(before)
     }
 
@@ -174,18 +174,18 @@ impl DiskMove {
 
     /// Lets the guest continue on one volume, and removes the move from the record.
     async fn finish(&self, used: Side) {
-        self.insist("resuming the guest", || self.continue_on(used)).await;
+        self.retry("resuming the guest", || self.continue_on(used)).await;
         let forget = || async {
             // The record must have the new pool, because a pinned system starts from it without the log.
             let declared = if used == Side::Copy { self.log().read().await? } else { None };
             self.save(None, declared.filter(|declared| declared.is_here).map_or(0, |declared| declared.version)).await
         };
-        self.insist("recording the move", forget).await;
+        self.retry("recording the move", forget).await;
     }
 
     /// Repeats a step until it succeeds. There is no limit, because the system must not run with an unknown pool. The job
     /// shows the reason.
-    async fn insist<T, F: Future<Output = Result<T, Failure>>>(&self, step: &str, attempt: impl Fn() -> F) -> T {
+    async fn retry<T, F: Future<Output = Result<T, Failure>>>(&self, step: &str, attempt: impl Fn() -> F) -> T {
         let mut pause = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             match attempt().await {

@@ -57,6 +57,11 @@ pub(crate) async fn fresh_view(api: &Api) -> Result<View, Failure> {
     Ok(api.view())
 }
 
+/// Returns a random ID for a new layer.
+pub(crate) fn new_layer_id() -> LayerId {
+    LayerId(u32::try_from(new_uid().as_u128() & u128::from(u32::MAX)).unwrap_or_default())
+}
+
 /// Returns the labelled layers of a system.
 pub(crate) fn layers_of(view: &View, system: Uid) -> Vec<LabelledLayer> {
     let own = labelled(view).filter(|(_, _, label, _)| label.system == system);
@@ -116,7 +121,7 @@ pub(crate) async fn write(
     }
     let order = worker_api::WriteLayerRequest {
         volume: request.volume.to_string(),
-        layer: u32::try_from(new_uid().as_u128() & u128::from(u32::MAX)).unwrap_or_default(),
+        layer: new_layer_id().0,
         label: request.label,
         backing: request.backing,
         firmware: request.firmware,

@@ -106,7 +106,7 @@ impl DiskMove {
         Ok(point("hypervisor.move-disk.closed")?)
     }
 
-    /// Replaces a monitor that the framework has given up. The state machine, which normally does that, is suspended.
+    /// Replaces a monitor that the framework no longer restarts. The state machine, which normally does that, is suspended.
     async fn replace_ended_monitor(&self) -> Result<(), Failure> {
         let monitor = Unit::new(&self.context.client, VMM, self.system.simple());
         match monitor.status().await {

@@ -265,7 +265,7 @@ impl Owner {
     }
 }
 
-/// Lists the obstacles of a migration that lie in the system itself, each as a sentence.
+/// Lists the obstacles of a migration that depend only on the system, each as a sentence.
 fn obstacles(entry: &Entry) -> Vec<String> {
     let name = &entry.name;
     let state = entry.report.as_ref().map(|report| report.state);

@@ -13,8 +13,8 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Name};
-use acp_core_storeplan::{Chain, LayerId, PoolFile};
-use acp_io_daemon::{Sink, new_uid};
+use acp_core_storeplan::{Chain, PoolFile};
+use acp_io_daemon::Sink;
 use acp_io_failpoint::point;
 use acp_wire_api::worker::{
     CopyReply, ExportLayers, ExportLayersReply, ExportLayersRequest, ExportedLayer, FileInfo, ImportLayers,
@@ -36,6 +36,7 @@ use super::{
     tool,
     volume::{self, PROGRESS_PAUSE, open_file, open_for_writing, stage},
 };
+use crate::restore_points::new_layer_id;
 
 /// Extensions of the sidecar files that are copied with a snapshot.
 const SIDECARS: [&str; 2] = [firmware::OF_LAYER, memory::ENDING];
@@ -176,8 +177,7 @@ impl Importer<'_> {
             sidecars.push((ending, self.copy_next(None).await?));
         }
         // The pool may still have a layer with the old ID, for a clone from before an earlier move.
-        let id = LayerId(u32::try_from(new_uid().as_u128() & u128::from(u32::MAX)).unwrap_or_default());
-        let (place, label) = (PoolFile::Layer(volume.clone(), id), layer.info.label.clone());
+        let (place, label) = (PoolFile::Layer(volume.clone(), new_layer_id()), layer.info.label.clone());
         Ok(CopiedLayer { place, format: layer.info.format, label, staged, sidecars })
     }
 
