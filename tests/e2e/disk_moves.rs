@@ -175,11 +175,12 @@ pub(crate) fn with_faults(world: &World) -> Result<()> {
 /// A volume of the same name in another pool is not the moved disk, so a guest must not resume with it.
 pub(crate) fn with_namesake(world: &World) -> Result<()> {
     let guest = Writer { world, name: "namesake" };
-    guest.run("pool create NAME; system create NAME --image demo --disk data,size=1MiB --start")?;
-    guest.run("system snapshot NAME then --memory; --yes system stop NAME; --yes system set NAME --unset disk.data")?;
-    guest.run("system set NAME --disk data,size=1MiB,pool=NAME")?;
+    guest.run("pool create NAME; system create NAME --image demo --disk spare,size=1MiB --start")?;
+    guest
+        .run("system snapshot NAME then --memory; --yes system stop NAME; --yes system set NAME --unset disk.spare")?;
+    guest.run("system set NAME --disk spare,size=1MiB,pool=NAME")?;
     let refused =
         guest.run("--yes system revert NAME then").err().context("the guest has resumed with another disk")?;
     ensure!(format!("{refused:#}").contains("does not match the current disks"), "{refused:#}");
-    guest.run("--yes system delete NAME; --yes volume delete default/NAME-data; --yes pool delete NAME")
+    guest.run("--yes system delete NAME; --yes volume delete default/NAME-spare; --yes pool delete NAME")
 }
