@@ -172,7 +172,7 @@ fn check_disk_progress(caller: &Caller, patch: &Value) -> Result<(), Failure> {
         }
         if disk.get("moving_to").is_some() && caller.daemon() != Some("hypervisor") {
             return Err(Failure::precondition(format!(
-                "disks.{name}: moving_to: only `acpctl system move-disk` changes this; to end a move, cancel its job"
+                "disks.{name}: moving_to: only the move of a disk changes this; to end a move, cancel its job"
             )));
         }
     }
