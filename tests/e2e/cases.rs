@@ -147,6 +147,7 @@ pub(crate) fn all() -> Cases {
     if std::env::var_os("ACP_MACHINES").is_some() {
         cases.push(case("quick_start::a_lab_of_machines_up_and_down", quick_start::machines_up_and_down));
         cases.push(case("pools::machines_an_unresponsive_server_fails_only_its_pool", pools::silent_server));
+        cases.push(case("passthrough::guests_use_devices_one_at_a_time", crate::passthrough::in_a_machine));
         cases.push(case("containers::machines_layered_disks_survive_their_server", containers::layered));
     }
     if std::env::var_os("ACP_ZFS").is_some() {

@@ -26,6 +26,7 @@ mod life_cycle;
 mod limits;
 mod nets;
 mod nodes;
+mod passthrough;
 mod people;
 mod pipelines;
 mod plugging;

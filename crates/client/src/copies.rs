@@ -183,7 +183,16 @@ pub fn without_identity(spec: &SystemSpec) -> SystemSpec {
         .cloud
         .clone()
         .map(|cloud| CloudSpec { password: cloud.password.filter(|shown| shown != CONCEALED), ..cloud });
-    SystemSpec { cloud, power: None, previous_image: None, nics: spec.nics.0.iter().map(nic).collect(), ..spec.clone() }
+    // The copy would take the devices of the original while that is off, including the data on passed-through disks.
+    let devices = Named::default();
+    SystemSpec {
+        cloud,
+        devices,
+        power: None,
+        previous_image: None,
+        nics: spec.nics.0.iter().map(nic).collect(),
+        ..spec.clone()
+    }
 }
 
 #[cfg(test)]

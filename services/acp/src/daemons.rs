@@ -15,6 +15,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-backup", daemon::<acp_backup::Backup>),
     ("acp-cluster", daemon::<acp_cluster::Cluster>),
     ("acp-container", acp_container::main),
+    ("acp-device-bind", acp_hypervisor::bind_device),
     ("acp-dns", daemon::<acp_dns::Dns>),
     ("acp-framework", daemon::<acp_framework::Framework>),
     ("acp-hub", daemon::<acp_hub::Hub>),

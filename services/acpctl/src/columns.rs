@@ -69,6 +69,7 @@ const DEVICE: Columns = &[
     ("POOLS", "/status/pools"),
     ("CELSIUS", "/status/celsius"),
     ("WEAR", "/status/wear_percent"),
+    ("MAPPING", "/status/mapping"),
     REASON,
 ];
 

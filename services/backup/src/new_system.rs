@@ -104,7 +104,7 @@ async fn declare(
         spec.cpu_model = spec.cpu_model.filter(|model| *model <= best);
     }
     if new.is_isolated {
-        (spec.nics, spec.shares) = Default::default();
+        (spec.nics, spec.shares, spec.devices) = Default::default();
         (spec.floating, spec.autostart) = (false, false);
     }
     // The image of a container is a disk without a volume.

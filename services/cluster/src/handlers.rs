@@ -10,6 +10,7 @@ mod leases;
 mod list;
 mod log;
 mod maintenance;
+mod mappings;
 mod objects;
 mod placement;
 mod plan;

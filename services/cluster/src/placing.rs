@@ -21,6 +21,7 @@ use acp_wire_model::{
     Kind,
     cpu_model::CpuModel,
     entry::NodeStanding,
+    mapping::MappingStatus,
     node::{NodeStats, NodeStatus},
     notes::Notes,
     object::Facet,
@@ -51,7 +52,8 @@ const WORD_AGE_MAX: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// Object kinds that determine where a system can run.
-const KINDS: [Kind; 6] = [Kind::Node, Kind::Firewall, Kind::Network, Kind::Pool, Kind::Share, Kind::System];
+const KINDS: [Kind; 7] =
+    [Kind::Node, Kind::Firewall, Kind::Network, Kind::Pool, Kind::Share, Kind::Mapping, Kind::System];
 
 /// Selects nodes for systems, and counts its recent placements. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -292,7 +294,7 @@ fn is_on(object: &Object, spec: &SystemSpec) -> bool {
     if spec.floating { spec.is_to_run_anywhere() } else { power() == Some(PowerIntent::On) }
 }
 
-/// Returns where a pool, network or firewall exists, and the nodes on which a pool does not work.
+/// Returns where an object exists, and the state of a pool or a mapping on each node.
 fn thing(object: &Object, record: &Record) -> Prerequisite {
     let nodes = match &record.nodes {
         Nodes::Every => None,
@@ -307,6 +309,13 @@ fn thing(object: &Object, record: &Record) -> Prerequisite {
             PoolState::Full => thing.full.insert(node, reason),
             PoolState::Failed => thing.broken.insert(node, reason),
         };
+    }
+    for slot in object.slots.iter().filter(|slot| record.kind == Kind::Mapping && slot.facet == Facet::Status) {
+        match node_of(slot).zip(serde_json::from_str(slot.data.text()).ok()) {
+            Some((node, MappingStatus { ready: 0, reason, .. })) => drop(thing.broken.insert(node, reason)),
+            Some((node, MappingStatus { ready, .. })) => drop(thing.devices.insert(node, ready as usize)),
+            None => {}
+        }
     }
     thing
 }

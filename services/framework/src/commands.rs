@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use crate::{
     account::Account,
     catalog::UnitName,
+    devices::is_vfio_group,
     persist::Parameters,
     prepare::erase_left,
     roles,
@@ -297,8 +298,10 @@ fn check(template: &Template, request: &SpawnUnitRequest, fds: usize) -> Result<
         return refuse(format!("fds: {} names for {fds} descriptors; the limit is {FDS_MAX}", request.fds.len()));
     }
     check_fd_names(template, &request.fds)?;
-    if let Some(path) = request.devices.iter().find(|path| !template.devices.iter().any(|device| device.path == **path))
-    {
+    let is_allowed = |path: &str| {
+        template.devices.iter().any(|device| device.path == path) || template.accepts_vfio && is_vfio_group(path)
+    };
+    if let Some(path) = request.devices.iter().find(|path| !is_allowed(path)) {
         return refuse(format!("devices: {} has no {path:?}", request.template));
     }
     for name in request.environment.keys() {
@@ -410,6 +413,11 @@ mod tests {
         let device = |path: &str| SpawnUnitRequest { devices: vec![path.into()], ..request("qemu") };
         assert_eq!(refused(&device("/dev/kvm"), 0), "");
         assert_eq!(refused(&device("/dev/mem"), 0), "devices: qemu has no \"/dev/mem\"");
+        assert_eq!(refused(&device("/dev/vfio/12"), 0), "");
+        for path in ["/dev/vfio/vfio", "/dev/vfio/../mem", "/dev/vfio/noiommu-0", "/dev/vfio/"] {
+            assert!(refused(&device(path), 0).starts_with("devices: "), "{path}");
+        }
+        assert_ne!(refused(&SpawnUnitRequest { template: "vmm".into(), ..device("/dev/vfio/12") }, 0), "");
         let limits = framework::Limits { memory_bytes: Some(0), ..framework::Limits::default() };
         assert!(refused(&SpawnUnitRequest { limits, ..request("vmm") }, 0).starts_with("limits: "));
     }

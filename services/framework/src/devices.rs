@@ -87,6 +87,22 @@ impl Devices {
     }
 }
 
+/// Returns whether the path is that of an IOMMU group.
+pub(crate) fn is_vfio_group(path: &str) -> bool {
+    path.strip_prefix("/dev/vfio/").is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+/// Gives an IOMMU group to one user alone.
+pub(crate) fn lend(path: &str, uid: u32) -> Result<(), StartError> {
+    let closed = fs::set_permissions(path, fs::Permissions::from_mode(0o600));
+    closed.and_then(|()| std::os::unix::fs::chown(path, Some(uid), None)).map_err(StartError::path("give", path))
+}
+
+/// Returns an IOMMU group to root, unless it is gone or another user has it by now.
+pub(crate) fn take_back(path: &str, uid: u32) -> Result<(), StartError> {
+    if fs::metadata(path).is_ok_and(|found| found.uid() == uid) { lend(path, 0) } else { Ok(()) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

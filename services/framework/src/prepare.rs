@@ -18,7 +18,7 @@ use rustix::fs::OFlags;
 use crate::{
     account::{Account, NAMESPACED},
     catalog::UnitName,
-    devices::Devices,
+    devices::{self, Devices},
     error::StartError,
     logs,
     placeholders::PlaceholderValues,
@@ -57,6 +57,7 @@ pub(crate) fn prepare(
     make_directories(site, unit)?;
     point("framework.start.directories-made")?;
     let groups = groups(site, devices, unit)?;
+    vfio_groups(unit).try_for_each(|path| devices::lend(path, unit.account.uid))?;
     bind_listeners(site, unit)?;
     point("framework.start.sockets-bound")?;
     let (names, descriptors) = descriptors(site, unit)?;
@@ -82,6 +83,7 @@ pub(crate) fn prepare(
         disks: numbers_of_disks(template.disks.as_deref(), &names),
         cgroups: unit.group.folders(),
         open_files_max: template.open_files_max,
+        locked_bytes_max: vfio_groups(unit).next().and(unit.parameters.limits.memory_bytes),
         descriptors: descriptors.len(),
         listeners,
         records,
@@ -92,6 +94,10 @@ pub(crate) fn prepare(
         shim_gid: shim.gid,
     };
     Ok(PreparedProcess { launch, descriptors })
+}
+
+fn vfio_groups(unit: &Unit) -> impl Iterator<Item = &String> {
+    unit.parameters.devices.iter().filter(|path| devices::is_vfio_group(path))
 }
 
 fn numbers_of_disks(prefix: Option<&str>, names: &[String]) -> Vec<usize> {
@@ -271,6 +277,7 @@ pub(crate) fn close_listeners(site: &UnitEnvironment, unit: &mut Unit) -> Result
 /// files are not an error.
 pub(crate) fn clean(site: &UnitEnvironment, unit: &Unit) -> Result<(), StartError> {
     let places = PlaceholderValues { paths: &site.paths, instance: unit.name.instance.as_deref(), descriptors: &[] };
+    vfio_groups(unit).try_for_each(|path| devices::take_back(path, unit.account.uid))?;
     let sockets = unit.template.sockets.iter().filter_map(|socket| places.path(&socket.path).ok());
     for path in sockets {
         gone(fs::remove_file(&path)).map_err(StartError::path("remove", &path))?;

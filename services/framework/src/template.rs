@@ -47,6 +47,10 @@ pub struct Template {
     /// Devices that it may open for reading and writing.
     #[serde(default)]
     pub devices: Vec<Device>,
+    /// Whether the creator of a unit may request IOMMU groups, like `/dev/vfio/12`, among its devices. They belong to the
+    /// unit's user until the unit is removed, and the unit may lock all its memory.
+    #[serde(default)]
+    pub accepts_vfio: bool,
     /// Time in seconds that owners have to stop its units in their own way before a shutdown. After that, the framework
     /// stops them. Without it, the framework stops them in the usual order.
     pub farewell_s: Option<u64>,

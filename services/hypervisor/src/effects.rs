@@ -2,16 +2,12 @@
 //!
 //! `acp-core-system` decides what follows from a step, and the owner task knows how much memory is free.
 
-use std::{os::fd::OwnedFd, path::PathBuf, time::Duration};
+mod spawn;
+
+use std::{path::PathBuf, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_system::{
-    Step,
-    additions::Additions,
-    command_line::{self, Accelerator, Disk, Machine, Nic},
-    limits, policy,
-    seed::files,
-};
+use acp_core_system::{Step, additions::Additions, command_line::Accelerator};
 use acp_io_client::Client;
 use acp_io_daemon::Context;
 use acp_io_failpoint::point;
@@ -20,7 +16,7 @@ use acp_wire_api::{
     Empty,
     agent::GetStatus,
     cluster::{Delete, DeleteRequest},
-    framework::{self, EraseUnit, RemoveUnit, SpawnUnit, SpawnUnitRequest, Unit, UnitRequest},
+    framework::{EraseUnit, RemoveUnit, SpawnUnitRequest, Unit, UnitRequest},
     network::IncomingSystem,
     vmm,
 };
@@ -33,8 +29,8 @@ use crate::{
     container, disk_server, disks,
     entry::LeaseState,
     firmware, images, lease, memory,
-    opening::{OpenDisk, OpenNic, incomplete, open_disc, open_disk, open_nic},
-    replicas, seed, shares,
+    opening::{OpenDisk, OpenNic, incomplete, open_disk, open_nic},
+    replicas, shares,
 };
 
 /// Time limit for removing one unit: longer than the framework waits before it kills the process.
@@ -145,6 +141,8 @@ pub(crate) enum Purpose {
 pub(crate) struct StepContext {
     pub(crate) purpose: Purpose,
     pub(crate) client: Client,
+    /// Name of this node.
+    pub(crate) node: Name,
     /// State directory of the hypervisor.
     pub(crate) state: PathBuf,
     pub(crate) system: Subject,
@@ -170,6 +168,7 @@ impl StepContext {
         Self {
             purpose,
             client: context.client.clone(),
+            node: context.node(),
             state: context.paths.state.clone(),
             system: system.clone(),
             additions: Additions::default(),
@@ -313,100 +312,6 @@ impl StepContext {
         let nics = try_join_all(opening).await?;
         point("hypervisor.start.taps-opened")?;
         Ok(Outcome::Nics(nics))
-    }
-
-    async fn spawn_qemu(&mut self) -> Result<Outcome, Failure> {
-        let parts = self.parts.take().ok_or_else(|| Failure::internal("QEMU is missing its disks or interfaces"))?;
-        let saved =
-            if self.purpose == Purpose::Run { memory::awaited(&self.client, &self.system).await? } else { None };
-        saved.iter().for_each(|additions| self.additions.clone_from(additions));
-        let (mut request, mut fds) = match self.system.spec.is_container() {
-            true => container::request(&self.client, &self.system, self.mountable(parts.disks).await?).await?,
-            false => self.qemu_request(parts)?,
-        };
-        // Copying disks needs no firmware, drives or shares.
-        let is_whole = self.purpose != Purpose::Copy;
-        if is_whole {
-            for (name, fd) in firmware::open(&self.client, self.system.uid, &self.system.spec).await? {
-                request.fds.push(name.to_owned());
-                fds.push(fd);
-            }
-        }
-        if self.system.spec.is_seeded() && is_whole {
-            let disk = seed::disk(&files(&self.system.name, self.system.uid, &self.system.spec));
-            request.fds.push(command_line::FD_SEED.to_owned());
-            fds.push(
-                disk.map_err(|error| Failure::unavailable(format!("cannot create the disk for cloud-init: {error}")))?,
-            );
-        }
-        if let Some(image) = self.system.spec.cd.as_ref().filter(|_| is_whole) {
-            request.fds.push(command_line::FD_CD.to_owned());
-            fds.push(open_disc(&self.client, image).await?);
-        }
-        if saved.is_some() {
-            request.arguments.extend(command_line::INCOMING.map(str::to_owned));
-        }
-        if is_whole && !self.system.spec.is_container() {
-            for (name, share) in &self.system.spec.shares.0 {
-                let served = shares::serve(&self.client, self.system.uid, name, share).await;
-                let (fd, connection) = served.map_err(|failure| failure.context(format!("share {name}")))?;
-                request.fds.push(fd);
-                fds.push(connection);
-            }
-        }
-        let framework = self.client.service("framework").deadline(policy::SPAWN_MAX);
-        let (reply, _none) = framework.call_fds::<SpawnUnit>(request, fds).await?;
-        point("hypervisor.start.qemu-spawned")?;
-        Ok(Outcome::Spawned(reply.unit))
-    }
-
-    pub(crate) fn qemu_request(&self, parts: Parts) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
-        // A guest that is migrated brings the time of its clock with it.
-        let zone = self.system.spec.time_zone.as_deref().filter(|_| self.purpose == Purpose::Run);
-        let local_time = zone.map(|zone| crate::host::local_time(zone, jiff::Timestamp::now())).transpose()?;
-        let disks: Vec<Disk> = parts.disks.iter().map(|open| open.disk.clone()).collect();
-        let nics: Vec<Nic> = parts.nics.iter().map(|open| open.nic.clone()).collect();
-        let machine = Machine {
-            name: &self.system.name,
-            uid: self.system.uid,
-            spec: &self.system.spec,
-            accelerator: parts.accelerator,
-            vendor: crate::host::vendor(),
-            additions: &self.additions,
-            local_time: local_time.as_deref(),
-            disks: &disks,
-            nics: &nics,
-        };
-        let mut arguments = match self.purpose {
-            Purpose::Run | Purpose::Receive if !self.system.spec.is_container() => command_line::arguments(&machine),
-            Purpose::Run | Purpose::Receive | Purpose::Copy => command_line::disks_alone(&machine),
-        };
-        if self.purpose == Purpose::Receive {
-            arguments.extend(command_line::INCOMING.map(str::to_owned));
-        }
-        let (mut names, mut fds) = (Vec::new(), Vec::new());
-        for OpenDisk { disk, fds: layers, .. } in parts.disks {
-            names.extend((0..layers.len()).map(|layer| command_line::disk_fd(disk.slot, layer)));
-            fds.extend(layers);
-        }
-        for OpenNic { nic, fd } in parts.nics {
-            names.push(command_line::tap_fd(nic.slot));
-            fds.push(fd);
-        }
-        let limit = limits::memory_limit(self.additions.memory_range(&self.system.spec).1, parts.accelerator);
-        let cpu_percent =
-            self.system.spec.cpu_max_percent.filter(|_| self.purpose != Purpose::Copy).map(|most| most.get());
-        let request = SpawnUnitRequest {
-            template: QEMU.to_owned(),
-            instance: self.system.uid.simple(),
-            arguments,
-            fds: names,
-            // All other files are passed as open descriptors.
-            devices: (parts.accelerator == Accelerator::Kvm).then(|| "/dev/kvm".to_owned()).into_iter().collect(),
-            limits: framework::Limits { memory_bytes: Some(limit.0), cpu_percent, tasks: None },
-            ..SpawnUnitRequest::default()
-        };
-        Ok((request, fds))
     }
 
     async fn spawn_vmm(&self) -> Result<Outcome, Failure> {

@@ -8,6 +8,7 @@ use acp_core_system::{Effect, Origin, Report, Step, System, Task, command_line::
 use acp_io_jobs::JobHandle;
 use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
+    device::DeviceClass,
     resource::Named,
     system::{DiskSpec, NicSpec, PowerIntent, SystemSpec, SystemStatus},
 };
@@ -317,6 +318,7 @@ impl Entry {
             .into_iter()
             .chain(disc)
             .chain(disks)
+            .chain(different("device", &now.devices_of(DeviceClass::Usb), &then.devices_of(DeviceClass::Usb)))
             .chain(different("nic", &bare(&now.nics), &bare(&then.nics)))
             .collect()
     }

@@ -1,4 +1,5 @@
-//! Hot-plug: changes the processors, memory, disks, network interfaces and the disc of a running guest to match its spec.
+//! Hot-plug: changes the processors, memory, disks, network interfaces, USB devices and the disc of a running guest to match
+//! its spec.
 //!
 //! `acp-core-system` computes the changes. The owner task decides when to make them, and remembers which have to wait
 //! for a restart.
@@ -52,6 +53,8 @@ pub(crate) struct HotplugResult {
     pub(crate) ends_at_reset: bool,
     /// Changes that were not made.
     pub(crate) left: Vec<Change>,
+    /// Whether the guest has only USB devices of the spec.
+    pub(crate) has_no_stale_usb: bool,
     /// Volumes that were expanded, with their new sizes.
     pub(crate) grown: Vec<(String, ByteSize)>,
     /// All processors and memory that were added since the guest started.
@@ -64,6 +67,7 @@ pub(crate) struct HotplugResult {
 #[derive(Debug)]
 pub(crate) struct Plug {
     pub(crate) client: Client,
+    pub(crate) node: Name,
     pub(crate) uid: Uid,
     pub(crate) spec: SystemSpec,
     /// Slots of the disks from which the guest has booted. They cannot change until the guest ends.
@@ -104,11 +108,14 @@ impl Plug {
             failure = failure.or(self.grow(growth, &additions).await.err());
             additions = Additions::of(&self.inspect().await?);
         }
+        let kept_usb = self.remove_stale_usb(&has).await;
+        let has_no_stale_usb = kept_usb.is_ok();
+        failure = failure.or(async { self.add_missing_usb(&kept_usb?).await }.await.err());
         // After a new start, the guest finds all its memory without enabling any, and can grow again.
         let ends_at_reset = self.has_to_start_anew || !left.is_empty() || additions != Additions::default();
         self.apply(change::end_at_reset(ends_at_reset), Vec::new()).await?;
         let grown = wanted.iter().filter(|change| !left.contains(change)).filter_map(|change| self.grown(change));
-        Ok(HotplugResult { ends_at_reset, grown: grown.collect(), additions, failure, left })
+        Ok(HotplugResult { ends_at_reset, has_no_stale_usb, grown: grown.collect(), additions, failure, left })
     }
 
     /// Adds processors and memory. A failure of one does not prevent the other.
@@ -225,7 +232,7 @@ impl Plug {
         self.client.instance(VMM, &self.uid.simple()).deadline(CHANGE_DEADLINE)
     }
 
-    async fn apply(&self, steps: Vec<Step>, fds: Vec<OwnedFd>) -> Result<(), Failure> {
+    pub(crate) async fn apply(&self, steps: Vec<Step>, fds: Vec<OwnedFd>) -> Result<(), Failure> {
         self.vmm().call_fds::<Apply>(ApplyRequest { steps }, fds).await.map(drop)
     }
 }

@@ -26,6 +26,7 @@ mod migration_target;
 mod names;
 mod observe;
 mod opening;
+mod passthrough;
 mod persist;
 mod replicas;
 mod schedules;
@@ -40,6 +41,7 @@ use acp_io_daemon::{Context, Daemon, Fatal};
 use acp_wire_api::Interface;
 
 pub use config::{AcceleratorChoice, Config};
+pub use passthrough::bind_device;
 
 /// The hypervisor daemon.
 #[derive(Clone, Copy, Debug)]

@@ -118,6 +118,8 @@ pub(crate) enum Message {
     Cgroups(String),
     /// The accelerator was selected.
     Accelerator,
+    /// The USB devices of the host or their mappings have changed.
+    UsbChanged,
     /// Result of hot-plugging the changes of this version of the spec.
     Plugged { uid: Uid, run: Option<Uid>, version: u64, result: Result<HotplugResult, Failure> },
     /// Request to take a snapshot, to revert to one, or to merge layers, from a user (`is_wanted`) or a schedule.
@@ -294,6 +296,7 @@ impl Owner {
                 self.node_status.cgroups = cgroups;
                 self.publish_node();
             }
+            Message::UsbChanged => self.usb_changed(),
             Message::Plugged { uid, run, version, result } => self.plugged(uid, run, version, result),
             Message::ChangeLayers { name, deed, is_wanted, reply } => {
                 self.call(&name, PendingCall::Layers { deed, is_wanted, reply });

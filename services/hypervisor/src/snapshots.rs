@@ -124,6 +124,12 @@ impl DiskChains {
                         self.name
                     )));
                 }
+                if memory && !self.system.spec.devices.is_empty() {
+                    return Err(Failure::precondition(format!(
+                        "system {} has PCI or USB devices, whose state cannot be saved: leave out --memory",
+                        self.name
+                    )));
+                }
                 let machine = if memory { Some(self.running_machine().await?) } else { None };
                 self.freeze_or_merge(&label, machine.as_ref()).await.map(|()| LayerOutcome::default())
             }

@@ -74,6 +74,7 @@ pub(crate) async fn run(config: Config, context: Context) -> Result<(), Fatal> {
     spawn_observers(&config, &context, &inbox, decided);
     let schedules = Schedules::new(&context, inbox.clone(), reporter.clone());
     context.spawn("schedules", schedules.run());
+    context.spawn("mappings", crate::passthrough::mappings::run(context.clone(), reporter.clone(), inbox.clone()));
     let setup = Setup { config, store, jobs, reporter, verdict, entries, same_boot, notes, arrivals };
     let mut owner = Owner::new(&context, setup, inbox);
     owner.recover(at_work);

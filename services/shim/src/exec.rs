@@ -136,6 +136,10 @@ fn limit_resources(launch: &Launch) -> Result<(), ExecError> {
         let limit = Rlimit { current: Some(files), maximum: Some(files) };
         setrlimit(Resource::Nofile, limit).trying("limit open files")?;
     }
+    if let Some(bytes) = launch.locked_bytes_max {
+        let limit = Rlimit { current: Some(bytes), maximum: Some(bytes) };
+        setrlimit(Resource::Memlock, limit).trying("limit locked memory")?;
+    }
     Ok(())
 }
 

@@ -85,8 +85,8 @@ def whole_life(client, kind, plural):
 
 
 replaced = {path: item["put"] for path, item in paths.items() if "put" in item and "{node}" not in path}
-# Only the ingress service creates certificates.
-replaced = {path: one for path, one in replaced.items() if not path.startswith("/v1/certificates/")}
+# Only the ingress service creates certificates, and a mapping needs hardware.
+replaced = {path: one for path, one in replaced.items() if not path.startswith(("/v1/certificates/", "/v1/mappings/"))}
 assert len(replaced) >= 14, list(replaced)
 acpctl("system create behind")
 with key("generated", "admin") as key_file:

@@ -8,6 +8,9 @@ pub const USERS_MAX: usize = 1_000;
 /// Maximum number of users and groups in a grant, and of local groups of a user.
 pub const GRANTEES_MAX: usize = 100;
 
+/// Devices of one node in a mapping: the most virtual functions that a network card has.
+pub const MAPPED_DEVICES_MAX: usize = 256;
+
 /// Maximum number of sessions of a user, and of those that were ended early.
 pub const SESSIONS_MAX: usize = 32;
 

@@ -135,6 +135,15 @@ fn judge(
         if let Some(why) = thing.broken.get(name).or(full) {
             return Err(RejectReason::Broken(kind, of, why.clone()));
         }
+        if kind == Kind::Mapping {
+            let others = view.systems_on(name).filter(|other| system.is_on && other.is_on && other.name != system.name);
+            let used = others.map(|other| other.spec.devices_from(&of)).sum();
+            let free = thing.devices.get(name).map_or(0, |all| all.saturating_sub(used));
+            let wants = system.spec.devices_from(&of);
+            if free < wants {
+                return Err(RejectReason::Devices { mapping: of, free, wants });
+            }
+        }
     }
     fits(system, node.host.ok_or(RejectReason::Silent)?, load)
 }

@@ -106,6 +106,15 @@ pub enum RejectReason {
         /// Memory of the system, including its overhead.
         takes: ByteSize,
     },
+    /// The node has too few free devices in a mapping.
+    Devices {
+        /// Name of the mapping.
+        mapping: Name,
+        /// Devices that no running system uses.
+        free: usize,
+        /// Devices of the system.
+        wants: usize,
+    },
     /// The node has too few huge pages.
     HugePages {
         /// Free huge pages.
@@ -132,6 +141,10 @@ impl fmt::Display for RejectReason {
             Self::Processors { has, wants } => write!(f, "has {has} processors, but the system needs {wants}"),
             Self::CpuReserve { free, wants } => {
                 write!(f, "has {free}% of processor time left to reserve, but this system reserves {wants}%")
+            }
+            Self::Devices { mapping, free: 0, .. } => write!(f, "has no free device in mapping {mapping}"),
+            Self::Devices { mapping, free, wants } => {
+                write!(f, "has only {free} of the {wants} devices that this system needs from mapping {mapping}")
             }
             Self::HugePages { free, takes } => {
                 write!(f, "has {free} of huge pages left (sysctl vm.nr_hugepages), but this system needs {takes}")

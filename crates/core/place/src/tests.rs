@@ -337,3 +337,21 @@ fn huge_pages_and_normal_memory_do_not_replace_each_other() {
     assert_eq!(nodes(system("web", "huge", 1)).len(), 2);
     assert_eq!(nodes(system("web", "huge", 4)), [name("plain")]);
 }
+
+#[test]
+fn each_running_system_needs_its_own_device() {
+    let mut view = view(&[("n1", 64), ("n2", 8), ("n3", 64)]);
+    let devices = [(name("n1"), 1), (name("n2"), 1)].into();
+    view.set_thing(Kind::Mapping, name("gpu"), Prerequisite { devices, ..Prerequisite::default() });
+    let gpu = acp_wire_model::system::DeviceSpec { mapping: Some(name("gpu")), ..Default::default() };
+    let user = |called, on| with(system(called, on, 1), |spec| drop(spec.devices.0.insert(name("a"), gpu.clone())));
+    let chosen = |view: &View, system: &System| best(&rank(view, system)).map(|(node, _share)| node.to_string());
+    view.put(user("first", "n1"));
+    assert_eq!(chosen(&view, &user("first", "n1")).as_deref(), Some("n1"), "it keeps its own");
+    assert_eq!(chosen(&view, &user("second", "n3")).as_deref(), Some("n2"));
+    view.put(with(user("second", "n2"), |spec| spec.priority = Some(Priority::Low)));
+    let third = with(user("third", "n3"), |spec| spec.floating = true);
+    assert_eq!(chosen(&view, &third), None);
+    assert!(view.after_preemption(&third).is_none());
+    assert_eq!(chosen(&view, &System { is_on: false, ..third }).as_deref(), Some("n1"));
+}

@@ -62,6 +62,8 @@ pub struct Prerequisite {
     pub broken: BTreeMap<Name, String>,
     /// Nodes on which the object works but has no room for more disks, with the reason.
     pub full: BTreeMap<Name, String>,
+    /// For a mapping: the number of working devices on each node.
+    pub devices: BTreeMap<Name, usize>,
 }
 
 /// An existing or planned system.
@@ -228,7 +230,9 @@ impl View {
     /// Returns the view for a system that no node has room for in a failover: systems of low priority count as off.
     /// Returns `None` if that would change nothing, or if the system may not preempt others.
     pub fn after_preemption(&self, system: &System) -> Option<Self> {
-        let is_low = |system: &System| system.spec.priority() == Priority::Low;
+        // A hypervisor shuts systems down only for their memory, not for their devices.
+        let keeps_devices = |other: &System| !system.spec.devices.is_empty() && !other.spec.devices.is_empty();
+        let is_low = |other: &System| other.spec.priority() == Priority::Low && !keeps_devices(other);
         let mut low =
             self.systems().filter(|other| other.is_on && is_low(other) && may_preempt(&system.spec)).peekable();
         low.peek()?;

@@ -166,6 +166,8 @@ pub(crate) fn tied(system: &System) -> Option<&'static str> {
         Some("it is a pinned container, and only floating containers can be moved")
     } else if spec.is_container() && system.is_on {
         Some("it is a container, and a container can only be moved while it is off")
+    } else if system.is_on && !spec.devices.is_empty() {
+        Some("it has PCI or USB devices, and can only be moved while it is off")
     } else if system.is_on && !spec.shares.0.is_empty() {
         Some("it has shares, and a running system with shares cannot be moved")
     } else {

@@ -225,7 +225,7 @@ pub fn forget_tap(slot: u32) -> Vec<Step> {
     steps.map(|step| Step { may_fail: true, ..step }).into()
 }
 
-fn unplug(id: &str) -> Step {
+pub(crate) fn unplug(id: &str) -> Step {
     Step { until_gone: Some(id.to_owned()), ..plain("device_del", json!({ "id": id })) }
 }
 

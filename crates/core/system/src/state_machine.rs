@@ -95,6 +95,8 @@ pub struct System {
     pub(crate) phase: Phase,
     pub(crate) task: Option<Task>,
     pub(crate) orphan: bool,
+    /// Additional time that QEMU has for its first answer.
+    start_delay: std::time::Duration,
     pub(crate) inflight: Inflight,
     durable: Durable,
     same_boot: bool,
@@ -129,6 +131,7 @@ impl System {
             phase: Phase::Settling,
             task: origin.task,
             orphan: false,
+            start_delay: std::time::Duration::ZERO,
             inflight: Inflight::new(),
             durable,
             same_boot: origin.same_boot,

@@ -29,7 +29,27 @@ const MEMORY_MIB: u32 = 1_536;
 /// Size of the disk for the node's data. The file is sparse.
 const DISK_BYTES: u64 = 16 << 30;
 /// Kernel parameters: the machine ends after a panic, and features that are slow on an emulated processor are off.
-const KERNEL: &str = "console=ttyS0 quiet panic=-1 nokaslr mitigations=off tsc=reliable clocksource=tsc";
+const KERNEL: &str =
+    "console=ttyS0 quiet panic=-1 nokaslr mitigations=off tsc=reliable clocksource=tsc intel_iommu=on iommu=pt";
+/// Devices for passthrough: two NVMe disks, a card with two network interfaces, two cards in one IOMMU group, and two USB devices.
+const DEVICES: [&str; 13] = [
+    "pcie-root-port,id=first,chassis=1,addr=0x10",
+    "nvme,bus=first,drive=first,serial=first",
+    "pcie-root-port,id=second,chassis=2,addr=0x11",
+    "nvme,bus=second,drive=second,serial=second",
+    "pcie-root-port,id=card,chassis=3,addr=0x12",
+    "e1000e,bus=card,addr=0.0,multifunction=on,romfile=",
+    "e1000e,bus=card,addr=0.1,romfile=",
+    "pcie-pci-bridge,id=shared,addr=0x13",
+    "rtl8139,bus=shared,addr=1,romfile=",
+    "rtl8139,bus=shared,addr=2,romfile=",
+    "qemu-xhci,addr=0x14",
+    "usb-storage,drive=stick,serial=STICK,port=1",
+    "usb-kbd,serial=KEYS,port=2",
+];
+/// Disks of these devices, and their size: enough for btrfs.
+const SPARE_DISKS: [&str; 3] = ["first", "second", "stick"];
+const SPARE_BYTES: u64 = 256 << 20;
 /// Time limit for a machine to boot. This takes 10 s on an idle host, and much longer if several machines boot at once.
 const BOOT_LIMIT: Duration = Duration::from_secs(120);
 /// Path of virtiofsd in Debian's QEMU package.
@@ -63,6 +83,9 @@ pub struct Machines {
     pub boot: PathBuf,
     /// Program that starts the node inside the machine: `KEEPER lab --dir DIR inside NODE up`.
     pub keeper: PathBuf,
+    /// Whether each machine has an IOMMU, and PCI and USB devices for passthrough.
+    #[serde(default)]
+    pub has_devices: bool,
 }
 
 /// Creates the SSH key for the machines.
@@ -104,6 +127,9 @@ fn boot(machines: &Machines, member: &Member) -> Result<()> {
             None,
         )?;
     }
+    for spare in SPARE_DISKS.into_iter().filter(|_| machines.has_devices) {
+        File::options().append(true).create(true).open(layout.dir().join(spare))?.set_len(SPARE_BYTES)?;
+    }
     let files = layout.run().join("files");
     drop(fs::remove_file(&files));
     layout.namespace().run(|| {
@@ -144,6 +170,15 @@ fn qemu(machines: &Machines, member: &Member, files: &Path) -> Command {
         member.address(),
         gateway(member.domain),
     ));
+    if machines.has_devices {
+        command.args(["-device", "intel-iommu,intremap=on"]);
+        for spare in SPARE_DISKS {
+            command
+                .arg("-drive")
+                .arg(format!("file={},format=raw,if=none,id={spare}", layout.dir().join(spare).display()));
+        }
+        command.args(DEVICES.into_iter().flat_map(|device| ["-device", device]));
+    }
     command.arg("-serial").arg(format!("file:{}", console(layout).display()));
     command.arg("-chardev").arg(format!("socket,id=files,path={}", files.display()));
     command.args(["-device", "vhost-user-fs-pci,chardev=files,tag=host", "-device", "virtio-rng-pci"]);

@@ -23,8 +23,39 @@ use crate::{
     out, packages,
 };
 
-/// The package that depends on the current cloud kernel.
-const KERNEL_META: &str = "linux-image-cloud-amd64";
+/// One of Debian's kernels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kernel {
+    /// Small, with drivers for virtual hardware only.
+    Cloud,
+    /// With all drivers, for tests of passthrough.
+    Full,
+}
+
+impl Kernel {
+    /// Returns the package that depends on its current version.
+    const fn meta_package(self) -> &'static str {
+        match self {
+            Self::Cloud => "linux-image-cloud-amd64",
+            Self::Full => "linux-image-amd64",
+        }
+    }
+
+    fn directory(self) -> PathBuf {
+        workspace().join(if self == Self::Cloud { "target/acp-image" } else { "target/acp-image/full" })
+    }
+
+    /// Returns the additional modules that the guest loads.
+    const fn modules(self) -> &'static [&'static str] {
+        match self {
+            Self::Cloud => &[],
+            Self::Full => &["nvme", "xhci-pci", "sd_mod", "usb-storage"],
+        }
+    }
+}
+
+/// File name of the image.
+const IMAGE: &str = "demo.qcow2";
 /// Provides the guest's shell, DHCP client, web server and init.
 const BUSYBOX: &str = "busybox-static";
 /// Size of the disk. The kernel takes 14 MB; guests can use the rest. Zeroes take no space in a qcow2.
@@ -62,28 +93,30 @@ const GUEST: [(&str, u32, &str); 6] = [
 
 /// Returns the path of the image, even if it does not exist.
 pub(crate) fn path() -> PathBuf {
-    directory().join("demo.qcow2")
+    Kernel::Cloud.directory().join(IMAGE)
 }
 
 /// Returns the release of the kernel in the image and in the machines of a lab, as `uname -r` prints it.
 pub(crate) fn kernel_release() -> Result<String> {
-    Ok(Sources::find()?.kernel_package.trim_start_matches("linux-image-").to_owned())
-}
-
-fn directory() -> PathBuf {
-    workspace().join("target/acp-image")
+    Ok(Sources::find(Kernel::Cloud)?.kernel_package.trim_start_matches("linux-image-").to_owned())
 }
 
 /// Builds the image if it does not exist, as a step with a progress line. Returns its path.
 pub(crate) fn step() -> Result<PathBuf> {
-    out::quiet_step("demo image", ensure)
+    step_with(Kernel::Cloud)
+}
+
+/// The same with the given kernel.
+pub(crate) fn step_with(kernel: Kernel) -> Result<PathBuf> {
+    out::quiet_step("demo image", |note| ensure(kernel, note))
 }
 
 /// Builds the image if it does not exist. Returns its path, and notes what was done.
-fn ensure(note: &mut String) -> Result<PathBuf> {
-    let dir = directory();
+fn ensure(kernel: Kernel, note: &mut String) -> Result<PathBuf> {
+    let dir = kernel.directory();
+    let path = || dir.join(IMAGE);
     fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
-    let sources = match Sources::find() {
+    let sources = match Sources::find(kernel) {
         Ok(sources) => sources,
         Err(_no_lists) if path().exists() && stored_key(&dir, 1) == Some(recipe()) => {
             note.push_str("exists; Debian's package lists are missing, so its kernel may be outdated");
@@ -96,7 +129,7 @@ fn ensure(note: &mut String) -> Result<PathBuf> {
         return Ok(path());
     }
     let packages = packages::ensure(packages::IMAGE)?;
-    build(&dir, &sources)?;
+    build(&dir, &sources, kernel.modules())?;
     let size = fs::metadata(path())?.len();
     note.push_str(&format!("{} and {}, {} MB; packages {packages}", sources.kernel, sources.busybox, size >> 20));
     Ok(path())
@@ -116,17 +149,16 @@ struct Sources {
 
 impl Sources {
     /// Reads the package lists, and downloads them first if there are none.
-    fn find() -> Result<Self> {
+    fn find(kernel: Kernel) -> Result<Self> {
         if !cfg!(target_arch = "x86_64") {
             bail!("cannot build the demo image: it needs an amd64 machine; use `--no-demo`");
         }
-        if packages::candidate(KERNEL_META).is_none() {
+        if packages::candidate(kernel.meta_package()).is_none() {
             packages::update()?;
         }
         let kernel_package =
-            packages::dependency(KERNEL_META, "linux-image-").context("Debian's lists have no cloud kernel")?;
-        let version =
-            packages::candidate(&kernel_package).context("Debian's lists have no version of the cloud kernel")?;
+            packages::dependency(kernel.meta_package(), "linux-image-").context("Debian's lists have no kernel")?;
+        let version = packages::candidate(&kernel_package).context("Debian's lists have no version of the kernel")?;
         let busybox = packages::candidate(BUSYBOX).context("Debian's lists have no busybox-static")?;
         Ok(Self {
             kernel: format!("{kernel_package} {version}"),
@@ -161,7 +193,7 @@ fn hash(parts: &[&str]) -> String {
     hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn build(dir: &Path, sources: &Sources) -> Result<()> {
+fn build(dir: &Path, sources: &Sources, more_modules: &[&str]) -> Result<()> {
     // Two builds can run at the same time. Each renames a complete image into place.
     let work = dir.join(format!("work-{}", std::process::id()));
     fs::create_dir_all(&work)?;
@@ -170,10 +202,10 @@ fn build(dir: &Path, sources: &Sources) -> Result<()> {
     fs::create_dir(&tree)?;
     unpack(&work, &sources.kernel_package, &tree, &["./boot/vmlinuz-*", "./lib/modules/*/kernel/*.ko"])?;
     unpack(&work, BUSYBOX, &tree, &["./bin/busybox"])?;
-    initramfs(&tree, &work.join("initrd"))?;
+    initramfs(&tree, more_modules, &work.join("initrd"))?;
     let kernel = only_match(&tree.join("boot"), "vmlinuz-")?;
     disk(&work, &kernel)?;
-    fs::rename(work.join("demo.qcow2"), path())?;
+    fs::rename(work.join(IMAGE), dir.join(IMAGE))?;
     fs::write(dir.join("key"), format!("{}\n{}\n", sources.key(), recipe()))?;
     fs::remove_dir_all(&work).context("cannot remove the work directory of the image")
 }
@@ -201,8 +233,9 @@ fn only_match(dir: &Path, prefix: &str) -> Result<PathBuf> {
 }
 
 /// Writes the guest's initramfs: busybox, the modules in load order, the guest's files.
-fn initramfs(tree: &Path, into: &Path) -> Result<()> {
-    let modules = modules::in_load_order(&tree.join("lib/modules"), &[&MODULES[..], &OPTIONAL_MODULES].concat())?;
+fn initramfs(tree: &Path, more_modules: &[&str], into: &Path) -> Result<()> {
+    let modules =
+        modules::in_load_order(&tree.join("lib/modules"), &[&MODULES[..], more_modules, &OPTIONAL_MODULES].concat())?;
     let mut archive = Archive::new();
     for dir in [
         "bin",

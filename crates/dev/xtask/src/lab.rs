@@ -44,6 +44,9 @@ enum Action {
         /// host's kernel does not support
         #[arg(long)]
         vm: bool,
+        /// Gives each machine an IOMMU, and PCI and USB devices for passthrough
+        #[arg(long, requires = "vm")]
+        devices: bool,
         #[command(flatten)]
         programs: Programs,
     },
@@ -108,8 +111,8 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
     needs_root("a lab (namespaces, cgroups, users)")?;
     let dir = arguments.dir.unwrap_or_else(|| workspace().join("target/lab"));
     match arguments.action {
-        Action::Up { nodes, domains, voters, vm, programs } => {
-            let machines = if vm { Some(machines()?) } else { None };
+        Action::Up { nodes, domains, voters, vm, devices, programs } => {
+            let machines = if vm { Some(machines(devices)?) } else { None };
             let bin = programs.dir()?;
             up(&dir, Plan { nodes, domains, voters, bin, second_bin: None, machines }, &programs)?;
         }
@@ -135,9 +138,13 @@ pub(crate) fn run(arguments: Arguments) -> Result<ExitCode> {
 }
 
 /// Returns the boot files for virtual machines, even if they do not exist.
-fn machines() -> Result<Machines> {
+fn machines(has_devices: bool) -> Result<Machines> {
     let keeper = std::env::current_exe().context("cannot find the path of this program")?;
-    Ok(Machines { boot: image::vm_boot::path(), keeper })
+    Ok(Machines { boot: image::vm_boot::path(kernel(has_devices)), keeper, has_devices })
+}
+
+const fn kernel(has_devices: bool) -> image::Kernel {
+    if has_devices { image::Kernel::Full } else { image::Kernel::Cloud }
 }
 
 fn inside(member: &Member, step: &Inside) -> Result<()> {
@@ -162,9 +169,10 @@ fn up(dir: &Path, plan: Plan, programs: &Programs) -> Result<()> {
         return Ok(());
     }
     let machines = if plan.machines.is_some() { packages::MACHINES } else { &[] };
-    let image = programs.ready(&[packages::NODE, machines].concat(), image::step)?;
+    let kernel = kernel(plan.machines.as_ref().is_some_and(|machines| machines.has_devices));
+    let image = programs.ready(&[packages::NODE, machines].concat(), || image::step_with(kernel))?;
     if plan.machines.is_some() {
-        out::step("kernel and first files of the machines", image::vm_boot::ensure)?;
+        out::step("kernel and first files of the machines", |note| image::vm_boot::ensure(kernel, note))?;
     }
     raise(dir, plan, image.to_str().context("the image's path is no UTF-8")?)?;
     print_next(dir, nodes);

@@ -60,6 +60,8 @@ enum SoakKind {
     Pools,
     /// Tests pools on ZFS in a virtual machine, once. The first run builds the kernel modules.
     Zfs,
+    /// Passes emulated PCI and USB devices through to guests, in a virtual machine, once.
+    Devices,
     /// Tests and measures the layered disks of a container, in a virtual machine, once.
     Layers,
     /// Runs a Debian guest with cloud-init and SSH, and Debian's installer, once.
@@ -220,6 +222,10 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             command.env("ACP_MACHINES", "1").args(["--", "pools::machines_"]);
         }
         SoakKind::Zfs => drop(command.env("ACP_ZFS", out::step("ZFS", zfs::build)?).args(["--", "pools::zfs_"])),
+        SoakKind::Devices => {
+            packages::install(&["btrfs-progs", "pci.ids"])?;
+            command.env("ACP_MACHINES", "1").args(["--", "passthrough::"]);
+        }
         SoakKind::Layers => {
             packages::install(packages::TESTS)?;
             backup_worker::build_for(build)?;

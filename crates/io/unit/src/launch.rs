@@ -58,6 +58,8 @@ pub struct Launch {
     pub cgroups: Vec<PathBuf>,
     /// Maximum number of open files.
     pub open_files_max: Option<u64>,
+    /// Maximum size of locked memory in bytes.
+    pub locked_bytes_max: Option<u64>,
     /// Number of file descriptors that are passed over the socket. They become 3, 4, ...
     pub descriptors: usize,
     /// Number of these descriptors, from the first one, that are announced as `LISTEN_FDS`.
@@ -111,6 +113,7 @@ impl Launch {
         self.disks.iter().for_each(|number| text.push("disk", number));
         self.cgroups.iter().for_each(|cgroup| text.push("cgroup", cgroup.display()));
         self.open_files_max.iter().for_each(|count| text.push("open_files_max", count));
+        self.locked_bytes_max.iter().for_each(|bytes| text.push("locked_bytes_max", bytes));
         text.push("descriptors", self.descriptors);
         text.push("listeners", self.listeners);
         text.push("records", self.records.display());
@@ -164,6 +167,7 @@ impl Launch {
             "disk" => self.disks.push(value.parse().ok()?),
             "cgroup" => self.cgroups.push(value.into()),
             "open_files_max" => self.open_files_max = Some(value.parse().ok()?),
+            "locked_bytes_max" => self.locked_bytes_max = Some(value.parse().ok()?),
             "descriptors" => self.descriptors = value.parse().ok().filter(|count| *count <= DESCRIPTORS_MAX)?,
             "listeners" => self.listeners = value.parse().ok()?,
             "records" => self.records = value.into(),
@@ -211,6 +215,7 @@ mod tests {
             disks: vec![0],
             cgroups: vec!["/sys/fs/cgroup/memory/acp/network".into()],
             open_files_max: Some(65_536),
+            locked_bytes_max: Some(1 << 30),
             descriptors: 2,
             listeners: 1,
             records: "/run/acp/units/network".into(),

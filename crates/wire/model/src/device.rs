@@ -1,10 +1,36 @@
-//! A storage device of a node: a disk, a RAID array or a zpool.
+//! A device of a node: a disk, a RAID array, a zpool, or a PCI or USB device.
 
 use acp_base::{ByteSize, Name};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-/// Health of a device.
+/// Class of a device.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum DeviceClass {
+    /// A disk, a RAID array or a zpool.
+    #[default]
+    Disk,
+    /// A PCI device.
+    Pci,
+    /// A USB device.
+    Usb,
+}
+
+impl DeviceClass {
+    /// Returns the class of a PCI or USB device by its name.
+    pub fn of_name(name: &str) -> Option<Self> {
+        match name.split_once('-')?.0 {
+            "pci" => Some(Self::Pci),
+            "usb" => Some(Self::Usb),
+            _ => None,
+        }
+    }
+}
+
+/// Health of a disk, or availability of a PCI or USB device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
@@ -17,24 +43,41 @@ pub enum DeviceState {
     Healthy,
     /// Data is at risk. The reason says why, and what to do.
     Failing,
+    /// The device can be added to a mapping.
+    Available,
+    /// The device is in a mapping.
+    Mapped,
+    /// The device cannot be passed through. The note says why.
+    Unavailable,
 }
 
-/// Status of a device. The object's name is the serial number, or the device name, for example `vda`.
+/// Status of a device. The name of a disk is its serial number, or a name like `vda`. The name of a PCI or USB device
+/// consists of its IDs, and its position or serial number.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DeviceStatus {
-    /// Health of the device.
+    /// Class of the device.
+    #[serde(default)]
+    pub class: DeviceClass,
+    /// State of the device.
     pub state: DeviceState,
     /// The problem, as a sentence; empty if there is none or the health is unknown.
     #[serde(default)]
     pub reason: String,
-    /// Path on its node, for example `/dev/sdb`.
+    /// Path or address on its node, for example `/dev/sdb` or `0000:41:00.0`.
     pub path: String,
     /// Model name; empty if unknown.
     #[serde(default)]
     pub model: String,
-    /// Size in bytes.
-    pub size_bytes: ByteSize,
+    /// Size of a disk in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<ByteSize>,
+    /// Mapping that contains the device.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mapping: Option<Name>,
+    /// What prevents or limits passthrough, as a sentence.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub note: String,
     /// Pools on this device.
     #[serde(default)]
     pub pools: Vec<Name>,

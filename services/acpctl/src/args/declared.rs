@@ -68,8 +68,9 @@ fn name_arg() -> Arg {
 }
 
 /// Fields without a generated option, because ACP or other options set them.
-const NOT_GIVEN: [&str; 10] = [
+const NOT_GIVEN: [&str; 11] = [
     "slot",
+    "class",
     "started_ms",
     "cloud",
     "made",

@@ -275,6 +275,7 @@ impl App {
         if let Action::Update { kind: Kind::System, uid, patch, .. } = action {
             self.keeps_boot_disk(*uid, patch).await?;
         }
+        self.check_mapping(action).await?;
         if kind == Kind::Network {
             let asked = action.clone();
             self.database.look(move |state| state.shares_no_subnet(&asked)).await??;

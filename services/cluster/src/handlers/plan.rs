@@ -70,6 +70,7 @@ impl App {
             }
             _ => false,
         };
+        self.check_mapping(&action).await?;
         let mut spec = after.as_ref().map(|after| Value::clone(&after.value));
         match (&action, &mut spec) {
             (Action::Create { .. }, Some(spec)) => self.check_new(step, spec).await?,

@@ -132,6 +132,7 @@ impl Owner {
         let act = StepContext {
             purpose: Purpose::Run,
             client: self.client.clone(),
+            node: self.context.node(),
             state: self.context.paths.state.clone(),
             system,
             additions: acp_core_system::additions::Additions::default(),
@@ -202,6 +203,7 @@ impl Owner {
             entry.accelerator = Some(accelerator);
             entry.used = acp_base::ByteSize(0);
             entry.gathered.accelerator = Some(accelerator);
+            entry.system.allow_start_delay(acp_core_system::passthrough::start_delay(entry.run()));
         }
         Ok(())
     }

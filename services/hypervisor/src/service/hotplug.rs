@@ -5,6 +5,7 @@
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{additions::Additions, change::Change, limits, work::Work};
 use acp_wire_model::{
+    device::DeviceClass,
     resource::{BoundedU32, Named},
     system::{SlotNumber, SystemState},
 };
@@ -62,7 +63,10 @@ impl Owner {
             return true;
         }
         let runs = entry.report.as_ref().is_some_and(|report| report.state == SystemState::Running);
-        let is_otherwise = !entry.pending().is_empty() || entry.plugging.ends_at_reset || entry.plugging.is_unsure;
+        let is_otherwise = !entry.pending().is_empty()
+            || entry.plugging.ends_at_reset
+            || entry.plugging.is_unsure
+            || entry.spec.has_device(DeviceClass::Usb);
         if !runs || !is_otherwise {
             return false;
         }
@@ -78,7 +82,8 @@ impl Owner {
         entry.plugging.retry_at = (entry.run().hotplug && growth.is_none()).then(Instant::now);
         let (version, run) = (entry.version, entry.spawned.get(QEMU).copied());
         let (boot, has_to_start_anew) = (entry.run().boot_slots(), !entry.fixed().is_empty());
-        let plug = Plug { client, uid, spec: entry.spec.clone(), boot, has_to_start_anew, growth };
+        let plug =
+            Plug { client, node: self.context.node(), uid, spec: entry.spec.clone(), boot, has_to_start_anew, growth };
         self.context.spawn("plug", async move {
             let result = tokio::select! {
                 biased;
@@ -126,7 +131,7 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if let Some(failure) = failure {
             tracing::warn!(system = %entry.name, %failure, "cannot hot-plug all changes; trying again later");
-            entry.plugging.retry_at = Some(Instant::now() + RETRY_PAUSE);
+            entry.plugging.retry_at.get_or_insert(Instant::now() + RETRY_PAUSE);
             if failure.code != Code::DeadlineExceeded {
                 entry.plugging.trouble = failure.message;
             }
@@ -138,6 +143,14 @@ impl Owner {
             self.make_disks(uid);
         }
         self.begin_waiting(uid);
+    }
+
+    /// Updates the USB devices of all guests. A hot-plug that is in progress is repeated.
+    pub(super) fn usb_changed(&mut self) {
+        for entry in self.entries.values_mut().filter(|entry| entry.spec.has_device(DeviceClass::Usb)) {
+            entry.plugging.retry_at = Some(Instant::now());
+        }
+        self.plug_again();
     }
 
     /// Tries again to make changes that have failed.
@@ -167,6 +180,10 @@ impl Entry {
             self.made.entry(volume.clone()).and_modify(|known| *known = Some(*size));
         }
         let Some(started) = &mut self.started else { return };
+        if plugged.has_no_stale_usb {
+            let pci = started.devices_of(DeviceClass::Pci).0;
+            started.devices = self.spec.devices_of(DeviceClass::Usb).0.into_iter().chain(pci).collect();
+        }
         let is_disk_there = |name: &Name| {
             let missing = [Change::PlugDisk(name.clone()), Change::GrowDisk(name.clone())];
             !missing.iter().any(|change| plugged.left.contains(change))

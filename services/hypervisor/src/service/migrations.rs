@@ -297,6 +297,11 @@ fn obstacles(entry: &Entry) -> Vec<String> {
     if state == Some(SystemState::Running) && !entry.run().shares.is_empty() {
         obstacles.push(format!("{name} has shares, which cannot be migrated while it runs: stop it first"));
     }
+    if matches!(state, Some(SystemState::Running | SystemState::Paused)) && !entry.run().devices.is_empty() {
+        obstacles.push(format!(
+            "{name} has PCI or USB devices, and can only be moved while it is off: acpctl system shutdown {name}"
+        ));
+    }
     // The disks of a floating system are in shared pools.
     let is_others = |disk: &&Name| !entry.spec.floating && entry.spec.disks.0[*disk].size_bytes.is_none();
     for disk in entry.spec.disks.0.keys().filter(is_others) {

@@ -86,7 +86,7 @@ impl Block {
             status: DeviceStatus {
                 path: self.path.clone(),
                 model: named(&self.model).unwrap_or_default(),
-                size_bytes: ByteSize(self.size.unwrap_or_default()),
+                size_bytes: self.size.map(ByteSize),
                 ..DeviceStatus::default()
             },
             trouble: None,
@@ -151,7 +151,7 @@ impl Device {
                 state: if is_healthy { DeviceState::Healthy } else { DeviceState::Failing },
                 path: name.to_owned(),
                 model: "ZFS".to_owned(),
-                size_bytes: ByteSize(members.filter_map(|block| block.size).sum()),
+                size_bytes: Some(ByteSize(members.filter_map(|block| block.size).sum())),
                 ..DeviceStatus::default()
             },
             trouble: (!is_healthy).then(|| (format!("it is {state}"), remedy)),
@@ -300,7 +300,10 @@ mod tests {
             assert_eq!(below.map(|device| device.name.as_str()).collect::<Vec<_>>(), ["S-1", "zpool-tank"]);
         }
         let [tank, other] = [4, 5].map(|at| devices[at].status(Vec::new()));
-        assert_eq!((tank.state, tank.size_bytes.0, other.state), (DeviceState::Failing, 900, DeviceState::Healthy));
+        assert_eq!(
+            (tank.state, tank.size_bytes, other.state),
+            (DeviceState::Failing, Some(ByteSize(900)), DeviceState::Healthy)
+        );
         assert_eq!(tank.reason, "it is degraded: follow the advice of: zpool status tank");
     }
 

@@ -235,6 +235,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         ("os", spec.os.is_some()),
         ("secure_boot", spec.secure_boot.is_some()),
         ("tpm", spec.tpm.is_some()),
+        ("devices", !spec.devices.is_empty()),
         ("hotplug", spec.hotplug),
         ("hugepages", spec.hugepages),
         ("cpu_model", spec.cpu_model.is_some()),

@@ -71,7 +71,10 @@ impl State {
             if let Some(there) = into.get(uid) {
                 // If the other log has this system on a different node, it has been moved there.
                 if kind != Kind::System && !there.nodes.is_on(node) {
-                    let patch = serde_json::json!({ "nodes": moved.nodes.named() });
+                    let patch = match &moved.spec {
+                        Spec::Mapping(spec) => serde_json::json!({ "devices": spec.devices }),
+                        _ => serde_json::json!({ "nodes": moved.nodes.named() }),
+                    };
                     actions.push(Action::Update { kind, uid, patch, if_version: None });
                 }
                 continue;

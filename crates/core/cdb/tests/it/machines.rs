@@ -33,3 +33,28 @@ fn only_a_new_system_gets_the_hardware_for_windows() {
         assert!(world.update(Kind::System, new, patch).expect_err(why).message.contains(why));
     }
 }
+
+#[test]
+fn a_device_is_in_one_mapping_which_stays_on_the_nodes_of_its_systems() {
+    let mut world = World::of_two();
+    let devices = json!({"devices": {"n1": ["pci-a"], "n2": ["pci-a"]}});
+    let gpu = world.create(Kind::Mapping, "gpu", devices.clone()).expect("valid").record.uid;
+    assert!(world.create(Kind::Mapping, "again", devices).expect_err("taken").message.contains("belongs to mapping"));
+    world.create(Kind::System, "ml", json!({"node": "n1", "devices": {"gpu": {}}})).expect("valid");
+    assert_eq!(
+        world.spec_of(Kind::System, "ml")["devices"]["gpu"],
+        json!({"slot": 1, "mapping": "gpu", "class": "pci"})
+    );
+    for (patch, why) in [
+        (json!({"devices": {"n1": null}}), "still uses"),
+        (json!({"devices": {"n1": ["usb-a"], "n2": null}}), "either PCI or USB"),
+        (json!({"devices": {"n2": ["pci-b", "pci-b"]}}), "twice"),
+        (json!({"devices": {"n2": ["0000:41:00.0"]}}), "acpctl device list"),
+        (json!({"nodes": ["n1"]}), "--unset device.NODE"),
+    ] {
+        let refusal = world.update(Kind::Mapping, gpu, patch).expect_err(why);
+        assert!(refusal.message.contains(why), "{refusal}");
+    }
+    world.update(Kind::Mapping, gpu, json!({"devices": {"n2": null}})).expect("unused there");
+    world.create(Kind::System, "far", json!({"node": "n2", "devices": {"gpu": {}}})).expect_err("no device there");
+}

@@ -23,6 +23,7 @@ fn world() -> World {
         (Kind::Firewall, "open", json!({})),
         (Kind::Network, "wire", json!({"uplink": "eth1"})),
         (Kind::Share, "files", json!({})),
+        (Kind::Mapping, "gpu", json!({"devices": {"n1": ["pci-a"], "n2": ["pci-a"]}})),
         (Kind::Pool, "local", json!({})),
         (Kind::Image, "sized", templated),
         (Kind::System, "db", json!({"node": "n1"})),
@@ -39,7 +40,7 @@ fn fullest_system() -> Value {
         "node": "n2", "cpus": 4, "memory_bytes": 64 << 20, "firmware": "uefi", "clock": "local", "autostart": true,
         "start_order": 3, "floating": true, "apart": "web", "shares": {"files": {"read_only": true}},
         "together": "shop", "only": "ssd zone=a", "balance": false, "cpu_max_percent": 150,
-        "cpu_reserve_percent": 50, "priority": "high", "cpu_model": "x86-64-v3",
+        "cpu_reserve_percent": 50, "priority": "high", "cpu_model": "x86-64-v3", "devices": {"gpu": {}},
         "disks": {"root": {"image": "base", "bus": "sata"}, "data": {"size_bytes": 1 << 20, "volume": "v", "slot": 7}},
         "nics": {
             "lan": {"mac": "52:54:00:AA:BB:CC", "firewall": "open", "trusted": false, "forwards": {"ssh": "2222:22/tcp"}},
@@ -62,6 +63,9 @@ fn examples(kind: Kind) -> Vec<Value> {
         Kind::Pool => json!([{}, {"driver": "nfs", "source": "nas:/vms"},
             {"nodes": ["n1"], "source": "/srv/a", "at": {"n1": {"source": "/srv/b"}}, "shared": false, "reserve_bytes": 0}]),
         Kind::Share => json!([{}, {"nodes": ["n1"], "pool": "local", "size_bytes": 16 << 20}]),
+        Kind::Mapping => {
+            json!([{"devices": {"n1": ["usb-a"]}}, {"devices": {"n2": ["usb-b", "usb-a"], "n1": ["usb-a"]}}])
+        }
         Kind::Image => {
             let mut fullest = image("default");
             merge(

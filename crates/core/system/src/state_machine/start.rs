@@ -8,6 +8,11 @@ use super::{AfterRemoval, Phase};
 use crate::{Effect, Guest, Step, System, UnitObservation, exit, policy};
 
 impl System {
+    /// Gives QEMU more time for its first answer.
+    pub fn allow_start_delay(&mut self, delay: std::time::Duration) {
+        self.start_delay = delay;
+    }
+
     pub(super) fn begin_start(&mut self, out: &mut Vec<Effect>) {
         self.durable.power = PowerIntent::On;
         self.restarts.clear();
@@ -69,7 +74,8 @@ impl System {
             Ok(()) if self.is_spawning() => {}
             Ok(()) => {
                 let ready_by = now + policy::QMP_READY_MAX;
-                self.deadline = Some(self.deadline.map_or(ready_by, |deadline| deadline.min(ready_by)));
+                self.deadline =
+                    Some(self.deadline.map_or(ready_by, |deadline| deadline.min(ready_by)) + self.start_delay);
                 self.resume_when_ready(now, out);
             }
         }

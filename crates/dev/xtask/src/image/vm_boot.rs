@@ -1,4 +1,4 @@
-//! Boot files for the virtual machines of a lab: Debian's cloud kernel with all modules, an initramfs that mounts the
+//! Boot files for the virtual machines of a lab: a Debian kernel with all modules, an initramfs that mounts the
 //! host's files as the root file system, and an SSH server, which the host does not have.
 
 use std::{
@@ -9,7 +9,7 @@ use std::{
 use acp_dev_testkit::cpio::Archive;
 use anyhow::{Context as _, Result};
 
-use super::{BUSYBOX, Sources, directory, hash, modules, only_match, stored_key, unpack};
+use super::{BUSYBOX, Kernel, Sources, hash, modules, only_match, stored_key, unpack};
 use crate::{
     command::{command, output},
     packages,
@@ -25,20 +25,20 @@ const INIT: &str = include_str!("../../machine/init");
 const NODE: &str = include_str!("../../machine/node");
 
 /// Returns the directory of the files, even if it does not exist.
-pub(crate) fn path() -> PathBuf {
-    directory().join("machine")
+pub(crate) fn path(kernel: Kernel) -> PathBuf {
+    kernel.directory().join("machine")
 }
 
 /// Builds the files if they do not exist. Returns their directory, and notes what was done.
-pub(crate) fn ensure(note: &mut String) -> Result<PathBuf> {
-    let dir = path();
-    let sources = Sources::find()?;
+pub(crate) fn ensure(kernel: Kernel, note: &mut String) -> Result<PathBuf> {
+    let dir = path(kernel);
+    let sources = Sources::find(kernel)?;
     let key = hash(&[&sources.kernel, &sources.busybox, INIT, NODE, include_str!("vm_boot.rs")]);
     if stored_key(&dir, 0).as_ref() == Some(&key) {
         note.push_str("there");
         return Ok(dir);
     }
-    let work = directory().join(format!("machine-{}", std::process::id()));
+    let work = kernel.directory().join(format!("machine-{}", std::process::id()));
     fs::create_dir_all(&work).with_context(|| format!("cannot make {}", work.display()))?;
     build(&work, &sources)?;
     fs::write(work.join("key"), format!("{key}\n"))?;

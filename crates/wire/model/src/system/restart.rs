@@ -1,6 +1,7 @@
 //! Changes of a spec that take effect only after a restart.
 
 use super::SystemSpec;
+use crate::device::DeviceClass;
 
 impl SystemSpec {
     /// Lists the differences from the spec of the running guest that need a restart.
@@ -21,6 +22,7 @@ impl SystemSpec {
             ("time-zone", now.time_zone != then.time_zone),
             ("watchdog", now.watchdog != then.watchdog),
             ("shares", now.shares != then.shares),
+            ("devices", now.devices_of(DeviceClass::Pci) != then.devices_of(DeviceClass::Pci)),
             ("cloud", now.cloud != then.cloud),
             ("command", now.command != then.command),
             ("arguments", now.arguments != then.arguments),

@@ -1,0 +1,72 @@
+//! Validation of mappings, and of the devices of systems.
+
+use acp_base::{Code, Name};
+use acp_wire_model::{Kind, device::DeviceClass, mapping::MappingSpec, system::SystemSpec};
+
+use super::{Subject, line};
+use crate::{
+    limits::{MAPPED_DEVICES_MAX, REPORTED_NAME_BYTES_MAX},
+    refusal::Refusal,
+    spec::Spec,
+    state::State,
+};
+
+/// Checks the devices, and fills in their nodes.
+pub(super) fn complete(subject: Subject<'_>, mut spec: MappingSpec) -> Result<MappingSpec, Refusal> {
+    let old = match subject.old {
+        Some(Spec::Mapping(old)) => Some(old),
+        _ => None,
+    };
+    if spec.devices.is_empty() {
+        return Err(Refusal::invalid("devices: a mapping needs a device; to list all: acpctl device list"));
+    }
+    let class = old.unwrap_or(&spec).class();
+    for (node, devices) in &spec.devices.0 {
+        check_devices(devices, class).map_err(|refusal| refusal.at(format!("devices.{node}")))?;
+    }
+    let nodes: Vec<Name> = spec.devices.0.keys().cloned().collect();
+    let given = spec.nodes.as_ref().filter(|_| old.is_none_or(|old| old.nodes != spec.nodes));
+    if given.is_some_and(|given| given.len() != nodes.len() || !nodes.iter().all(|node| given.contains(node))) {
+        return Err(Refusal::invalid(
+            "nodes: a mapping is on the nodes of its devices; give --device NODE=DEVICE, or --unset device.NODE",
+        ));
+    }
+    spec.nodes = Some(nodes);
+    Ok(spec)
+}
+
+fn check_devices(devices: &[String], class: Option<DeviceClass>) -> Result<(), Refusal> {
+    if !(1..=MAPPED_DEVICES_MAX).contains(&devices.len()) {
+        return Err(Refusal::invalid(format!("give 1 to {MAPPED_DEVICES_MAX} devices for a node")));
+    }
+    for (at, device) in devices.iter().enumerate() {
+        line("a name", device, REPORTED_NAME_BYTES_MAX)?;
+        let problem = match DeviceClass::of_name(device) {
+            None => "is not the name of a PCI or USB device; to list all: acpctl device list",
+            own if own != class => "needs another mapping: a mapping has either PCI or USB devices",
+            _ if devices[..at].contains(device) => "is listed twice",
+            _ => continue,
+        };
+        return Err(Refusal::invalid(format!("{device:?} {problem}")));
+    }
+    Ok(())
+}
+
+/// Fills in the mapping and the class of each device of a system.
+pub(super) fn complete_system(state: &State, spec: &mut SystemSpec) -> Result<(), Refusal> {
+    for (name, device) in &mut spec.devices.0 {
+        let name = device.mapping.get_or_insert_with(|| name.clone());
+        let Some(Spec::Mapping(mapping)) = state.find(Kind::Mapping, name.as_str()).map(|found| &found.spec) else {
+            let text = format!("there is no mapping {name}; to list all: acpctl mapping list");
+            return Err(Refusal::new(Code::NotFound, text));
+        };
+        device.class = mapping.class();
+    }
+    let most = SystemSpec::USB_PORTS.len();
+    if spec.devices_of(DeviceClass::Usb).0.len() > most {
+        return Err(Refusal::invalid(format!(
+            "devices: a system has at most {most} USB devices; for more, pass their controller through as a PCI device"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! Plugs the USB devices of a spec into its running guest. A guest never waits for one at its start.
+
+use acp_base::{Failure, Name};
+use acp_core_system::passthrough::{plug_usb, take_usb, usb_in};
+use acp_wire_api::vmm::Hardware;
+use acp_wire_model::{
+    device::DeviceClass,
+    system::{DeviceSpec, SystemSpec},
+};
+
+use super::{bind, mapping_of, scan, summary, sysfs};
+use crate::hotplug::Plug;
+
+impl Plug {
+    /// Removes the USB devices that have left the spec, their mapping or the host. Returns the ports that stay in use, with
+    /// the names of their devices.
+    pub(crate) async fn remove_stale_usb(&self, has: &Hardware) -> Result<Vec<(u32, Name)>, Failure> {
+        let mut kept = Vec::new();
+        for port in SystemSpec::USB_PORTS {
+            match (usb_in(port, has), take_usb(port, has)) {
+                (Some((name, connection)), _) if self.is_current(&name, connection).await? => kept.push((port, name)),
+                (_, steps) if steps.is_empty() => {}
+                (_, steps) => self.apply(steps, Vec::new()).await?,
+            }
+        }
+        Ok(kept)
+    }
+
+    async fn is_current(&self, name: &Name, connection: u64) -> Result<bool, Failure> {
+        let Some(spec) = self.spec.devices.0.get(name) else { return Ok(false) };
+        let (mapping, present) = (mapping_of(&self.client, name, spec).await?, scan().await?);
+        let device = present.iter().find(|device| device.connection == connection);
+        Ok(device.is_some_and(|device| mapping.spec.on(&self.node).iter().any(|name| device.matches(name))))
+    }
+
+    /// Adds the USB devices that the guest lacks. A failure of one does not prevent the others.
+    pub(crate) async fn add_missing_usb(&self, kept: &[(u32, Name)]) -> Result<(), Failure> {
+        let mut missing = self.spec.devices_of(DeviceClass::Usb).0;
+        let mut free = SystemSpec::USB_PORTS.to_vec();
+        for (port, name) in kept {
+            missing.remove(name);
+            free.retain(|other| other != port);
+        }
+        let mut result = Ok(());
+        for (port, (name, spec)) in free.into_iter().zip(missing) {
+            let added = self.add_usb(port, &name, &spec).await;
+            result = result.and(added.map_err(|failure| failure.context(format!("it runs without its device {name}"))));
+        }
+        result
+    }
+
+    async fn add_usb(&self, port: u32, name: &Name, spec: &DeviceSpec) -> Result<(), Failure> {
+        let (mapping, present) = (mapping_of(&self.client, name, spec).await?, scan().await?);
+        let mut problems = Vec::new();
+        for candidate in mapping.spec.on(&self.node) {
+            let taken = async {
+                let connection = sysfs::find(&present, candidate).map_err(Failure::precondition)?.connection;
+                bind::run(&self.client, bind::TAKE, candidate).await.map(|fd| (connection, fd))
+            };
+            match taken.await {
+                Ok((connection, fd)) => return self.apply(plug_usb(port, name, connection), Vec::from_iter(fd)).await,
+                Err(failure) => problems.push(format!("{candidate}: {}", failure.message)),
+            }
+        }
+        Err(Failure::precondition(summary(&problems)))
+    }
+}
