@@ -4,6 +4,7 @@ use std::{io, sync::LazyLock};
 
 use acp_base::{ByteSize, Failure, fnv1a};
 use acp_core_system::{
+    command_line::Accelerator,
     cpu::Vendor,
     limits::HostMemory,
     memory::{HUGE_PAGES_DIRECTORY, HugePages},
@@ -192,6 +193,14 @@ fn ticks(text: &str) -> (u64, u64) {
     let all: u64 = fields.iter().sum();
     let idle: u64 = fields.iter().skip(3).take(2).sum();
     (all - idle, all)
+}
+
+/// Device with which the kernel moves the packets of guests.
+pub(crate) const VHOST_NET: &str = "/dev/vhost-net";
+
+/// Returns whether a guest can use vhost-net. Opening the device loads its module.
+pub(crate) fn has_vhost_net(accelerator: Accelerator) -> bool {
+    accelerator == Accelerator::Kvm && std::fs::File::options().read(true).write(true).open(VHOST_NET).is_ok()
 }
 
 #[cfg(test)]

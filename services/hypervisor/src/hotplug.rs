@@ -70,6 +70,7 @@ pub(crate) struct Plug {
     pub(crate) node: Name,
     pub(crate) uid: Uid,
     pub(crate) spec: SystemSpec,
+    pub(crate) accelerator: Option<Accelerator>,
     /// Slots of the disks from which the guest has booted. They cannot change until the guest ends.
     pub(crate) boot: Vec<SlotNumber>,
     /// Whether the spec has other changes that need a restart.
@@ -183,7 +184,8 @@ impl Plug {
             Change::PlugNic(name) => {
                 let slot = self.spec.nics.0.get(name).and_then(|nic| nic.slot).ok_or_else(|| gone(name))?;
                 self.apply(change::forget_tap(slot.get()), Vec::new()).await?;
-                let OpenNic { nic, fd } = open_nic(&self.client, self.uid, name, slot.get(), None).await?;
+                let OpenNic { mut nic, fd } = open_nic(&self.client, self.uid, name, slot.get(), None).await?;
+                nic.has_vhost = self.accelerator.is_some_and(crate::host::has_vhost_net);
                 self.apply(change::plug_nic(&nic, &self.spec), vec![fd]).await?;
             }
             Change::ChangeDisc => {

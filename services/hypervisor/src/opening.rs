@@ -94,7 +94,7 @@ pub(crate) async fn open_nic(
     let request = OpenTapRequest { system, nic: name.clone(), process: None, coming };
     let (reply, fds) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
     match <[OwnedFd; 1]>::try_from(fds) {
-        Ok([fd]) => Ok(OpenNic { nic: Nic { slot, mac: reply.mac }, fd }),
+        Ok([fd]) => Ok(OpenNic { nic: Nic { slot, mac: reply.mac, has_vhost: false }, fd }),
         Err(fds) => Err(Failure::internal(format!("network returned {} descriptors for one tap", fds.len()))),
     }
 }

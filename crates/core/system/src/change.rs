@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::{
     command_line::{
         DRIVE, Disk, DiskLayer, FD_CD, Nic, ON_ERROR, READ_ONLY,
-        devices::{E1000E, SATA_DISK, is_sata, nic_driver},
+        devices::{E1000E, QUEUE_RESET, SATA_DISK, is_sata, nic_driver},
         disc_name, disk_fd, file_node, format_node, tap_fd,
     },
     freeze,
@@ -196,18 +196,19 @@ pub fn take_nic(slot: u32, has: &Hardware) -> Vec<Step> {
 
 /// Adds a network interface. Takes the descriptor of its tap.
 pub fn plug_nic(nic: &Nic, spec: &SystemSpec) -> Vec<Step> {
-    let Nic { slot, mac } = nic;
-    let (tap, back) = (tap_fd(*slot), format!("net{slot}"));
+    let Nic { slot, mac, has_vhost } = nic;
+    let (tap, back, driver) = (tap_fd(*slot), format!("net{slot}"), nic_driver(spec, *slot));
+    let mut netdev = json!({ "type": "tap", "id": back, "fd": tap });
+    let mut device = json!({
+        "driver": driver, "id": nic_id(*slot), "netdev": back, "mac": mac, "romfile": "", "bus": "nics", "addr": address(*slot),
+    });
+    if driver != E1000E {
+        (netdev["vhost"], device[QUEUE_RESET]) = (json!(has_vhost), json!(false));
+    }
     vec![
         Step { takes_fd: true, ..undone("getfd", json!({ "fdname": tap }), "closefd", json!({ "fdname": tap })) },
-        undone("netdev_add", json!({ "type": "tap", "id": back, "fd": tap }), "netdev_del", json!({ "id": back })),
-        plain(
-            "device_add",
-            json!({
-                "driver": nic_driver(spec, *slot), "id": nic_id(*slot), "netdev": back, "mac": mac, "romfile": "",
-                "bus": "nics", "addr": address(*slot),
-            }),
-        ),
+        undone("netdev_add", netdev, "netdev_del", json!({ "id": back })),
+        plain("device_add", device),
     ]
 }
 

@@ -5,7 +5,7 @@
 //! numbers are not known here: `{fd:NAME}` stands for the number of the inherited descriptor with that name, and is
 //! replaced when QEMU is started.
 //!
-//! **Invariant**: no argument contains a path that QEMU would have to open, so it needs no access to any directory.
+//! **Invariant**: QEMU opens only devices, so it needs no access to any other directory.
 
 mod board;
 pub(crate) mod devices;
@@ -163,6 +163,8 @@ pub struct Nic {
     pub slot: u32,
     /// MAC address.
     pub mac: String,
+    /// Whether the kernel moves the packets of a virtio card (vhost-net). The guest cannot tell the difference.
+    pub has_vhost: bool,
 }
 
 /// Input for the command line.

@@ -132,8 +132,8 @@ pub const DAEMONS: &[Daemon] = &[
         purpose: "runs the declared systems: virtual machines and containers",
         user: 5,
         requires: &["cluster", "network", "storage"],
-        // For the test whether KVM works.
-        optional_devices: &["/dev/kvm"],
+        // For the tests whether KVM and vhost-net work.
+        optional_devices: &["/dev/kvm", "/dev/vhost-net"],
         has_objects: true,
         has_jobs: true,
         ..PLAIN

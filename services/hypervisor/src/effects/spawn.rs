@@ -14,7 +14,7 @@ use acp_wire_model::device::DeviceClass;
 
 use super::{Outcome, Parts, Purpose, QEMU, StepContext};
 use crate::{
-    container, firmware, memory,
+    container, firmware, host, memory,
     opening::{OpenDisk, OpenNic, open_disc},
     passthrough::pci::PciDevices,
     seed, shares,
@@ -72,15 +72,16 @@ impl StepContext {
     pub(crate) fn qemu_request(&self, parts: Parts) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
         // A guest that is migrated brings the time of its clock with it.
         let zone = self.system.spec.time_zone.as_deref().filter(|_| self.purpose == Purpose::Run);
-        let local_time = zone.map(|zone| crate::host::local_time(zone, jiff::Timestamp::now())).transpose()?;
+        let local_time = zone.map(|zone| host::local_time(zone, jiff::Timestamp::now())).transpose()?;
         let disks: Vec<Disk> = parts.disks.iter().map(|open| open.disk.clone()).collect();
-        let nics: Vec<Nic> = parts.nics.iter().map(|open| open.nic.clone()).collect();
+        let has_vhost = host::has_vhost_net(parts.accelerator);
+        let nics: Vec<Nic> = parts.nics.iter().map(|open| Nic { has_vhost, ..open.nic.clone() }).collect();
         let machine = Machine {
             name: &self.system.name,
             uid: self.system.uid,
             spec: &self.system.spec,
             accelerator: parts.accelerator,
-            vendor: crate::host::vendor(),
+            vendor: host::vendor(),
             additions: &self.additions,
             local_time: local_time.as_deref(),
             disks: &disks,
@@ -111,7 +112,10 @@ impl StepContext {
             arguments,
             fds: names,
             // All other files are passed as open descriptors.
-            devices: (parts.accelerator == Accelerator::Kvm).then(|| "/dev/kvm".to_owned()).into_iter().collect(),
+            devices: match parts.accelerator {
+                Accelerator::Kvm => vec!["/dev/kvm".to_owned(), host::VHOST_NET.to_owned()],
+                Accelerator::Tcg | Accelerator::Native => Vec::new(),
+            },
             limits: framework::Limits { memory_bytes: Some(limit.0), cpu_percent, tasks: None },
             ..SpawnUnitRequest::default()
         };

@@ -82,8 +82,16 @@ impl Owner {
         entry.plugging.retry_at = (entry.run().hotplug && growth.is_none()).then(Instant::now);
         let (version, run) = (entry.version, entry.spawned.get(QEMU).copied());
         let (boot, has_to_start_anew) = (entry.run().boot_slots(), !entry.fixed().is_empty());
-        let plug =
-            Plug { client, node: self.context.node(), uid, spec: entry.spec.clone(), boot, has_to_start_anew, growth };
+        let plug = Plug {
+            client,
+            node: self.context.node(),
+            uid,
+            spec: entry.spec.clone(),
+            accelerator: entry.accelerator,
+            boot,
+            has_to_start_anew,
+            growth,
+        };
         self.context.spawn("plug", async move {
             let result = tokio::select! {
                 biased;

@@ -12,6 +12,10 @@ pub(crate) const SATA_DISK: &str = "ide-hd";
 /// QEMU's device for [`NicModel::E1000e`].
 pub(crate) const E1000E: &str = "e1000e";
 
+/// Feature of virtio cards that is switched off. Only newer kernels offer it with vhost-net, and a guest that uses it could
+/// not migrate to the others.
+pub(crate) const QUEUE_RESET: &str = "queue_reset";
+
 /// PCI slot of the first SATA controller; the others follow. The controller of the chipset is not used: it has too few
 /// ports, and guests would find its disks after those of the others.
 const SLOT_SATA: u32 = 0x13;
@@ -67,12 +71,14 @@ impl Line {
     }
 
     pub(super) fn nic(&mut self, nic: &Nic, spec: &SystemSpec) {
-        let Nic { slot, mac } = nic;
+        let Nic { slot, mac, has_vhost } = nic;
         let (tap, driver) = (tap_fd(*slot), nic_driver(spec, *slot));
-        self.option("-netdev", format!("tap,id=net{slot},fd={{fd:{tap}}}"));
+        let vhost = if *has_vhost && driver != E1000E { ",vhost=on" } else { "" };
+        let features = if driver == E1000E { String::new() } else { format!(",{QUEUE_RESET}=off") };
+        self.option("-netdev", format!("tap,id=net{slot},fd={{fd:{tap}}}{vhost}"));
         self.option(
             "-device",
-            format!("{driver},id=nic{slot},netdev=net{slot},mac={mac},romfile=,bus=nics,addr={slot:#04x}"),
+            format!("{driver},id=nic{slot},netdev=net{slot},mac={mac},romfile=,bus=nics,addr={slot:#04x}{features}"),
         );
     }
 }
