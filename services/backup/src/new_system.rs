@@ -18,6 +18,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
+    mapping::MappingSpec,
     node::NodeStatus,
     notes::NOTES,
     resource::{Claim, Resource as _},
@@ -103,6 +104,7 @@ async fn declare(
     if let Some(best) = node.and_then(|node| node.status_as::<NodeStatus>()?.cpu_model) {
         spec.cpu_model = spec.cpu_model.filter(|model| *model <= best);
     }
+    give_up_missing_devices(api, &mut spec).await?;
     if new.is_isolated {
         (spec.nics, spec.shares, spec.devices) = Default::default();
         (spec.floating, spec.autostart) = (false, false);
@@ -176,6 +178,19 @@ pub(crate) async fn place(api: &Api, system: &Name, name: &Name, disk: &mut Disk
     disk.volume = Some(volume.clone());
     let pool = found.uid.to_string().parse().map_err(|error| invalid(&error))?;
     Ok(Disk { name: name.clone(), pool, volume })
+}
+
+/// Removes the PCI and USB devices whose mappings this node lacks, so that a backup can be restored on other hardware.
+async fn give_up_missing_devices(api: &Api, spec: &mut SystemSpec) -> Result<(), Failure> {
+    for (name, device) in spec.devices.0.clone() {
+        let found = api.find(Kind::Mapping, device.mapping.as_ref().unwrap_or(&name).as_str()).await?;
+        let mapping = found.and_then(|mapping| mapping.spec_as::<MappingSpec>().ok());
+        if mapping.is_none_or(|mapping| mapping.on(&spec.node).is_empty()) {
+            tracing::warn!(device = %name, "restoring a system without a device, because this node lacks its mapping");
+            spec.devices.0.remove(&name);
+        }
+    }
+    Ok(())
 }
 
 /// Removes the addresses and forwarded ports that other systems have got by now. The system gets new addresses when it is

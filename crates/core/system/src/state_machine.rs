@@ -96,7 +96,7 @@ pub struct System {
     pub(crate) task: Option<Task>,
     pub(crate) orphan: bool,
     /// Additional time that QEMU has for its first answer.
-    start_delay: std::time::Duration,
+    start_delay: Duration,
     pub(crate) inflight: Inflight,
     durable: Durable,
     same_boot: bool,
@@ -131,7 +131,7 @@ impl System {
             phase: Phase::Settling,
             task: origin.task,
             orphan: false,
-            start_delay: std::time::Duration::ZERO,
+            start_delay: Duration::ZERO,
             inflight: Inflight::new(),
             durable,
             same_boot: origin.same_boot,

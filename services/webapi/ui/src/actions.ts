@@ -62,10 +62,10 @@ export const moveTo = (name: string, to: string): Action => act("moveSystem", "M
 /** A migration of rebalancing. Its reason goes into the event log. */
 export const rebalance = (name: string, to: string, why: string): Action => ({ ...moveTo(name, to), body: { to, why } });
 
-type Declared = "system" | "network" | "pool" | "firewall" | "pipeline" | "zone" | "ingress" | "mute" | "rule" | "element" | "window" | "schedule" | "share" | "repository" | "user" | "grant" | "provider";
+type Declared = "system" | "network" | "pool" | "firewall" | "pipeline" | "zone" | "ingress" | "mute" | "rule" | "element" | "window" | "schedule" | "share" | "mapping" | "repository" | "user" | "grant" | "provider";
 const PLURALS: Partial<Record<Declared, string>> = { ingress: "ingresses", repository: "repositories" };
 const plural = (kind: Declared): string => PLURALS[kind] ?? `${kind}s`;
-const scopeOf = (kind: string) => (["pipeline", "repository", "user", "grant", "provider", "window"].includes(kind) ? "admin" : "write");
+const scopeOf = (kind: string) => (["pipeline", "repository", "user", "grant", "provider", "window", "mapping"].includes(kind) ? "admin" : "write");
 /** Declares an object. */
 export const create = (kind: Declared, name: string, spec: Json): Action => ({
   label: "Create", command: ["acpctl", kind, "create", word(name || "NAME"), ...flagsOf(spec)].join(" "), method: "POST", path: `/v1/${plural(kind)}`, body: { name, spec }, scope: scopeOf(kind),

@@ -50,7 +50,7 @@ const tagChanges = (was: Record<string, string>, is: Record<string, string>): Ch
   return changed.filter((one) => one.was !== one.is);
 };
 /** Fields that hold parts by name, and how one of them is called. */
-const PARTS: Record<string, string> = { disks: "disk", nics: "nic", shares: "share", rules: "rule" };
+const PARTS: Record<string, string> = { disks: "disk", nics: "nic", shares: "share", devices: "device", rules: "rule" };
 
 export interface Told {
   /** The object it is about, in bold, then what happened to it. */

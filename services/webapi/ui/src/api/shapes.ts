@@ -2,7 +2,7 @@
 
 /* eslint-disable @typescript-eslint/no-explicit-any */
 export type Json = any;
-export type Kind = "node" | "firewall" | "network" | "pool" | "image" | "system" | "volume" | "service" | "job" | "pipeline" | "source" | "device" | "zone" | "ingress" | "snapshot" | "alarm" | "mute" | "rule" | "element" | "upgrade" | "window" | "schedule" | "share" | "repository" | "backup" | "replica" | "user" | "grant" | "provider";
+export type Kind = "node" | "firewall" | "network" | "pool" | "image" | "system" | "volume" | "service" | "job" | "pipeline" | "source" | "device" | "zone" | "ingress" | "snapshot" | "alarm" | "mute" | "rule" | "element" | "upgrade" | "window" | "schedule" | "share" | "mapping" | "repository" | "backup" | "replica" | "user" | "grant" | "provider";
 
 /** An object on one of its nodes. */
 export interface Place {

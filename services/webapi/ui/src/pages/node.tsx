@@ -15,6 +15,7 @@ import { LogLines } from "../parts/log";
 import { SystemMap } from "../parts/map";
 import { Page, Panel } from "../parts/page";
 import { Drained, Park } from "../parts/park";
+import { Passthrough } from "../parts/passthrough";
 import { askToGoDown, MaintenanceFailure, maintenanceWord, Progress, type Maintenance } from "../parts/reboot";
 import { isOfNode, Notes, useMemberLook } from "../parts/score";
 import { Tags } from "../parts/tags";
@@ -135,6 +136,7 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
           <Systems systems={systems} members={members} />
         </div>
       </div>
+      <Passthrough node={member.name} systems={systems} />
     </>
   );
 }

@@ -6,8 +6,10 @@ import type { Thing } from "../api/shapes";
 import { size } from "../words";
 import { Head, NodeLink } from "./bits";
 
+export const isDisk = (device: Thing): boolean => (device.places[0]?.status.class ?? "disk") === "disk";
+
 export function Devices() {
-  const devices = useOthers("device");
+  const devices = useOthers("device")?.filter(isDisk);
   if (!devices?.length) return null;
   return (
     <section className="sec">

@@ -1,7 +1,7 @@
 //! The hardware of a system, with changes that are pending until its next restart, and the forms that change it.
 
 import { NativeSelect, TextInput } from "@mantine/core";
-import { IconCircleMinus, IconCpu, IconDatabase, IconDisc, IconFolderShare, IconKey, IconPencil, IconShieldLock, IconVariable, IconWorld } from "@tabler/icons-react";
+import { IconCircleMinus, IconCpu, IconCpu2, IconDatabase, IconDisc, IconFolderShare, IconKey, IconPencil, IconShieldLock, IconUsb, IconVariable, IconWorld } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { change, may, type Action } from "../actions";
@@ -81,6 +81,7 @@ export function Parts({ system, open, edit }: PartsProps) {
         return row(`nic ${nic.name}`, IconWorld, <Link to="/network/$name" params={{ name: nic.network }}>{nic.name}</Link>, about, later(`nic ${nic.name}`));
       })}
       {named(spec.shares).map((share) => row(`share ${share.name}`, IconFolderShare, share.name, share.mount ?? <span title="Run this in the guest to mount the share">mount -t virtiofs {share.name} /mnt</span>, later("shares") || (share.read_only && "read-only")))}
+      {named(spec.devices).map((device) => row(`device ${device.name}`, device.class === "usb" ? IconUsb : IconCpu2, device.name, `${device.class.toUpperCase()} device from mapping ${device.mapping}`, device.class === "pci" && later("devices")))}
       {spec.cd && row("cd drive", IconDisc, "CD", `${spec.cd}; boots if the disks do not`, later("cd"))}
       {spec.cloud?.keys && row("keys", IconKey, some(spec.cloud.keys.length, "SSH key"), spec.cloud.keys.map((key: string) => key.split(" ").slice(2).join(" ")).join(", "), later("cloud"))}
       {/* The page of a container shows its variables with its program. */}
@@ -114,6 +115,7 @@ export function removal(system: Thing, part: string): Action | undefined {
   const without = (label: string, patch: Json, about?: string): Action => ({ ...change(system, patch), label, ask: about ? { title: `${label}?`, about } : undefined });
   if (kind === "cd") return without("Eject CD", { cd: null });
   if (kind === "share") return without(`Remove share ${name}`, { shares: { [name]: null } });
+  if (kind === "device") return without(`Remove device ${name}`, { devices: { [name]: null } }, !isRunning ? undefined : spec.devices[name].class === "usb" ? "The guest loses the device at once." : "The guest keeps the device until its next restart.");
   if (kind === "nic") return without(`Remove interface ${name}`, { nics: { [name]: null } }, isRunning ? `The guest loses its connection to the network ${spec.nics[name].network ?? name} at once.` : undefined);
   const disk = spec.disks[name];
   const isBoot = named(spec.disks)[0]?.name === name;
@@ -135,7 +137,7 @@ const EDITORS: Record<string, { label: (part: string) => string; Form: (props: F
   disk: { label: (part) => `Edit ${part}`, Form: DiskChange },
   nic: { label: (part) => `Edit ${part.replace("nic", "interface")}`, Form: NicChange },
 };
-const FORMS = { disk: { title: "Add disk", Form: Disk }, nic: { title: "Add interface", Form: Nic }, share: { title: "Add share", Form: Share }, cd: { title: "Insert CD", Form: Disc } };
+const FORMS = { disk: { title: "Add disk", Form: Disk }, nic: { title: "Add interface", Form: Nic }, share: { title: "Add share", Form: Share }, device: { title: "Add device", Form: Device }, cd: { title: "Insert CD", Form: Disc } };
 
 function DiskChange({ system, name, close }: FormProps & { name: string }) {
   const { pool, volume, size_bytes: bytes } = system.spec.disks[name];
@@ -172,7 +174,7 @@ function Additions({ system, open, setOpen }: { system: Thing; open: string | un
     );
   return (
     <div className="row wrap" style={{ marginTop: 8 }}>
-      {Object.entries(FORMS).filter(([key]) => system.spec.type !== "container" || !["share", "cd"].includes(key)).map(([key, { title }]) => (
+      {Object.entries(FORMS).filter(([key]) => system.spec.type !== "container" || !["share", "device", "cd"].includes(key)).map(([key, { title }]) => (
         <button key={key} type="button" className="btn s" aria-expanded={false} onClick={() => setOpen(`add ${key}`)}>
           {title}
         </button>
@@ -378,6 +380,35 @@ function Share({ system, close }: FormProps) {
         <Tick checked={fixed} change={() => setFixed(!fixed)} /> Read-only
       </label>
       <Save system={system} close={close} patch={{ shares: { [name]: fixed ? { read_only: true } : {} } }} fault={undefined} />
+    </>
+  );
+}
+
+/** A PCI or USB device of the host. */
+function Device({ system, close }: FormProps) {
+  const [taken] = useState(Object.keys(system.spec.devices ?? {}));
+  const mappings = offered(useOthers("mapping") ?? [], nodeOf(system));
+  const [picked, setPicked] = useState("");
+  const mapping = picked || preferred(mappings);
+  if (!mapping)
+    return (
+      <>
+        <p>{nodeOf(system)} has no PCI or USB device in a mapping.</p>
+        <div className="row">
+          <Link to="/nodes/$name" params={{ name: nodeOf(system) }} className="btn">
+            Show devices
+          </Link>
+          <button type="button" className="btn quiet" onClick={close}>
+            Cancel
+          </button>
+        </div>
+      </>
+    );
+  const name = free(mapping, taken);
+  return (
+    <>
+      <NativeSelect label="Mapping" description="A PCI device needs a restart. A system with devices can only be moved while it is off." value={mapping} onChange={(event) => setPicked(event.target.value)} data={mappings} />
+      <Save system={system} close={close} patch={{ devices: { [name]: name === mapping ? {} : { mapping } } }} fault={undefined} />
     </>
   );
 }
