@@ -62,7 +62,8 @@ devices_of_the_host_are_rejected() {
 a_guest_uses_its_devices() {
     wait_for a mapping create card --device n1=$card
     a mapping create stick --device n1=$stick
-    a system create one --image demo --network default --device ssd --device card --device stick --user-data /run/script
+    a system create one --image demo --network default --nic-queues 2 --device ssd --device card --device stick \
+        --user-data /run/script
     a system start one
     for text in '2 ports, virtio at 02:01.0' 'nvme0n1 had <>' 'sda had <>'; do wait_for guest_says "$text"; done
     pgrep '^vhost-' || fail "vhost-net is not used"

@@ -108,7 +108,7 @@ pub(crate) async fn link(client: &Client, system: Uid, spec: &SystemSpec) -> Res
     }
     let (mut steps, mut has_route) = (Vec::new(), false);
     for nic in spec.nics.0.keys() {
-        let request = OpenTapRequest { system, nic: nic.clone(), process, coming: None };
+        let request = OpenTapRequest { system, nic: nic.clone(), process, coming: None, queues: None };
         let (mut reply, _none) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
         // The first interface with a gateway gets the default route.
         if let Some(link) = &mut reply.inside {

@@ -307,7 +307,14 @@ impl StepContext {
             is_coming.then(|| IncomingSystem { name: self.system.name.clone(), spec: self.system.spec.clone() });
         let opening = self.system.spec.nics.0.iter().map(async |(name, nic)| {
             let slot = nic.slot.ok_or_else(|| incomplete(name))?.get();
-            open_nic(&self.client, self.system.uid, name, slot, coming.clone()).await
+            open_nic(
+                &self.client,
+                self.system.uid,
+                name,
+                (slot, nic.queues(self.system.spec.nic_queues)),
+                coming.clone(),
+            )
+            .await
         });
         let nics = try_join_all(opening).await?;
         point("hypervisor.start.taps-opened")?;

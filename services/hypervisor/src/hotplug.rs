@@ -18,7 +18,7 @@ use acp_wire_api::{
     Empty,
     vmm::{Apply, ApplyRequest, Hardware, Inspect, Step},
 };
-use acp_wire_model::system::{SlotNumber, SystemSpec};
+use acp_wire_model::system::{QueueCount, SlotNumber, SystemSpec};
 use tokio::time::Instant;
 
 use crate::{
@@ -71,6 +71,8 @@ pub(crate) struct Plug {
     pub(crate) uid: Uid,
     pub(crate) spec: SystemSpec,
     pub(crate) accelerator: Option<Accelerator>,
+    /// The setting with which the guest was started.
+    pub(crate) nic_queues: Option<QueueCount>,
     /// Slots of the disks from which the guest has booted. They cannot change until the guest ends.
     pub(crate) boot: Vec<SlotNumber>,
     /// Whether the spec has other changes that need a restart.
@@ -182,11 +184,12 @@ impl Plug {
                 self.apply(change::plug_disk(&disk), fds).await?;
             }
             Change::PlugNic(name) => {
-                let slot = self.spec.nics.0.get(name).and_then(|nic| nic.slot).ok_or_else(|| gone(name))?;
-                self.apply(change::forget_tap(slot.get()), Vec::new()).await?;
-                let OpenNic { mut nic, fd } = open_nic(&self.client, self.uid, name, slot.get(), None).await?;
+                let spec = self.spec.nics.0.get(name).ok_or_else(|| gone(name))?;
+                let (slot, queues) = (spec.slot.ok_or_else(|| gone(name))?.get(), spec.queues(self.nic_queues));
+                self.apply(change::forget_queues(slot, queues.get()), Vec::new()).await?;
+                let OpenNic { mut nic, fds } = open_nic(&self.client, self.uid, name, (slot, queues), None).await?;
                 nic.has_vhost = self.accelerator.is_some_and(crate::host::has_vhost_net);
-                self.apply(change::plug_nic(&nic, &self.spec), vec![fd]).await?;
+                self.apply(change::plug_nic(&nic, &self.spec), fds).await?;
             }
             Change::ChangeDisc => {
                 let disc = self.spec.cd.as_ref();

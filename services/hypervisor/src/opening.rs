@@ -10,7 +10,10 @@ use acp_wire_api::{
     network::{IncomingSystem, OpenTap, OpenTapRequest},
     storage::{ImageRequest, OpenImage, OpenVolume, OpenVolumeRequest},
 };
-use acp_wire_model::{image::DiskFormat, system::DiskSpec};
+use acp_wire_model::{
+    image::DiskFormat,
+    system::{DiskSpec, QueueCount},
+};
 use tokio::time::Instant;
 
 /// Time for which opening a disk is repeated: the worker of a pool restarts within a second after a crash.
@@ -35,7 +38,7 @@ pub(crate) struct OpenDisk {
 #[derive(Debug)]
 pub(crate) struct OpenNic {
     pub(crate) nic: Nic,
-    pub(crate) fd: OwnedFd,
+    pub(crate) fds: Vec<OwnedFd>,
 }
 
 /// Opens all layers of a disk. The root disk of a container is its image, a single layer.
@@ -88,15 +91,20 @@ pub(crate) async fn open_nic(
     client: &Client,
     system: Uid,
     name: &Name,
-    slot: u32,
+    (slot, queues): (u32, QueueCount),
     coming: Option<IncomingSystem>,
 ) -> Result<OpenNic, Failure> {
-    let request = OpenTapRequest { system, nic: name.clone(), process: None, coming };
+    let several = Some(queues).filter(|queues| queues.get() > 1);
+    let request = OpenTapRequest { system, nic: name.clone(), process: None, coming, queues: several };
     let (reply, fds) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
-    match <[OwnedFd; 1]>::try_from(fds) {
-        Ok([fd]) => Ok(OpenNic { nic: Nic { slot, mac: reply.mac, has_vhost: false }, fd }),
-        Err(fds) => Err(Failure::internal(format!("network returned {} descriptors for one tap", fds.len()))),
+    if u32::try_from(fds.len()) != Ok(queues.get()) {
+        return Err(Failure::internal(format!(
+            "network returned {} descriptors for {} queues",
+            fds.len(),
+            queues.get()
+        )));
     }
+    Ok(OpenNic { nic: Nic { slot, mac: reply.mac, has_vhost: false, queues: queues.get() }, fds })
 }
 
 /// Failure for a part of a spec without the fields that the cluster fills in.

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(crate) struct OpenTap {
     pub(crate) request: api::OpenTapRequest,
-    pub(crate) answer: oneshot::Sender<Result<(api::OpenTapReply, Option<OwnedFd>), OpenError>>,
+    pub(crate) answer: oneshot::Sender<Result<(api::OpenTapReply, Vec<OwnedFd>), OpenError>>,
 }
 
 /// Shared state of the handlers.
@@ -48,7 +48,7 @@ impl Handlers {
         let begun = Instant::now();
         loop {
             match self.ask(call.request.clone()).await? {
-                Ok((reply, tap)) => return Ok((reply, tap.into_iter().collect())),
+                Ok(opened) => return Ok(opened),
                 Err(error)
                     if error.passes_within().is_some_and(|limit| Instant::now() < deadline.min(begun + limit)) =>
                 {
@@ -62,7 +62,7 @@ impl Handlers {
     async fn ask(
         &self,
         request: api::OpenTapRequest,
-    ) -> Result<Result<(api::OpenTapReply, Option<OwnedFd>), OpenError>, Failure> {
+    ) -> Result<Result<(api::OpenTapReply, Vec<OwnedFd>), OpenError>, Failure> {
         let ending = || Failure::unavailable("the network service is stopping");
         let (answer, answered) = oneshot::channel();
         self.commands.send(OpenTap { request, answer }).await.map_err(|_unsent| ending())?;

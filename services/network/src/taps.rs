@@ -8,7 +8,7 @@ use acp_core_netplan::{
 };
 use acp_io_client::Mirror;
 use acp_io_failpoint::point;
-use acp_io_netlink::{Netlink, open_tap};
+use acp_io_netlink::{Netlink, open_tap_queues};
 use acp_wire_api::network::{IncomingSystem, OpenTapReply, OpenTapRequest};
 use acp_wire_model::{
     container::Link,
@@ -47,6 +47,7 @@ pub(crate) struct TapPlan {
     link: String,
     network: NetworkInput,
     mac: String,
+    queues: u32,
     /// Firewall of the interface.
     firewall: Option<Name>,
     /// Link of a container, with a process in its network namespace.
@@ -56,7 +57,7 @@ pub(crate) struct TapPlan {
 impl TapPlan {
     /// Finds the network interface and its network.
     pub(crate) fn new(node: &Name, objects: &Mirror, request: &OpenTapRequest) -> Result<Self, OpenError> {
-        let OpenTapRequest { system: uid, nic, process, coming } = request;
+        let OpenTapRequest { system: uid, nic, process, coming, queues } = request;
         let system = objects.declared::<SystemSpec>(*uid).or_else(|| coming_system(objects, request));
         let system = system.ok_or_else(|| OpenError::Unknown(format!("this node does not know system {uid}")))?;
         let name = &system.name;
@@ -87,7 +88,7 @@ impl TapPlan {
             }
         };
         let firewall = spec.firewall.clone().or_else(|| network.spec.firewall.clone());
-        Ok(Self { link, network, mac, firewall, system, inside })
+        Ok(Self { link, network, mac, queues: queues.unwrap_or_default().get(), firewall, system, inside })
     }
 
     /// Returns whether the interface has a firewall.
@@ -129,20 +130,23 @@ impl TapPlan {
         netlink: &Netlink,
         bridge: &ObservedLink,
         names: (Vec<Ipv4Addr>, Option<HostName>),
-    ) -> Result<(OpenTapReply, Option<OwnedFd>), OpenError> {
+    ) -> Result<(OpenTapReply, Vec<OwnedFd>), OpenError> {
         let before = find(netlink, &self.link).await.map_err(StepError::from)?;
         if before.as_ref().is_some_and(|link| link.tap_of().is_none_or(|(system, _)| system != self.system.uid)) {
             return Err(OpenError::Clash(self.link.clone()));
         }
         let (inside, tap) = match &self.inside {
-            None => (None, Some(open_tap(&self.link)?)),
+            None => (None, open_tap_queues(&self.link, self.queues)?),
             Some((inside, mac, process)) => {
                 self.renew_pair(netlink, before, inside, *mac, (*process, bridge.mtu)).await?;
                 let (name_servers, domain) = names;
                 let name_servers = name_servers.iter().map(Ipv4Addr::to_string).collect();
                 let network = self.network.name.host_name();
                 let domains = |domain: HostName| vec![format!("{network}.{NETWORKS}.{domain}"), domain.to_string()];
-                (Some(Link { name_servers, search: domain.map(domains).unwrap_or_default(), ..inside.clone() }), None)
+                (
+                    Some(Link { name_servers, search: domain.map(domains).unwrap_or_default(), ..inside.clone() }),
+                    Vec::new(),
+                )
             }
         };
         self.attach(netlink, bridge).await?;

@@ -32,6 +32,7 @@ pub(crate) const CASES: &[Case<Cluster>] = &[
         name: "nodes::machines_keep_their_time_zone_and_watchdog",
         run: |_shared| in_own_lab(&[clock_and_watchdog]),
     },
+    Case { name: "nodes::machines_keep_their_numa_nodes_and_queues", run: |_shared| in_own_lab(&[numa_and_queues]) },
     Case { name: "nodes::machines_use_huge_pages", run: |_shared| with_huge_pages() },
 ];
 
@@ -231,6 +232,30 @@ fn clock_and_watchdog(cluster: &Cluster) -> Result<()> {
     eventually(cluster, "system set pc --time-zone Asia/Tokyo", "time-zone")?;
     hangs(2)?;
     is_ahead("540")
+}
+
+fn numa_and_queues(cluster: &Cluster) -> Result<()> {
+    // Prints the processors of each NUMA node and the number of all queues, after a ping from each processor.
+    let script = "g=$(ip route | awk '/via/ {print $3}'); taskset 1 ping -qc1 $g >/p && taskset 2 ping -qc1 $g >/p && \
+                  cat /sys/bus/node/devices/*/cpulist; ls -d /sys/class/net/eth*/queues/rx* | wc -l";
+    run(
+        cluster,
+        "system create db --on n1 --image demo --network default --cpus 2 --numa-nodes 2 --nic-queues 2 --start",
+    )?;
+    answers(cluster, "db", script, "0 1 2")?;
+    let points = Failpoints::open(cluster.layout(NodeId::N1))?;
+    // The monitor dies when QEMU has both descriptors, but no card.
+    points.arm("vmm.apply.stepped", Mode::Kill, 5)?;
+    run(cluster, "system set db --nic second,network=default")?;
+    ensure!(points.has_fired("vmm.apply.stepped"), "the monitor was not killed");
+    points.disarm("vmm.apply.stepped")?;
+    says(cluster, "system set db --nic-queues 9", "the maximum is 16")?;
+    eventually(cluster, "system move db n2", "")?;
+    run(cluster, "system snapshot db warm --memory; system revert db warm --restart")?;
+    answers(cluster, "db", &format!("test -e /p && {script}"), "0 1 4")?;
+    says(cluster, "system set db --unset numa-nodes,nic-queues,nic.second", "numa-nodes, nic-queues")?;
+    run(cluster, "system restart db")?;
+    answers(cluster, "db", script, "0-1 1")
 }
 
 fn with_huge_pages() -> Result<()> {

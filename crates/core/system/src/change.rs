@@ -17,7 +17,7 @@ use crate::{
     command_line::{
         DRIVE, Disk, DiskLayer, FD_CD, Nic, ON_ERROR, READ_ONLY,
         devices::{E1000E, QUEUE_RESET, SATA_DISK, is_sata, nic_driver},
-        disc_name, disk_fd, file_node, format_node, tap_fd,
+        disc_name, disk_fd, file_node, format_node, tap_fd, tap_fds,
     },
     freeze,
 };
@@ -194,22 +194,31 @@ pub fn take_nic(slot: u32, has: &Hardware) -> Vec<Step> {
     device.into_iter().chain(forget_tap(slot)).collect()
 }
 
-/// Adds a network interface. Takes the descriptor of its tap.
+/// Adds a network interface. Takes a descriptor of its tap for each queue.
 pub fn plug_nic(nic: &Nic, spec: &SystemSpec) -> Vec<Step> {
-    let Nic { slot, mac, has_vhost } = nic;
-    let (tap, back, driver) = (tap_fd(*slot), format!("net{slot}"), nic_driver(spec, *slot));
-    let mut netdev = json!({ "type": "tap", "id": back, "fd": tap });
+    let Nic { slot, mac, has_vhost, queues } = nic;
+    let (taps, back, driver) = (tap_fds(*slot, *queues), format!("net{slot}"), nic_driver(spec, *slot));
+    let mut netdev = json!({ "type": "tap", "id": back });
+    netdev[if *queues > 1 { "fds" } else { "fd" }] = json!(taps.join(":"));
     let mut device = json!({
         "driver": driver, "id": nic_id(*slot), "netdev": back, "mac": mac, "romfile": "", "bus": "nics", "addr": address(*slot),
     });
     if driver != E1000E {
         (netdev["vhost"], device[QUEUE_RESET]) = (json!(has_vhost), json!(false));
     }
-    vec![
-        Step { takes_fd: true, ..undone("getfd", json!({ "fdname": tap }), "closefd", json!({ "fdname": tap })) },
-        undone("netdev_add", netdev, "netdev_del", json!({ "id": back })),
-        plain("device_add", device),
-    ]
+    if *queues > 1 {
+        (device["mq"], device["vectors"]) = (json!(true), json!(nic.vectors()));
+    }
+    let give =
+        |tap| Step { takes_fd: true, ..undone("getfd", json!({ "fdname": tap }), "closefd", json!({ "fdname": tap })) };
+    let add = [undone("netdev_add", netdev, "netdev_del", json!({ "id": back })), plain("device_add", device)];
+    taps.into_iter().map(give).chain(add).collect()
+}
+
+/// Like [`forget_tap`], for a tap with several queues.
+pub fn forget_queues(slot: u32, queues: u32) -> Vec<Step> {
+    let close = |tap| Step { may_fail: true, ..plain("closefd", json!({ "fdname": tap })) };
+    forget_tap(slot).into_iter().chain(tap_fds(slot, queues).into_iter().skip(1).map(close)).collect()
 }
 
 /// Sets whether a reset of the machine ends QEMU. Then the hypervisor starts it again, with pending changes applied.

@@ -165,6 +165,15 @@ pub struct Nic {
     pub mac: String,
     /// Whether the kernel moves the packets of a virtio card (vhost-net). The guest cannot tell the difference.
     pub has_vhost: bool,
+    /// Number of queues, each with a descriptor of the tap.
+    pub queues: u32,
+}
+
+impl Nic {
+    /// Returns the number of interrupts that a card with several queues needs: two for each, and two for control.
+    pub(crate) const fn vectors(&self) -> u32 {
+        2 * self.queues + 2
+    }
 }
 
 /// Input for the command line.
@@ -209,6 +218,11 @@ pub(crate) fn disc_name(image: &Name) -> String {
 /// Returns the name of the inherited descriptor for the tap of the interface in this slot.
 pub fn tap_fd(nic: u32) -> String {
     format!("tap{nic}")
+}
+
+/// The same for each of its queues.
+pub fn tap_fds(nic: u32, queues: u32) -> Vec<String> {
+    std::iter::once(tap_fd(nic)).chain((1..queues).map(|queue| format!("tap{nic}.{queue}"))).collect()
 }
 
 /// Returns the name of the inherited connection to the server of the share in this slot.

@@ -26,4 +26,4 @@ pub use holdings::{Holdings, Unreadable};
 pub use link::{Kind, Link, Route, Stats, Vxlan};
 pub use monitor::Monitor;
 pub use netlink::{Driver, Netlink, NetlinkError};
-pub use tap::{TUN_DEVICE, TapError, open_tap};
+pub use tap::{TUN_DEVICE, TapError, open_tap, open_tap_queues};

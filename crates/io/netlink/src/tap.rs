@@ -16,6 +16,10 @@ const NAME_SIZE: usize = 16;
 /// Ethernet frames (`IFF_TAP`) without packet information (`IFF_NO_PI`). Each frame is preceded by a `virtio_net_hdr`
 /// (`IFF_VNET_HDR`), with which QEMU's virtio-net leaves checksums to the host.
 const TAP_FLAGS: c_short = 0x0002 | 0x1000 | 0x4000;
+/// `IFF_MULTI_QUEUE`: further descriptors can be attached.
+const MULTI_QUEUE: c_short = 0x0100;
+/// `IFF_TUN_EXCL`, which is 0x8000: the tap must be new. Otherwise a second guest could get queues of it.
+const EXCLUSIVE: c_short = c_short::MIN;
 
 /// A tap could not be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -59,11 +63,21 @@ mod ioctl {
 /// to a bridge. It is deleted when the last copy of the file descriptor is closed. The descriptor is non-blocking and
 /// is closed on exec.
 pub fn open_tap(name: &str) -> Result<OwnedFd, TapError> {
+    attach(name, EXCLUSIVE)
+}
+
+/// Like [`open_tap`], with a descriptor for each queue.
+pub fn open_tap_queues(name: &str, queues: u32) -> Result<Vec<OwnedFd>, TapError> {
+    let flags = if queues > 1 { MULTI_QUEUE } else { 0 };
+    (0..queues).map(|queue| attach(name, if queue == 0 { flags | EXCLUSIVE } else { flags })).collect()
+}
+
+fn attach(name: &str, flags: c_short) -> Result<OwnedFd, TapError> {
     let bytes = name.as_bytes();
     if bytes.is_empty() || bytes.len() >= NAME_SIZE || bytes.contains(&0) || bytes.contains(&b'%') {
         return Err(TapError::BadName(name.to_owned()));
     }
-    let mut request = InterfaceRequest { name: [0; NAME_SIZE], flags: TAP_FLAGS, padding: [0; 22] };
+    let mut request = InterfaceRequest { name: [0; NAME_SIZE], flags: TAP_FLAGS | flags, padding: [0; 22] };
     request.name[..bytes.len()].copy_from_slice(bytes);
     let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let device =

@@ -1,7 +1,10 @@
 //! `acp.network`: network interfaces of systems.
 
 use acp_base::{Name, Uid};
-use acp_wire_model::{container::Link, system::SystemSpec};
+use acp_wire_model::{
+    container::Link,
+    system::{QueueCount, SystemSpec},
+};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
@@ -29,6 +32,9 @@ pub struct OpenTapRequest {
     /// Spec of a system that is being migrated to this node, because it is still declared on its old node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coming: Option<IncomingSystem>,
+    /// Number of queues of the tap. The reply has a file descriptor for each. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queues: Option<QueueCount>,
 }
 
 /// A system that is being migrated to this node.

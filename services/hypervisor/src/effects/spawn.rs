@@ -99,9 +99,9 @@ impl StepContext {
             names.extend((0..layers.len()).map(|layer| command_line::disk_fd(disk.slot, layer)));
             fds.extend(layers);
         }
-        for OpenNic { nic, fd } in parts.nics {
-            names.push(command_line::tap_fd(nic.slot));
-            fds.push(fd);
+        for OpenNic { nic, fds: queues } in parts.nics {
+            names.extend(command_line::tap_fds(nic.slot, nic.queues));
+            fds.extend(queues);
         }
         let limit = limits::memory_limit(self.additions.memory_range(&self.system.spec).1, parts.accelerator);
         let cpu_percent =

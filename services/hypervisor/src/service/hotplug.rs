@@ -88,6 +88,7 @@ impl Owner {
             uid,
             spec: entry.spec.clone(),
             accelerator: entry.accelerator,
+            nic_queues: entry.run().nic_queues,
             boot,
             has_to_start_anew,
             growth,

@@ -50,7 +50,7 @@ impl Service {
         self.look_soon();
     }
 
-    async fn open(&mut self, tap: TapPlan) -> Result<(OpenTapReply, Option<OwnedFd>), OpenError> {
+    async fn open(&mut self, tap: TapPlan) -> Result<(OpenTapReply, Vec<OwnedFd>), OpenError> {
         let mut bridge = tap.bridge(&self.netlink).await?;
         if bridge.is_none() {
             self.reconcile().await;

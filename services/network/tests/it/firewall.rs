@@ -49,7 +49,7 @@ impl Guest {
             async || seen(std::fs::read_link(format!("/proc/{id}/ns/net")).ok(), |link| *link != Some(own.clone()));
         wait_for_async("its own links", LIMIT, theirs).await.expect("it has them");
         let nic = network.parse().expect("a name");
-        let request = api::OpenTapRequest { system: uid, nic, process: Some(id), coming: None };
+        let request = api::OpenTapRequest { system: uid, nic, process: Some(id), coming: None, queues: None };
         let opened = node.client.service("network").call_fds::<api::OpenTap>(request, Vec::new()).await;
         let link = opened.expect("a pair of links").0.inside.expect("one of them is inside");
         let (address, gateway) = (link.address.expect("an address"), link.gateway.expect("a way out"));

@@ -129,7 +129,13 @@ impl Node {
     }
 
     pub(crate) async fn open_tap(&self, system: Uid, nic: &str) -> Result<(api::OpenTapReply, OwnedFd), Failure> {
-        let request = api::OpenTapRequest { system, nic: nic.parse().expect("a name"), process: None, coming: None };
+        let request = api::OpenTapRequest {
+            system,
+            nic: nic.parse().expect("a name"),
+            process: None,
+            coming: None,
+            queues: None,
+        };
         let (reply, fds) = self.client.service("network").call_fds::<api::OpenTap>(request, Vec::new()).await?;
         let [tap] = fds.try_into().expect("one descriptor comes with the reply");
         Ok((reply, tap))

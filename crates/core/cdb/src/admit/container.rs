@@ -238,6 +238,8 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         ("devices", !spec.devices.is_empty()),
         ("hotplug", spec.hotplug),
         ("hugepages", spec.hugepages),
+        ("numa_nodes", spec.numa_nodes.is_some()),
+        ("nic_queues", spec.nic_queues.is_some()),
         ("cpu_model", spec.cpu_model.is_some()),
         ("time_zone", spec.time_zone.is_some()),
         ("clock", spec.clock.is_some()),

@@ -4,7 +4,7 @@
 //! system has the hardware of its original, and `os: windows` changes no device of an existing system.
 
 use acp_base::ByteSize;
-use acp_wire_model::system::{Clock, DiskBus, Firmware, NicModel, SystemSpec};
+use acp_wire_model::system::{Clock, DiskBus, Firmware, NicModel, QUEUES_MAX, SystemSpec};
 use serde_json::{Value, json};
 
 use crate::refusal::Refusal;
@@ -61,5 +61,28 @@ pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
             "tpm: a TPM is stored with the boot disk; add one with --disk root,size=64GiB, or give --tpm=no",
         ));
     }
-    Ok(())
+    let queues: u32 = spec.nics.0.values().map(|nic| nic.queues(spec.nic_queues).get()).sum();
+    if spec.nic_queues.is_some() && queues > QUEUES_MAX {
+        return Err(Refusal::invalid(format!(
+            "nic_queues: its interfaces would have {queues} queues in total, and the maximum is {QUEUES_MAX}; give fewer --nic-queues"
+        )));
+    }
+    admit_numa(spec)
+}
+
+fn admit_numa(spec: &SystemSpec) -> Result<(), Refusal> {
+    let nodes = spec.numa_nodes();
+    let step = ByteSize(SystemSpec::HUGE_PAGE.0 * u64::from(nodes));
+    let problem = match nodes {
+        1 => return Ok(()),
+        _ if spec.hotplug => "a guest with NUMA nodes cannot grow while it runs; give --hotplug=no".to_owned(),
+        _ if !spec.cpus.get().is_multiple_of(nodes) => {
+            format!("all have the same size; give a multiple of {nodes} as --cpus")
+        }
+        _ if !spec.memory_bytes.0.is_multiple_of(step.0) => {
+            format!("all have the same size; give a multiple of {step} as --memory")
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal::invalid(format!("numa_nodes: {problem}")))
 }

@@ -29,6 +29,9 @@ fn only_a_new_system_gets_the_hardware_for_windows() {
         (json!({"disks": null}), "with the boot disk"),
         (json!({"clock": "utc", "time_zone": "Europe/Oslo"}), "no time zone"),
         (json!({"hugepages": true, "memory_bytes": 257 << 20}), "--memory 258MiB"),
+        (json!({"numa_nodes": 4}), "multiple of 4 as --cpus"),
+        (json!({"numa_nodes": 2, "memory_bytes": 258 << 20}), "multiple of 4MiB"),
+        (json!({"numa_nodes": 2, "hotplug": true}), "--hotplug=no"),
     ] {
         assert!(world.update(Kind::System, new, patch).expect_err(why).message.contains(why));
     }

@@ -149,7 +149,7 @@ fn a_disc_is_changed_by_opening_the_drive() {
 
 #[test]
 fn an_interface_takes_its_tap_and_leaves_none() {
-    let plugged = plug_nic(&Nic { has_vhost: false, slot: 3, mac: MAC.into() }, &spec(&[]));
+    let plugged = plug_nic(&Nic { has_vhost: false, queues: 1, slot: 3, mac: MAC.into() }, &spec(&[]));
     assert_eq!(commands(&plugged), ["getfd \"tap3\"", "netdev_add \"net3\"", "device_add \"nic3\""]);
     assert!(plugged[0].takes_fd && forget_tap(3).iter().all(|step| step.may_fail));
     let taken = ["device_del \"nic1\"", "netdev_del \"net1\"", "closefd \"tap1\""];
@@ -175,7 +175,7 @@ fn sata_disks_wait_for_a_restart_and_network_cards_are_replaced() {
     intel.nics.0.values_mut().for_each(|nic| nic.model = Some(NicModel::E1000e));
     assert_eq!(changes(&intel, &has_virtio), [Change::TakeNic(1), Change::PlugNic(name("lan"))]);
     assert_eq!(
-        plug_nic(&Nic { has_vhost: false, slot: 1, mac: MAC.into() }, &intel)[2].command.arguments["driver"],
+        plug_nic(&Nic { has_vhost: false, queues: 1, slot: 1, mac: MAC.into() }, &intel)[2].command.arguments["driver"],
         "e1000e"
     );
 }

@@ -1,6 +1,7 @@
 //! The mainboard of a machine: chipset, processors, memory, clock and TPM.
 
-use acp_wire_model::system::{Clock, Firmware};
+use acp_base::ByteSize;
+use acp_wire_model::system::{Clock, Firmware, SystemSpec};
 
 use super::{Accelerator, FD_TPM, FDS_FIRMWARE, Line, Machine, TRANSLATION_BUFFER_MIB};
 use crate::{additions::SLOTS, cpu, memory};
@@ -16,7 +17,8 @@ impl Line {
             Firmware::Bios => String::new(),
             Firmware::Uefi => format!(",pflash0={code},pflash1={variables}{smm}"),
         };
-        let memory = if memory::is_file(machine.spec) { format!(",memory-backend={MEMORY}") } else { String::new() };
+        let is_one_file = memory::is_file(machine.spec) && machine.spec.numa_nodes() == 1;
+        let memory = if is_one_file { format!(",memory-backend={MEMORY}") } else { String::new() };
         let board = machine.spec.machine.map_or_else(|| "q35".to_owned(), |board| board.to_string());
         self.option("-machine", format!("{board},usb=off,vmport=off,hpet=off,graphics=off{flash}{memory}"));
         match machine.accelerator {
@@ -54,13 +56,27 @@ impl Line {
             true => (format!(",maxcpus={cpus_max}"), format!(",slots={SLOTS},maxmem={}M", memory_max.0 >> 20)),
             false => Default::default(),
         };
-        self.option("-smp", format!("cpus={cpus},sockets=1,cores={cpus_max},threads=1{more_cpus}"));
+        let (sockets, cores) = (spec.numa_nodes(), cpus_max / spec.numa_nodes());
+        self.option("-smp", format!("cpus={cpus},sockets={sockets},cores={cores},threads=1{more_cpus}"));
         self.option("-m", format!("size={}M{more_memory}", memory.0 >> 20));
-        if memory::is_file(spec) {
+        if sockets > 1 {
+            self.numa_nodes(spec);
+        } else if memory::is_file(spec) {
             self.option("-object", memory::object(spec, MEMORY, memory).to_string());
         }
         for (name, value) in additions.options(spec, accelerator) {
             self.option(name, value.to_string());
+        }
+    }
+
+    /// Divides the memory among the sockets. Nothing is bound to a node of the host, because that would switch off the
+    /// kernel's automatic NUMA balancing.
+    fn numa_nodes(&mut self, spec: &SystemSpec) {
+        let size = ByteSize(spec.memory_bytes.0 / u64::from(spec.numa_nodes()));
+        for node in 0..spec.numa_nodes() {
+            self.option("-object", memory::object(spec, &format!("{MEMORY}{node}"), size).to_string());
+            self.option("-numa", format!("node,nodeid={node},memdev={MEMORY}{node}"));
+            self.option("-numa", format!("cpu,node-id={node},socket-id={node}"));
         }
     }
 

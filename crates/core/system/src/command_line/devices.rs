@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use acp_wire_model::system::{DiskSpec, NicModel, SlotNumber, SystemSpec};
 
-use super::{Disk, Line, Machine, Nic, ON_ERROR, disk_fd, tap_fd};
+use super::{Disk, Line, Machine, Nic, ON_ERROR, disk_fd, tap_fds};
 
 /// QEMU's device for a SATA disk.
 pub(crate) const SATA_DISK: &str = "ide-hd";
@@ -71,11 +71,14 @@ impl Line {
     }
 
     pub(super) fn nic(&mut self, nic: &Nic, spec: &SystemSpec) {
-        let Nic { slot, mac, has_vhost } = nic;
-        let (tap, driver) = (tap_fd(*slot), nic_driver(spec, *slot));
+        let Nic { slot, mac, has_vhost, queues } = nic;
+        let fds: Vec<String> = tap_fds(*slot, *queues).iter().map(|tap| format!("{{fd:{tap}}}")).collect();
+        let (key, multiqueue) =
+            if *queues > 1 { ("fds", format!(",mq=on,vectors={}", nic.vectors())) } else { ("fd", String::new()) };
+        let driver = nic_driver(spec, *slot);
         let vhost = if *has_vhost && driver != E1000E { ",vhost=on" } else { "" };
-        let features = if driver == E1000E { String::new() } else { format!(",{QUEUE_RESET}=off") };
-        self.option("-netdev", format!("tap,id=net{slot},fd={{fd:{tap}}}{vhost}"));
+        let features = if driver == E1000E { String::new() } else { format!(",{QUEUE_RESET}=off{multiqueue}") };
+        self.option("-netdev", format!("tap,id=net{slot},{key}={}{vhost}", fds.join(":")));
         self.option(
             "-device",
             format!("{driver},id=nic{slot},netdev=net{slot},mac={mac},romfile=,bus=nics,addr={slot:#04x}{features}"),

@@ -11,7 +11,7 @@ fn line(layers: &[Vec<DiskLayer>], nics: u32, accelerator: Accelerator) -> Vec<S
         volume: format!("default/demo-{slot}"),
         layers: layers.clone(),
     };
-    let nic = |slot| Nic { has_vhost: false, slot, mac: format!("52:54:00:00:00:{slot:02x}") };
+    let nic = |slot| Nic { has_vhost: false, queues: 1, slot, mac: format!("52:54:00:00:00:{slot:02x}") };
     let machine = Machine {
         name: &name("demo"),
         uid: Uid::from_u128(7),
@@ -154,7 +154,7 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
         volume: String::new(),
         layers: vec![TOP],
     });
-    let nics = [Nic { has_vhost: false, slot: 1, mac: "00:50:56:00:00:01".to_owned() }];
+    let nics = [Nic { has_vhost: false, queues: 1, slot: 1, mac: "00:50:56:00:00:01".to_owned() }];
     let line = emulated(&name, &spec, &disks, &nics);
     assert_eq!(values(&line, "-rtc"), ["base=localtime"]);
     let devices = values(&line, "-device");
@@ -188,7 +188,7 @@ fn the_hardware_of_windows_never_changes() {
         local_time: None,
         additions: &Additions::default(),
         disks: &[Disk { name: name.clone(), slot: 1, volume: String::new(), layers: vec![TOP], backup: None }],
-        nics: &[Nic { has_vhost: false, slot: 1, mac: "52:54:00:00:00:01".into() }],
+        nics: &[Nic { has_vhost: false, queues: 1, slot: 1, mac: "52:54:00:00:00:01".into() }],
     });
     let visible =
         ["-uuid", "-machine", "-cpu", "-smp", "-m", "-rtc", "-global", "-device"].map(|option| values(&line, option));

@@ -66,6 +66,11 @@ impl SystemSpec {
         if self.hugepages { ByteSize(0) } else { self.memory_bytes }
     }
 
+    /// Returns the number of NUMA nodes of the guest.
+    pub fn numa_nodes(&self) -> u32 {
+        self.numa_nodes.unwrap_or_default().get()
+    }
+
     /// Whether its guest is Windows.
     pub fn is_windows(&self) -> bool {
         self.os == Some(Os::Windows)

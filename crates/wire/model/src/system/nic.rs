@@ -7,7 +7,17 @@ use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 use super::SlotNumber;
-use crate::{forward::Forward, prefix::Prefix, resource::Named};
+use crate::{
+    forward::Forward,
+    prefix::Prefix,
+    resource::{BoundedU32, Named},
+};
+
+/// Maximum number of queues of all interfaces of a system. Each takes one of the descriptors that its QEMU can inherit.
+pub const QUEUES_MAX: u32 = 16;
+
+/// Number of queues of a network card.
+pub type QueueCount = BoundedU32<1, QUEUES_MAX>;
 
 /// Network card that the guest of a virtual machine sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -65,6 +75,11 @@ pub struct NicSpec {
 }
 
 impl NicSpec {
+    /// Returns its number of queues in a system with this setting. Only virtio supports several.
+    pub fn queues(&self, setting: Option<QueueCount>) -> QueueCount {
+        setting.filter(|_| self.model.unwrap_or_default() == NicModel::Virtio).unwrap_or_default()
+    }
+
     /// Returns its IPv6 address: the assigned one, or the one that is derived from its MAC address in this subnet.
     pub fn address6(&self, subnet: Option<Prefix>) -> Option<Ipv6Addr> {
         let declared = self.address6.as_deref().and_then(|text| text.parse().ok());

@@ -16,6 +16,8 @@ impl SystemSpec {
             ("os", now.is_windows() != then.is_windows()),
             ("hotplug", now.hotplug != then.hotplug),
             ("hugepages", now.hugepages != then.hugepages),
+            ("numa-nodes", now.numa_nodes() != then.numa_nodes()),
+            ("nic-queues", now.nic_queues.unwrap_or_default() != then.nic_queues.unwrap_or_default()),
             ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),
             ("cpu-model", now.cpu_model() != then.cpu_model()),
             ("clock", now.clock.unwrap_or_default() != then.clock.unwrap_or_default()),

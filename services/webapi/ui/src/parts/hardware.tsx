@@ -68,7 +68,7 @@ export function Parts({ system, open, edit }: PartsProps) {
   const next = [cpus !== spec.cpus && some(spec.cpus, "CPU"), memory !== spec.memory_bytes && size(spec.memory_bytes)].filter(Boolean).join(", ");
   return (
     <ul onKeyDown={onKey}>
-      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.hotplug && "hot-plug", spec.hugepages && "huge pages"].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "hotplug", "hugepages", "burst", "layered-disks"))}
+      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.hotplug && "hot-plug", spec.hugepages && "huge pages", spec.numa_nodes > 1 && `${spec.numa_nodes} NUMA nodes`, spec.nic_queues > 1 && `${spec.nic_queues} network queues`].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "hotplug", "hugepages", "numa-nodes", "nic-queues", "burst", "layered-disks"))}
       {spec.type !== "container" && row("firmware", IconShieldLock, spec.firmware === "uefi" ? "UEFI" : "BIOS", [spec.os === "windows" && "Windows", spec.secure_boot && "Secure Boot", spec.tpm && "TPM 2.0", spec.clock === "local" && `clock in ${spec.time_zone ?? "the node's time zone"}`, spec.watchdog && "watchdog"].filter(Boolean).join(", "), later("firmware", "secure-boot", "tpm", "os", "clock", "time-zone", "watchdog"))}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
@@ -225,12 +225,16 @@ function Size({ system, close }: FormProps) {
   const [model, setModel] = useState<string>(from.cpu_model ?? "host");
   const [hotplug, setHotplug] = useState(!!from.hotplug);
   const [hugepages, setHugepages] = useState(!!from.hugepages);
+  const [numa, setNuma] = useState(String(from.numa_nodes ?? ""));
+  const [queues, setQueues] = useState(String(from.nic_queues ?? ""));
   const [isLayered, setLayered] = useState(!!from.layered_disks);
   const [count, bytes, isContainer] = [Number(cpus), readSize(memory), from.type === "container"];
   const patch: Json = {};
   if (isLayered !== !!from.layered_disks) patch.layered_disks = isLayered;
   if (hotplug !== !!from.hotplug) patch.hotplug = hotplug;
   if (hugepages !== !!from.hugepages) patch.hugepages = hugepages;
+  if (numa !== String(from.numa_nodes ?? "")) patch.numa_nodes = numa ? Number(numa) : null;
+  if (queues !== String(from.nic_queues ?? "")) patch.nic_queues = queues ? Number(queues) : null;
   if (count !== from.cpus) patch.cpus = count;
   if (limit !== String(from.cpu_max_percent ?? "")) patch.cpu_max_percent = limit ? Number(limit) : null;
   if (reserve !== String(from.cpu_reserve_percent ?? "")) patch.cpu_reserve_percent = reserve ? Number(reserve) : null;
@@ -250,6 +254,12 @@ function Size({ system, close }: FormProps) {
         <TextInput label="CPU limit in %" placeholder="100 is one CPU" value={limit} onChange={(event) => setLimit(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
         <TextInput label="CPU reservation in %" placeholder="none" value={reserve} onChange={(event) => setReserve(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
       </div>
+      {!isContainer && (
+        <div className="pair">
+          <TextInput label="NUMA nodes" placeholder="1" value={numa} onChange={(event) => setNuma(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
+          <TextInput label="Network queues" placeholder="1" value={queues} onChange={(event) => setQueues(event.target.value.replace(/\D/g, ""))} inputMode="numeric" />
+        </div>
+      )}
       {!isContainer && <NativeSelect label="CPU model" value={model} onChange={(event) => setModel(event.target.value)} data={CPU_MODELS} />}
       <NativeSelect label="Priority" value={priority} onChange={(event) => setPriority(event.target.value)} data={[{ value: "high", label: "High: first in a failover" }, { value: "normal", label: "Normal" }, { value: "low", label: "Low: shut down if others need its memory" }]} />
       {!isContainer && (
