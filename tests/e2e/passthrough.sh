@@ -26,7 +26,8 @@ prepare() {
     # The guest adds a letter to each disk that appears, and reports what it has found.
     cat >/run/script <<'SCRIPT'
 #!/bin/sh
-echo "guest: $(lspci | grep -c 8086:10d3) ports, virtio at $(lspci | grep 1af4:1000 | cut -c 1-7)"
+cd /sys/bus/pci/devices
+echo "guest: $(cat */device | grep -c 0x10d3) ports, virtio at $(grep -l 0x1000 */device | cut -c 6-12)"
 for disk in nvme0n1 sda; do
     while :; do
         until [ -b /dev/$disk ]; do sleep 3; done

@@ -64,12 +64,12 @@ const DEVICE: Columns = &[
     NODE,
     ("STATE", "/status/state"),
     ("PATH", "/status/path"),
-    ("MODEL", "/status/model"),
     ("SIZE", "/status/size_bytes"),
     ("POOLS", "/status/pools"),
     ("CELSIUS", "/status/celsius"),
     ("WEAR", "/status/wear_percent"),
     ("MAPPING", "/status/mapping"),
+    ("MODEL", "/status/model"),
     REASON,
 ];
 

@@ -48,8 +48,12 @@ fn members(map: &Map<String, Value>) -> Vec<Field<'_>> {
 }
 
 fn fields(out: &mut String, fields: &[Field<'_>], indent: usize) {
+    named_fields(out, fields, indent, false);
+}
+
+fn named_fields(out: &mut String, fields: &[Field<'_>], indent: usize, are_names: bool) {
     // The names of parts, for example of disks, are shown as they are typed in commands.
-    let are_names = indent > 2 && fields.iter().all(|(_, value)| value.is_object());
+    let are_names = are_names || indent > 2 && fields.iter().all(|(_, value)| value.is_object());
     // If there are a count and a size with the same name, such as `images` and `images_bytes`, the latter is titled
     // `Images size`.
     let is_size = |key: &str| key.strip_suffix("_bytes").is_some_and(|of| fields.iter().any(|(other, _)| *other == of));
@@ -65,7 +69,7 @@ fn fields(out: &mut String, fields: &[Field<'_>], indent: usize) {
         match value {
             Value::Object(map) => {
                 out.push_str(&format!("{}\n", label.trim_end()));
-                self::fields(out, &members(map), indent + 2);
+                named_fields(out, &members(map), indent + 2, *key == "devices");
             }
             Value::Array(elements) if elements.iter().any(Value::is_object) => {
                 out.push_str(&format!("{}\n", label.trim_end()));

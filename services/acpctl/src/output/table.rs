@@ -29,7 +29,7 @@ impl Column {
             "state" => Style::State,
             "nodes" => Style::Nodes,
             "replicate" | "told" | "takes" | "served_by" | "units" | "requires" | "bootstrap" => Style::Joined,
-            "groups" | "users" | "servers" | "serves" | "days" | "does" => Style::Joined,
+            "groups" | "users" | "servers" | "serves" | "days" | "does" | "pools" => Style::Joined,
             "until_ms" | "expires_ms" => Style::Until,
             "sha256" => Style::Digest,
             "age_ms" => Style::Age,
@@ -57,7 +57,7 @@ impl Column {
     /// moved.
     fn below(&self) -> Option<&'static str> {
         match self.0 {
-            "REASON" | "ERROR" | "TEXT" | "TROUBLE" => Some(""),
+            "REASON" | "ERROR" | "TEXT" | "TROUBLE" | "MODEL" => Some(""),
             "REFUSED" => Some("refused: "),
             _ => None,
         }

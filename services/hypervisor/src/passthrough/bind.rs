@@ -93,7 +93,10 @@ pub fn main() -> ExitCode {
         ["--version"] => writeln!(io::stdout(), "acp-device-bind {}", env!("CARGO_PKG_VERSION")),
         _ => Err(io::Error::other("only the hypervisor service runs this program")),
     };
-    let Err(error) = answered else { return ExitCode::SUCCESS };
+    // The hypervisor may have ended. A failed unit would raise an alarm until the next call.
+    let Some(error) = answered.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe) else {
+        return ExitCode::SUCCESS;
+    };
     eprintln!("acp-device-bind: {error}");
     ExitCode::FAILURE
 }

@@ -152,7 +152,8 @@ impl Devices {
             }
             DeviceClass::Usb | DeviceClass::Disk => &device.model,
         };
-        let (class, path, model) = (device.class, device.addresses().join(","), model.clone());
+        let (class, path, model) =
+            (device.class, device.addresses().into_iter().next().unwrap_or_default(), model.clone());
         DeviceStatus { class, state, path, model, mapping, note, ..DeviceStatus::default() }
     }
 }

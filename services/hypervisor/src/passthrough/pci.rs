@@ -27,6 +27,9 @@ use super::{
 };
 use crate::{effects::Subject, names::name_of, opening::incomplete};
 
+/// Pinned memory needs page tables for QEMU, KVM and the IOMMU. With small pages, each takes 1/512 of it.
+const PAGE_TABLES_DIVISOR: u64 = 128;
+
 /// Held while a lock file is locked or deleted, so that no guest gets a lock on a deleted file.
 static LOCKING: Mutex<()> = Mutex::const_new(());
 
@@ -95,6 +98,7 @@ impl<'a> PciDevices<'a> {
             locks.push(lock.into());
             slots.push((slot.get(), device.addresses()));
         }
+        request.limits.memory_bytes.iter_mut().for_each(|limit| *limit += *limit / PAGE_TABLES_DIVISOR);
         request.arguments.extend(pci_arguments(&slots));
         Ok(locks)
     }
