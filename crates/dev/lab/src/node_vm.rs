@@ -29,8 +29,7 @@ const MEMORY_MIB: u32 = 1_536;
 /// Size of the disk for the node's data. The file is sparse.
 const DISK_BYTES: u64 = 16 << 30;
 /// Kernel parameters: the machine ends after a panic, and features that are slow on an emulated processor are off.
-const KERNEL: &str =
-    "console=ttyS0 quiet panic=-1 nokaslr mitigations=off tsc=reliable clocksource=tsc intel_iommu=on iommu=pt";
+const KERNEL: &str = "console=ttyS0 quiet panic=-1 nokaslr norandmaps mitigations=off tsc=reliable clocksource=tsc intel_iommu=on iommu=pt";
 /// Devices for passthrough: two NVMe disks, a card with two network interfaces, two cards in one IOMMU group, and two USB devices.
 const DEVICES: [&str; 13] = [
     "pcie-root-port,id=first,chassis=1,addr=0x10",
@@ -132,14 +131,23 @@ fn boot(machines: &Machines, member: &Member) -> Result<()> {
     }
     let files = layout.run().join("files");
     drop(fs::remove_file(&files));
-    layout.namespace().run(|| {
-        view::show_read_only(&layout.dir().join("host"))?;
-        let mut server = Command::new(FILE_SERVER);
-        server.arg(format!("--socket-path={}", files.display()));
-        server.arg("-o").arg(format!("source={},cache=always,sandbox=chroot", layout.dir().join("host").display()));
-        start(&server, layout, "files").map(drop).context("QEMU's server of files (package qemu-system-common)")
+    let serve = || {
+        layout.namespace().run(|| {
+            view::show_read_only(&layout.dir().join("host"))?;
+            let mut server = Command::new(FILE_SERVER);
+            server.arg(format!("--socket-path={}", files.display()));
+            server.arg("-o").arg(format!("source={},cache=always,sandbox=chroot", layout.dir().join("host").display()));
+            start(&server, layout, "files").context("QEMU's server of files (package qemu-system-common)")
+        })
+    };
+    let mut server = serve()?;
+    wait_for("the server of files", BOOT_LIMIT, || {
+        // It ends if the server of a machine that was just killed still holds their lock.
+        if !server.is_alive() {
+            server = serve().map_err(|error| format!("{error:#}"))?;
+        }
+        if files.exists() { Ok(()) } else { Err("no socket".to_owned()) }
     })?;
-    wait_for("the server of files", BOOT_LIMIT, || if files.exists() { Ok(()) } else { Err("no socket") })?;
     let guard = layout.namespace().run(|| start(&qemu(machines, member, &files), layout, "machine"))?;
     Record { guard, host_network: false }.save(layout)
 }
