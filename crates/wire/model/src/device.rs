@@ -75,7 +75,7 @@ pub struct DeviceStatus {
     /// Mapping that contains the device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mapping: Option<Name>,
-    /// What prevents or limits passthrough, as a sentence.
+    /// Obstacle or limit of passthrough, as a sentence.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub note: String,
     /// Pools on this device.

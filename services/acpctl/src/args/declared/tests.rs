@@ -1,4 +1,3 @@
-
 use acp_wire_model::resource::ABOUT;
 
 use super::{super::verbs, *};
