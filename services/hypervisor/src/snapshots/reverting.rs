@@ -6,10 +6,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name};
-use acp_io_client::Client;
+use acp_io_client::{Backoff, Client};
 use acp_io_failpoint::point;
 use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::{Kind, snapshot::SnapshotStatus, system::DiskSpec};
+use tokio::time::Instant;
 
 use super::{Disk, DiskChains, LayerOutcome};
 use crate::{
@@ -135,6 +136,11 @@ impl DiskChains {
     }
 }
 
+/// Time limit for the status of a snapshot that was just completed, and the pause between two checks. The storage service
+/// reports it after it has answered its caller.
+const REPORT_LIMIT: Duration = Duration::from_secs(2);
+const REPORT_PAUSE: Duration = Duration::from_millis(100);
+
 /// Volume of a snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotVolume {
@@ -151,6 +157,20 @@ fn place((_slot, pool, volume): &Disk) -> String {
 
 /// Returns the volumes of a snapshot, or `None` if its status does not list them. Refuses incomplete snapshots.
 pub(crate) async fn find_whole(
+    client: &Client,
+    system: &Name,
+    snapshot: &Name,
+) -> Result<Option<Vec<SnapshotVolume>>, Failure> {
+    let (deadline, mut pause) = (Instant::now() + REPORT_LIMIT, Backoff::new(REPORT_PAUSE, REPORT_PAUSE));
+    loop {
+        match reported_volumes(client, system, snapshot).await {
+            Err(failure) if failure.code == Code::FailedPrecondition && pause.until(deadline).await => {}
+            found => return found,
+        }
+    }
+}
+
+async fn reported_volumes(
     client: &Client,
     system: &Name,
     snapshot: &Name,
