@@ -222,7 +222,8 @@ pub(crate) fn kinds_are_alike(world: &World) -> Result<()> {
         Ok((status, serde_json::from_str(&text).unwrap_or(Value::String(text))))
     };
     world.node.run(&["system", "create", BEHIND])?;
-    let is_written = |kind: &Kind| kind.is_created_by_tools();
+    // A mapping needs hardware: `cargo xtask soak devices`.
+    let is_written = |kind: &Kind| kind.is_created_by_tools() && *kind != Kind::Mapping;
     for kind in Kind::DECLARED.iter().copied().filter(is_written) {
         let noun = kind.name();
         let (create, change, json) = declared(kind).with_context(|| format!("this test has no {noun}"))?;

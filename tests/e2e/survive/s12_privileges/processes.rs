@@ -297,7 +297,7 @@ fn qemu_has_only_its_own_files(world: &World, instance: &str) -> Result<()> {
         let is_nameless = ["socket:[", "pipe:[", "anon_inode:"].iter().any(|kind| text.starts_with(kind));
         let number = entry.file_name().to_string_lossy().into_owned();
         let is_log = target == state.join("vmm").join(instance).join("console.log");
-        if is_nameless || is_log || ["/dev/null", TUN, KVM].contains(&text.as_str()) {
+        if is_nameless || is_log || ["/dev/null", "/dev/vhost-net", TUN, KVM].contains(&text.as_str()) {
             continue;
         }
         // QEMU 10 draws the screen there.
