@@ -27,6 +27,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-storage", daemon::<acp_storage::Storage>),
     ("acp-storage-worker", acp_storage::worker::main),
     ("acp-telemetry", daemon::<acp_telemetry::Telemetry>),
+    ("acp-thin-pool", acp_storage::thin_pool::main),
     ("acp-vmm", daemon::<acp_vmm::Vmm>),
     ("acp-webapi", daemon_with_tls::<acp_webapi::Webapi>),
 ];

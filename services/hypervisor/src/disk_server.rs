@@ -67,6 +67,14 @@ impl StepContext {
             self.system.spec.layered_disks && open.disk.layers.first().is_some_and(|top| top.format != DiskFormat::Oci)
         };
         let (served, mut disks): (Vec<_>, Vec<_>) = disks.into_iter().partition(is_served);
+        for file in
+            disks.iter().filter(|open| open.disk.layers.iter().any(|layer| layer.direct)).flat_map(|open| &open.fds)
+        {
+            // With direct I/O, a loop device has the sector size of the pool, which may not suit the file system on it.
+            let cached = rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::empty());
+            cached
+                .map_err(|errno| Failure::unavailable(format!("cannot turn on the page cache for a disk: {errno}")))?;
+        }
         if served.is_empty() {
             return Ok(disks);
         }

@@ -51,7 +51,7 @@ pub(crate) async fn open_disk(
     if let (None, Some(image), Some(slot)) = (disk.place(), &disk.image, disk.slot) {
         let request = ImageRequest { name: image.clone() };
         let (_empty, fds) = client.service("storage").call_fds::<OpenImage>(request, Vec::new()).await?;
-        let layers = vec![DiskLayer { format: DiskFormat::Oci, writable: false }];
+        let layers = vec![DiskLayer { format: DiskFormat::Oci, writable: false, direct: false }];
         return Ok(OpenDisk {
             disk: Disk { name: name.clone(), slot: slot.get(), volume: image.to_string(), layers, backup: None },
             bases: Vec::new(),
@@ -68,7 +68,9 @@ pub(crate) async fn open_disk(
     if reply.layers.len() != fds.len() || fds.is_empty() {
         return Err(Failure::internal("storage returned layers and descriptors that do not match"));
     }
-    let layer = |layer: &acp_wire_api::storage::Layer| DiskLayer { format: layer.format, writable: layer.writable };
+    let direct = rustix::fs::fcntl_getfl(&fds[0]).is_ok_and(|flags| flags.contains(rustix::fs::OFlags::DIRECT));
+    let layer =
+        |layer: &acp_wire_api::storage::Layer| DiskLayer { format: layer.format, writable: layer.writable, direct };
     let layers = reply.layers.iter().map(layer).collect();
     let mut backup = None;
     if disk.is_restoring() {

@@ -19,6 +19,7 @@ mod service;
 mod shares;
 mod slots;
 mod snapshots;
+pub mod thin_pool;
 mod uploads;
 mod users;
 mod view;

@@ -2,27 +2,27 @@
 //!
 //! **Invariant**: a worker that does not answer in time is replaced. A worker that answers with a failure keeps running.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_storeplan::{Verdict, judge, overlap};
-use acp_io_client::Unit;
+use acp_io_client::{Helper, Unit};
 use acp_io_daemon::Context;
 use acp_wire_api::{
-    Empty,
     framework::SpawnUnitRequest,
-    worker::{Scan, ScanReply},
+    worker::{Scan, ScanReply, ScanRequest},
 };
 use acp_wire_model::pool::PoolDriver;
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     Config, metrics,
     persist::Records,
+    thin_pool::{self, ThinSpace},
     view::{SHORT_INTERVAL, View, id},
     worker::Pool,
 };
@@ -31,12 +31,15 @@ use crate::{
 pub(crate) const fn template(driver: PoolDriver) -> &'static str {
     match driver {
         PoolDriver::Directory => "storage-worker",
-        PoolDriver::Btrfs | PoolDriver::Nfs | PoolDriver::Zfs => "storage-mount",
+        PoolDriver::Btrfs | PoolDriver::Nfs | PoolDriver::Zfs | PoolDriver::LvmThin => "storage-mount",
     }
 }
 
 /// Maximum number of queued scan requests. All requests that arrive during a scan are answered by the next one.
 const REQUESTS_MAX: usize = 64;
+
+/// Time after which a pool that waits for LVM counts as failed. Creating one on a hard disk takes half of it.
+const LVM_PATIENCE: Duration = Duration::from_secs(45);
 
 /// Requests scans from a monitor.
 #[derive(Clone, Debug)]
@@ -113,7 +116,7 @@ impl PoolMonitor {
         tokio::select! {
             () = drain.cancelled() => {}
             () = self.keep(&mut incoming) => {}
-            () = removed.cancelled() => self.unit().remove().await.unwrap_or_else(|failure| {
+            () = removed.cancelled() => self.remove_units().await.unwrap_or_else(|failure| {
                 tracing::warn!(pool = %self.pool.uid, reason = %failure, "cannot stop the worker of a removed pool; it may still run");
             }),
         }
@@ -129,9 +132,9 @@ impl PoolMonitor {
         }
         let (mut is_spawned, mut first) = (false, None);
         let mut pause = self.config.retry_pause();
-        let mut waiting = Vec::new();
+        let (mut waiting, mut helper) = (Vec::new(), self.helper());
         loop {
-            let looked = self.look(&mut is_spawned).await;
+            let looked = self.look(&mut is_spawned, helper.as_mut()).await;
             let interval = match &looked {
                 Ok(scan) if scan.stats.free_bytes == 0 || self.is_new(&mut first) => {
                     SHORT_INTERVAL.min(self.config.scan_interval())
@@ -185,18 +188,23 @@ impl PoolMonitor {
     }
 
     /// Scans the pool once, and starts its worker if necessary.
-    async fn look(&self, is_spawned: &mut bool) -> Result<Arc<ScanReply>, ScanError> {
+    async fn look(&self, is_spawned: &mut bool, helper: Option<&mut Helper>) -> Result<Arc<ScanReply>, ScanError> {
         self.is_apart().map_err(ScanError::Refused)?;
+        let thin = match helper {
+            Some(helper) => Some(self.thin_space(helper).await.map_err(ScanError::Refused)?),
+            None => None,
+        };
         if !*is_spawned {
             self.spawn_unit().await.map_err(ScanError::Unstarted)?;
             *is_spawned = true;
         }
         let worker = self.context.client.instance(template(self.pool.driver), &self.pool.uid.simple());
-        let scanned = worker.deadline(self.config.scan_limit()).call::<Scan>(Empty {}).await;
+        let request = ScanRequest { thin_free_bytes: thin.as_ref().map(|thin| thin.free_bytes) };
+        let scanned = worker.deadline(self.config.scan_limit()).call::<Scan>(request).await;
         let failure = match scanned {
             Ok(scan) => {
                 self.records.set_prepared(self.pool.uid);
-                return Ok(Arc::new(scan));
+                return Ok(Arc::new(ScanReply { warning: thin.map(|thin| thin.warning).unwrap_or_default(), ..scan }));
             }
             Err(failure) => failure,
         };
@@ -204,6 +212,30 @@ impl PoolMonitor {
             Verdict::Refused | Verdict::Ready => ScanError::Refused(failure),
             Verdict::Hung => ScanError::Hung(failure),
         })
+    }
+
+    /// Prepares the thin pool. A slow command of LVM is reported but not killed, because it may have suspended a device.
+    async fn thin_space(&self, helper: &mut Helper) -> Result<ThinSpace, Failure> {
+        let pool = Pool { is_prepared: self.records.is_prepared(self.pool.uid), ..self.pool.clone() };
+        let mut reply = pin!(helper.call(&pool, thin_pool::LIMIT));
+        if let Ok(reply) = timeout(LVM_PATIENCE, &mut reply).await {
+            return reply;
+        }
+        let reason =
+            "waiting for LVM, which may be checking the thin pool; if this lasts, check its disks with `dmesg`";
+        self.say(Err(reason.to_owned()), &mut Vec::new()).await;
+        reply.await
+    }
+
+    fn helper(&self) -> Option<Helper> {
+        let unit = Unit::new(&self.context.client, thin_pool::TEMPLATE, self.pool.uid.simple());
+        (self.pool.driver == PoolDriver::LvmThin).then(|| Helper::new(unit))
+    }
+
+    async fn remove_units(&self) -> Result<(), Failure> {
+        let removed = self.unit().remove().await;
+        let Some(mut helper) = self.helper() else { return removed };
+        helper.stop().await.and(removed)
     }
 
     /// Checks that the directory does not overlap with that of an older pool. Otherwise the pools would treat each other's files as their
@@ -238,7 +270,7 @@ impl PoolMonitor {
                          node; guests wait for it and then continue by themselves",
                         self.pool.path.display()
                     ),
-                    PoolDriver::Directory | PoolDriver::Btrfs | PoolDriver::Zfs => format!(
+                    PoolDriver::Directory | PoolDriver::Btrfs | PoolDriver::Zfs | PoolDriver::LvmThin => format!(
                         "its worker did not answer within {limit} s, for example because the file system hangs; it is \
                          being replaced"
                     ),

@@ -10,7 +10,7 @@ use acp_wire_model::{
     Kind,
     image::ImageStatus,
     object::Facet,
-    pool::{FULL, PoolState, PoolStatus},
+    pool::{FULL, PoolDriver, PoolState, PoolStatus},
     replica::{ReplicaStatus, replica_uid},
     snapshot::SnapshotStatus,
     volume::{BackingFile, VolumeStatus},
@@ -18,6 +18,7 @@ use acp_wire_model::{
 
 use crate::{
     identity::volume_uid,
+    thin_pool::ThinPool,
     users::Users,
     view::{ImageView, PoolView, Status},
     worker::LACKS_FILES,
@@ -178,7 +179,7 @@ fn pool_status(pool: &PoolView) -> PoolStatus {
             let reason = format!("no new disk, image or snapshot can be made there: {LACKS_FILES}");
             (PoolState::Ready, reason, scan.identity.clone())
         }
-        Status::Ready(scan) => (PoolState::Ready, String::new(), scan.identity.clone()),
+        Status::Ready(scan) => (PoolState::Ready, scan.warning.clone(), scan.identity.clone()),
         Status::Starting => (PoolState::Ready, String::new(), String::new()),
     };
     // A shared pool counts as checked only after the comparison with the other nodes.
@@ -197,10 +198,12 @@ fn read_only(path: &str) -> String {
 
 /// Describes the problem of a full pool.
 pub(crate) fn full(pool: &PoolView) -> String {
-    format!(
-        "{FULL}systems whose disks grow there are paused until {} are free; delete volumes or images, or enlarge its file system",
-        pool.kept.reserve_bytes
-    )
+    let thin = (pool.kept.driver == PoolDriver::LvmThin).then(|| ThinPool::of(&pool.kept));
+    let storage =
+        thin.map_or("its file system".to_owned(), |thin| format!("its thin pool: lvextend --size +10G {thin}"));
+    let warning = ready_scan(&pool.status).map(|scan| scan.warning.clone()).filter(|warning| !warning.is_empty());
+    let remedy = warning.unwrap_or_else(|| format!("delete volumes or images, or enlarge {storage}"));
+    format!("{FULL}systems whose disks grow there are paused until {} are free; {remedy}", pool.kept.reserve_bytes)
 }
 
 /// Returns the part of a file's identity that distinguishes it from earlier files of the same volume. In a shared pool this is only the

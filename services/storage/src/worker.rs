@@ -39,6 +39,7 @@ mod zfs;
 
 use std::{
     collections::BTreeSet,
+    os::fd::OwnedFd,
     path::PathBuf,
     sync::{
         Arc,
@@ -51,11 +52,13 @@ use acp_core_storeplan::PoolFile;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_wire_api::{Empty, Interface, worker as api};
 use acp_wire_model::pool::PoolDriver;
+use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
 pub use config::WorkerConfig;
 pub(crate) use error::LACKS_FILES;
 pub use error::WorkerError;
+pub(crate) use mount::finds_nothing;
 pub use mount::main;
 
 pub(crate) use digest::ZEROS_HASHED_MAX;
@@ -156,7 +159,7 @@ impl Worker {
     fn routes(&self) -> Router {
         let mut router = Router::new();
         let mut routes = router.with(self);
-        routes.once::<api::Scan, _>(|own, _call| answer(own.scan()));
+        routes.once::<api::Scan, _>(|own, call| answer(own.scan(call.request)));
         routes.once::<api::Create, _>(|own, call| answer(own.create(call.request)));
         routes.stream::<api::Copy, _>(|own, call, sink| own.copy(call.request, sink));
         routes.once::<api::Expand, _>(|own, call| answer(own.expand(call.request)));
@@ -190,6 +193,14 @@ impl Worker {
         blocking(move || pool.open()).await
     }
 
+    /// Makes the layers of a guest bypass the page cache on a thin pool. When the thin pool is full, a write then fails at
+    /// once, and QEMU repeats it later. A cached write would fail after it was acknowledged.
+    fn set_cache_mode(&self, layers: &[OwnedFd]) -> Result<(), WorkerError> {
+        let mut layers = layers.iter().filter(|_layer| self.pool.is_thin());
+        let set = layers.try_for_each(|layer| rustix::fs::fcntl_setfl(layer, OFlags::DIRECT));
+        set.map_err(WorkerError::errno("turn off the page cache for a disk"))
+    }
+
     /// Reads all files of the pool.
     async fn inventory(&self, directory: &Directory) -> Result<Inventory, WorkerError> {
         let directory = directory.clone();
@@ -210,12 +221,12 @@ impl Worker {
         Ok(inventory)
     }
 
-    async fn scan(self) -> Result<api::ScanReply, WorkerError> {
+    async fn scan(self, request: api::ScanRequest) -> Result<api::ScanReply, WorkerError> {
         self.compare().await?;
         let directory = self.directory().await?;
         let inventory = self.inventory(&directory).await?;
         let space = directory.clone();
-        let space = blocking(move || space.space()).await?;
+        let space = blocking(move || space.limit_space(request.thin_free_bytes)).await?;
         self.merging.look();
         let (volumes, images) = inventory.counts();
         let is_full = space.is_full(self.is_full.load(Ordering::Relaxed));
@@ -233,7 +244,8 @@ impl Worker {
         };
         let identity = directory.identity();
         let (path, lacks_files, is_read_only) = (self.pool.path(), space.lacks_files(), space.is_read_only);
-        Ok(api::ScanReply { path, identity, is_full, lacks_files, is_read_only, stats, files: inventory.infos() })
+        let (warning, files) = (String::new(), inventory.infos());
+        Ok(api::ScanReply { path, identity, is_full, lacks_files, is_read_only, warning, stats, files })
     }
 
     async fn remove(self, file: api::FileRef, is_check: bool) -> Result<Empty, WorkerError> {

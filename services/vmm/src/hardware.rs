@@ -60,10 +60,12 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
     let number = |part: &str| version["qemu"][part].as_u64().unwrap_or_default();
     let devices = devices(&machine).await?;
     let has_modules = devices.iter().any(|device| device.driver == "pc-dimm");
+    let direct = list(&nodes).iter().filter(|node| node["cache"]["direct"] == true);
     Ok(Hardware {
         guest_memory_bytes: if has_modules { guest_memory(&machine).await? } else { None },
         qemu: format!("{}.{}.{}", number("major"), number("minor"), number("micro")),
         devices,
+        direct_nodes: direct.map(|node| text(&node["node-name"])).collect(),
         nodes: list(&nodes).iter().map(node).collect(),
         files: list(&sets).iter().flat_map(files).collect(),
     })

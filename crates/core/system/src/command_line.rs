@@ -124,6 +124,8 @@ pub struct DiskLayer {
     pub format: DiskFormat,
     /// Whether its descriptor is open for writing.
     pub writable: bool,
+    /// Whether its descriptor bypasses the page cache.
+    pub direct: bool,
 }
 
 /// Disk with its layers.
@@ -208,7 +210,7 @@ pub fn disk_fd(disk: u32, layer: usize) -> String {
 pub(crate) const DRIVE: &str = "cd";
 
 /// Access to the image of a disc.
-pub(crate) const READ_ONLY: DiskLayer = DiskLayer { format: DiskFormat::Raw, writable: false };
+pub(crate) const READ_ONLY: DiskLayer = DiskLayer { format: DiskFormat::Raw, writable: false, direct: false };
 
 /// Returns the name of a disc's file in QEMU. It contains the image, so that the disc can be identified.
 pub(crate) fn disc_name(image: &Name) -> String {
@@ -339,7 +341,7 @@ impl Line {
     /// Adds the flash chips that [`Self::board`] uses for UEFI.
     fn firmware(&mut self, fdset: &mut usize) {
         for (node, writable) in FDS_FIRMWARE.into_iter().zip([false, true]) {
-            let layer = DiskLayer { format: DiskFormat::Raw, writable };
+            let layer = DiskLayer { format: DiskFormat::Raw, writable, direct: false };
             self.fd_in_set(node, *fdset);
             self.option("-blockdev", file_node(node, *fdset, layer).to_string());
             self.option("-blockdev", format_node(node, layer, None).to_string());
@@ -422,7 +424,7 @@ pub(crate) fn file_node(node: &str, fdset: usize, layer: DiskLayer) -> Value {
         "read-only": !layer.writable,
         "locking": "on",
         "discard": "unmap",
-        "cache": {"direct": false, "no-flush": false},
+        "cache": {"direct": layer.direct, "no-flush": false},
     })
 }
 

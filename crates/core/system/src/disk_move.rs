@@ -57,7 +57,13 @@ impl MirroredDisk {
         }
         if self.has_variables {
             let node = self.copied_variables();
-            steps.extend(give_file(&node, &node, set, DiskLayer { format: DiskFormat::Raw, writable: true }, None));
+            steps.extend(give_file(
+                &node,
+                &node,
+                set,
+                DiskLayer { format: DiskFormat::Raw, writable: true, direct: false },
+                None,
+            ));
         }
         steps
     }

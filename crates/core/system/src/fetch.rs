@@ -52,7 +52,8 @@ pub fn dismiss(slot: u32) -> Vec<Step> {
 /// because QEMU has been restarted since.
 pub fn finish(slot: u32) -> Vec<Step> {
     // QMP has no command that only flushes a node. Reopening it does, and reports errors.
-    let mut node = format_node(&disk_fd(slot, 0), DiskLayer { format: DiskFormat::Qcow2, writable: true }, None);
+    let mut node =
+        format_node(&disk_fd(slot, 0), DiskLayer { format: DiskFormat::Qcow2, writable: true, direct: false }, None);
     node.as_object_mut().and_then(|options| options.remove("backing"));
     [plain("blockdev-reopen", json!({ "options": [node] }))].into_iter().chain(dismiss(slot)).collect()
 }

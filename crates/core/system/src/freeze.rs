@@ -37,6 +37,11 @@ pub fn layers(has: &Hardware, slot: u32) -> Vec<&BlockNode> {
     layers
 }
 
+/// Returns whether the file of a layer bypasses the page cache.
+pub(crate) fn is_direct(has: &Hardware, node: &str) -> bool {
+    has.direct_nodes.contains(&format!("{node}.file"))
+}
+
 /// Returns the steps that put a new top layer on each of these disks, given by slot and volume. They take two
 /// descriptors for each disk: the new layer, writable, and the current layer, read-only, because QEMU reopens it for
 /// reading. The old writable descriptor of the current layer is then removed: as long as QEMU has it, it holds the
@@ -55,7 +60,7 @@ pub fn steps(disks: &[(u32, String)], has: &Hardware) -> Option<Vec<Step>> {
             ..undone("add-fd", json!({ "fdset-id": set, "opaque": written }), "remove-fd", json!({ "fdset-id": set }))
         });
         steps.push(Step { takes_fd: true, ..plain("add-fd", json!({ "fdset-id": file.set, "opaque": read })) });
-        let new = DiskLayer { format: DiskFormat::Qcow2, writable: true };
+        let new = DiskLayer { format: DiskFormat::Qcow2, writable: true, direct: is_direct(has, present) };
         for options in [file_node(&node, set, new), format_node(&node, new, None)] {
             let name = json!({ "node-name": options["node-name"] });
             steps.push(undone("blockdev-add", options, "blockdev-del", name));

@@ -32,6 +32,7 @@ const WRITTEN: &str = ".write";
 struct File<'a> {
     node: &'a str,
     set: usize,
+    is_direct: bool,
     /// Node of the layer below it.
     below: Option<&'a str>,
 }
@@ -39,7 +40,7 @@ struct File<'a> {
 impl File<'_> {
     /// Returns the options that reopen the file, read-only or writable.
     fn reopened(&self, writable: bool) -> serde_json::Value {
-        let layer = DiskLayer { format: DiskFormat::Qcow2, writable };
+        let layer = DiskLayer { format: DiskFormat::Qcow2, writable, direct: self.is_direct };
         json!({ "options": [file_node(self.node, self.set, layer), format_node(self.node, layer, self.below)] })
     }
 }
@@ -56,7 +57,12 @@ fn chain(slot: u32, has: &Hardware) -> Option<Vec<File<'_>>> {
     let nodes = freeze::layers(has, slot);
     let files = nodes.iter().enumerate().map(|(at, node)| {
         let set = usize::try_from(set_of(&node.name, has)?).ok()?;
-        Some(File { node: &node.name, set, below: nodes.get(at + 1).map(|below| below.name.as_str()) })
+        Some(File {
+            node: &node.name,
+            set,
+            is_direct: freeze::is_direct(has, &node.name),
+            below: nodes.get(at + 1).map(|below| below.name.as_str()),
+        })
     });
     files.collect()
 }

@@ -117,6 +117,9 @@ pub struct Hardware {
     pub devices: Vec<Device>,
     /// Nodes of the block layer.
     pub nodes: Vec<BlockNode>,
+    /// Names of the nodes that bypass the page cache.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub direct_nodes: Vec<String>,
     /// File descriptors that it received.
     pub files: Vec<GivenFile>,
     /// Memory that the guest's kernel manages, in bytes. Absent without hot-plugged memory, or without a balloon driver.

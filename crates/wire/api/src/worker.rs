@@ -24,7 +24,7 @@ interface! {
     /// and nothing else.
     "acp.storage.worker";
     /// Scans the pool: space, volumes, images.
-    Once Scan(Empty) -> ScanReply, Internal, ["storage"];
+    Once Scan(ScanRequest) -> ScanReply, Internal, ["storage"];
     /// Creates a volume: empty, or on top of a backing file.
     Once Create(CreateRequest) -> FileInfo, Internal, ["storage"];
     /// Copies a volume and reports the progress.
@@ -156,6 +156,15 @@ pub struct FileInfo {
 }
 
 /// See [`Scan`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ScanRequest {
+    /// Free space of the thin pool below the file system in bytes, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub thin_free_bytes: Option<u64>,
+}
+
+/// See [`Scan`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 pub struct ScanReply {
     /// The directory of the pool.
@@ -172,6 +181,9 @@ pub struct ScanReply {
     /// Whether the file system is mounted read-only, for example by the kernel after an error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_read_only: bool,
+    /// Problem of the storage below the file system, with its remedy. The storage service fills it in.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub warning: String,
     /// Space and number of files.
     pub stats: PoolStats,
     /// All volumes and images, ordered.

@@ -67,8 +67,8 @@ fn execute(qmp: &mut BufReader<UnixStream>, command: &str) -> serde_json::Value 
 async fn a_real_qemu_takes_the_command_line() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let layers = [
-        DiskLayer { format: DiskFormat::Qcow2, writable: true },
-        DiskLayer { format: DiskFormat::Raw, writable: false },
+        DiskLayer { format: DiskFormat::Qcow2, writable: true, direct: false },
+        DiskLayer { format: DiskFormat::Raw, writable: false, direct: false },
     ];
     let mut fds: Vec<(String, OwnedFd)> = Vec::new();
     for index in 1..=DISKS {

@@ -1,6 +1,7 @@
 //! Access to the files in a pool's directory.
 
 mod mark;
+mod space;
 
 use std::{
     fs::File,
@@ -9,12 +10,12 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
 use acp_base::{ByteSize, Mutex, Uid};
-use acp_core_storeplan::{PoolFile, is_full, lacks_files, used_percent};
+use acp_core_storeplan::PoolFile;
 use acp_io_failpoint::point;
 use acp_wire_model::{image::DiskFormat, pool::PoolDriver};
 use rustix::{
@@ -51,6 +52,8 @@ pub(super) struct Root {
     pool: Pool,
     prepared: PreparedFlag,
     is_swept: AtomicBool,
+    /// Free space of the file system that its thin pool has given to other volumes.
+    unbacked_bytes: Arc<AtomicU64>,
     /// File system that was mounted for the pool, unless the pool is a directory.
     mounted: Mutex<Option<OwnedFd>>,
     /// This worker's staging directory in a shared pool.
@@ -68,47 +71,15 @@ struct Parts {
     volumes: OwnedFd,
     staging: OwnedFd,
     reserve_bytes: ByteSize,
+    unbacked_bytes: Arc<AtomicU64>,
     identity: String,
-}
-
-/// Free and used space of the file system.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Space {
-    pub(super) capacity_bytes: u64,
-    pub(super) free_bytes: u64,
-    /// Total number of inodes, or 0 if it is not limited.
-    files: u64,
-    files_free: u64,
-    reserve_bytes: u64,
-    pub(super) is_read_only: bool,
-}
-
-impl Space {
-    /// Returns the space available for new files.
-    pub(super) const fn usable_bytes(&self) -> u64 {
-        self.free_bytes.saturating_sub(self.reserve_bytes)
-    }
-
-    /// Returns the used part of the space or of the inodes, whichever is higher, in percent.
-    pub(super) fn used_percent(&self) -> u32 {
-        used_percent(self.capacity_bytes, self.free_bytes).max(used_percent(self.files, self.files_free))
-    }
-
-    /// Returns whether systems whose disks grow in this pool have to be paused.
-    pub(super) fn is_full(&self, was_full: bool) -> bool {
-        is_full(self.free_bytes, self.reserve_bytes, was_full)
-    }
-
-    /// Returns whether no new files can be created, even if there is free space.
-    pub(super) const fn lacks_files(&self) -> bool {
-        lacks_files(self.files, self.files_free)
-    }
 }
 
 impl Root {
     pub(super) fn new(pool: Pool) -> Self {
         let prepared = PreparedFlag::new(pool.is_prepared);
-        Self { pool, prepared, is_swept: AtomicBool::new(false), mounted: Mutex::default(), own: Mutex::default() }
+        let (is_swept, unbacked_bytes, mounted, own) = Default::default();
+        Self { pool, prepared, is_swept, unbacked_bytes, mounted, own }
     }
 
     /// Stores in the worker's directory whether the pool was prepared.
@@ -120,6 +91,10 @@ impl Root {
 
     pub(super) const fn is_shared(&self) -> bool {
         self.pool.shared
+    }
+
+    pub(super) fn is_thin(&self) -> bool {
+        self.pool.driver == PoolDriver::LvmThin
     }
 
     pub(super) fn path(&self) -> String {
@@ -135,6 +110,7 @@ impl Root {
         let staging = self.subdirectory(&root, STAGING)?;
         self.prepared.set().map_err(WorkerError::io("note that the pool is prepared"))?;
         let (reserve_bytes, mut identity) = (self.pool.reserve_bytes, String::new());
+        let unbacked_bytes = Arc::clone(&self.unbacked_bytes);
         if self.pool.shared {
             identity = mark_identity(&root).map_err(|errno| self.refused(errno, "read the pool's mark"))?;
             let mut own = self.own.lock();
@@ -143,9 +119,18 @@ impl Root {
                 none => none.insert(shared::StagingArea::make(&root, &staging)?),
             };
             let staging = own.directory(&self.pool.path)?;
-            return Ok(Directory(Arc::new(Parts { root, images, volumes, staging, reserve_bytes, identity })));
+            return Ok(Directory(Arc::new(Parts {
+                root,
+                images,
+                volumes,
+                staging,
+                reserve_bytes,
+                unbacked_bytes,
+                identity,
+            })));
         }
-        let directory = Directory(Arc::new(Parts { root, images, volumes, staging, reserve_bytes, identity }));
+        let directory =
+            Directory(Arc::new(Parts { root, images, volumes, staging, reserve_bytes, unbacked_bytes, identity }));
         if !self.is_swept.swap(true, Ordering::Relaxed) {
             directory.sweep()?;
         }
@@ -340,20 +325,6 @@ impl Directory {
         }
         point("storage-worker.remove.unlinked")?;
         rustix::fs::fsync(directory).map_err(WorkerError::errno(format!("remove {place} durably")))
-    }
-
-    /// Returns the space of the file system. As in `df`, blocks that are reserved for root count neither as used nor as free.
-    pub(super) fn space(&self) -> Result<Space, WorkerError> {
-        let figures = rustix::fs::fstatvfs(&self.0.root).map_err(WorkerError::errno("ask for the pool's space"))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(figures.f_frsize);
-        Ok(Space {
-            capacity_bytes: bytes(figures.f_blocks.saturating_sub(figures.f_bfree).saturating_add(figures.f_bavail)),
-            free_bytes: bytes(figures.f_bavail),
-            files: figures.f_files,
-            files_free: figures.f_ffree,
-            reserve_bytes: self.0.reserve_bytes.bytes(),
-            is_read_only: figures.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
-        })
     }
 
     /// Removes the incomplete files of an earlier worker. No other worker uses this directory.

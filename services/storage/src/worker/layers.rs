@@ -145,6 +145,7 @@ impl Worker {
         let layers = [(DiskFormat::Qcow2, true), (format, false)];
         let layers = layers.map(|(format, writable)| Layer { format, writable, label: None }).into();
         let mut fds = vec![written.into(), read.into()];
+        self.set_cache_mode(&fds)?;
         if request.memory_bytes.is_some() {
             fds.push(blocking(move || directory.begin_memory(&frozen)).await?.into());
         }

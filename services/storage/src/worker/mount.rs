@@ -1,4 +1,4 @@
-//! Pools on a device, a ZFS dataset or a server. This process mounts their file system for itself only, with [`acp_io_mount`].
+//! Pools on a device, a thin volume, a ZFS dataset or a server. This process mounts their file system for itself only, with [`acp_io_mount`].
 
 use std::{os::fd::OwnedFd, path::Path, process::ExitCode};
 
@@ -10,6 +10,7 @@ use rustix::{
 };
 
 use super::{Pool, StorageWorker, WorkerError, directory::CONFINED, zfs};
+use crate::thin_pool::ThinPool;
 
 /// Directory of the pool on a device or a dataset, because the root directory belongs to root.
 const DIRECTORY: &str = "acp";
@@ -32,6 +33,7 @@ pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
     let mounted = acp_io_mount::once(move || match pool.driver {
         PoolDriver::Nfs => acp_io_mount::nfs(&pool.path.to_string_lossy()).map_err(WorkerError::Mount),
         PoolDriver::Zfs => zfs::mount(&pool),
+        PoolDriver::LvmThin => xfs(&ThinPool::of(&pool).device()),
         PoolDriver::Btrfs | PoolDriver::Directory => btrfs(&pool),
     });
     mounted.ok_or_else(|| WorkerError::Defect("the thread that may mount is gone".to_owned()))?
@@ -39,13 +41,23 @@ pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
 
 /// Returns how an operator removes a file from the pool's directory, which the host may not have mounted.
 pub(super) fn how_to_remove(pool: &Pool, file: &str) -> String {
-    let source = pool.path.display();
+    let is_thin = pool.driver == PoolDriver::LvmThin;
+    let source = if is_thin { ThinPool::of(pool).device() } else { pool.path.display().to_string() };
     match pool.driver {
         PoolDriver::Directory | PoolDriver::Nfs => format!("remove {source}/{file}"),
-        PoolDriver::Btrfs => format!("run: mount {source} /mnt && rm /mnt/{DIRECTORY}/{file} && umount /mnt"),
+        PoolDriver::Btrfs | PoolDriver::LvmThin => {
+            format!("run: mount {source} /mnt && rm /mnt/{DIRECTORY}/{file} && umount /mnt")
+        }
         // Without `-i`, the helper of ZFS refuses datasets that have their own mount point.
         PoolDriver::Zfs => format!("run: mount -i -t zfs {source} /mnt && rm /mnt/{DIRECTORY}/{file} && umount /mnt"),
     }
+}
+
+/// Mounts a thin volume, so that deleted data returns to its thin pool.
+fn xfs(device: &str) -> Result<OwnedFd, WorkerError> {
+    let failed = |errno: Errno| WorkerError::Mount(format!("{device} cannot be mounted: {errno}; see `dmesg`"));
+    let root = acp_io_mount::attach("xfs", &[("source", device), ("discard", "")]).map_err(failed)?;
+    own_directory(&root, device, failed)
 }
 
 /// Mounts a device. Creates btrfs first if the device is empty. The UUID of the file system is the pool's uid, so it is found even if the
@@ -90,12 +102,16 @@ fn prepare(device: &str, uuid: &str) -> Result<(), WorkerError> {
 /// Returns the output of `blkid`, or `None` if it finds nothing.
 fn probe(arguments: &[&str]) -> Result<Option<String>, WorkerError> {
     let said = run(Command::new("blkid").args(arguments))?;
-    // The exit status is the same if the device cannot be read, but then there is an error message.
-    if said.status.code() == Some(FOUND_NOTHING) && said.stderr.is_empty() {
+    if finds_nothing(&said) {
         return Ok(None);
     }
     let said = said.success().map_err(|source| WorkerError::Tool { doing: "looking at the device", source })?;
     Ok(Some(said.text().trim().to_owned()))
+}
+
+/// Returns whether `blkid` has found nothing. If it cannot read the device, it has the same exit status, and an error message.
+pub(crate) fn finds_nothing(blkid: &Output) -> bool {
+    blkid.status.code() == Some(FOUND_NOTHING) && blkid.stderr.is_empty()
 }
 
 /// Runs a tool from this thread, so that it inherits the capabilities.

@@ -43,6 +43,7 @@ impl Worker {
             lock::begin_writing(&file)?;
             files.push(file.into());
         }
+        self.set_cache_mode(&files)?;
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let merge = Merge {
             files: count(chain.0.len()),

@@ -238,6 +238,7 @@ impl Worker {
         }
         point("storage-worker.open.marked")?;
         files.extend(open_layers(&directory, &below).await?.into_iter().map(|(file, _)| file));
+        self.set_cache_mode(&files)?;
         let layers = chain.0.iter().enumerate();
         let layers = layers.map(|(depth, (place, format))| {
             let label = inventory.labels.get(place).cloned();

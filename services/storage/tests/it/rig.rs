@@ -74,7 +74,7 @@ impl Rig {
     }
 
     pub(crate) async fn scan(&self) -> Result<api::ScanReply, Failure> {
-        self.client().call::<api::Scan>(Empty {}).await
+        self.client().call::<api::Scan>(api::ScanRequest::default()).await
     }
 
     pub(crate) async fn info(&self, file: &api::FileRef) -> Option<api::FileInfo> {

@@ -91,7 +91,7 @@ fn disks_are_detached_from_the_top_and_attached_from_the_bottom() {
             "remove-fd 4",
         ]
     );
-    let layer = |writable| DiskLayer { format: DiskFormat::Qcow2, writable };
+    let layer = |writable| DiskLayer { format: DiskFormat::Qcow2, writable, direct: false };
     let disk = Disk {
         backup: None,
         name: name("data"),
