@@ -26,6 +26,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-pipeline", daemon::<acp_telemetry::worker::Pipeline>),
     ("acp-storage", daemon::<acp_storage::Storage>),
     ("acp-storage-worker", acp_storage::worker::main),
+    ("acp-switch-ports", acp_network::switch_ports),
     ("acp-telemetry", daemon::<acp_telemetry::Telemetry>),
     ("acp-thin-pool", acp_storage::thin_pool::main),
     ("acp-vmm", daemon::<acp_vmm::Vmm>),

@@ -25,6 +25,9 @@ use crate::{
     host, persist,
 };
 
+/// Oldest version of QEMU with which vhost-user was tested. Version 7.2 crashes under emulation.
+const VHOST_USER_QEMU_MIN: u32 = 10;
+
 /// Result of the probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
@@ -41,8 +44,19 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    /// Refuses a CPU model that this node does not support. The text follows the name of the node.
-    pub(crate) fn check_cpu_model(&self, system: &str, wanted: CpuModel) -> Result<(), String> {
+    /// Refuses hardware that this node does not support. The text follows the name of the node.
+    pub(crate) fn check_hardware(&self, system: &str, spec: &SystemSpec) -> Result<(), String> {
+        let major = self.qemu.split('.').next().and_then(|major| major.parse::<u32>().ok());
+        if spec.has_vhost_user() && major.is_some_and(|major| major < VHOST_USER_QEMU_MIN) {
+            return Err(format!(
+                "has QEMU {}, and vhost-user needs QEMU {VHOST_USER_QEMU_MIN}: use Debian 13 or the backports of Debian 12",
+                self.qemu
+            ));
+        }
+        self.check_cpu_model(system, spec.cpu_model())
+    }
+
+    fn check_cpu_model(&self, system: &str, wanted: CpuModel) -> Result<(), String> {
         let Some(BestModel { model, reason }) = self.cpu.as_ref().filter(|best| best.model < wanted) else {
             return Ok(());
         };

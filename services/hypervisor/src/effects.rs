@@ -305,17 +305,8 @@ impl StepContext {
         let is_coming = self.purpose == Purpose::Receive;
         let coming =
             is_coming.then(|| IncomingSystem { name: self.system.name.clone(), spec: self.system.spec.clone() });
-        let opening = self.system.spec.nics.0.iter().map(async |(name, nic)| {
-            let slot = nic.slot.ok_or_else(|| incomplete(name))?.get();
-            open_nic(
-                &self.client,
-                self.system.uid,
-                name,
-                (slot, nic.queues(self.system.spec.nic_queues)),
-                coming.clone(),
-            )
-            .await
-        });
+        let (uid, spec) = (self.system.uid, &self.system.spec);
+        let opening = spec.nics.0.iter().map(|nic| open_nic(&self.client, uid, nic, spec.nic_queues, coming.clone()));
         let nics = try_join_all(opening).await?;
         point("hypervisor.start.taps-opened")?;
         Ok(Outcome::Nics(nics))

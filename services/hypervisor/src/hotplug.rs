@@ -75,6 +75,8 @@ pub(crate) struct Plug {
     pub(crate) nic_queues: Option<QueueCount>,
     /// Slots of the disks from which the guest has booted. They cannot change until the guest ends.
     pub(crate) boot: Vec<SlotNumber>,
+    /// Slots whose vhost-user interface has changed. They need a restart too.
+    pub(crate) fixed_nics: Vec<SlotNumber>,
     /// Whether the spec has other changes that need a restart.
     pub(crate) has_to_start_anew: bool,
     pub(crate) growth: Option<Growth>,
@@ -101,7 +103,7 @@ impl Plug {
         let (wanted, mut left, mut failure) = (change::changes(&self.spec, &has), Vec::new(), None);
         if !wanted.is_empty() {
             let must_wait =
-                |change: &Change| self.is_of_boot_disk(change) || change::concerns_sata(change, &self.spec, &has);
+                |change: &Change| self.is_of_fixed_slot(change) || change::concerns_sata(change, &self.spec, &has);
             let can_be: Vec<Change> = wanted.iter().filter(|change| !must_wait(change)).cloned().collect();
             failure = self.make_all(&can_be, &has).await;
             left = change::changes(&self.spec, &self.inspect().await?);
@@ -187,7 +189,8 @@ impl Plug {
                 let spec = self.spec.nics.0.get(name).ok_or_else(|| gone(name))?;
                 let (slot, queues) = (spec.slot.ok_or_else(|| gone(name))?.get(), spec.queues(self.nic_queues));
                 self.apply(change::forget_queues(slot, queues.get()), Vec::new()).await?;
-                let OpenNic { mut nic, fds } = open_nic(&self.client, self.uid, name, (slot, queues), None).await?;
+                let OpenNic { mut nic, fds } =
+                    open_nic(&self.client, self.uid, (name, spec), self.nic_queues, None).await?;
                 nic.has_vhost = self.accelerator.is_some_and(crate::host::has_vhost_net);
                 self.apply(change::plug_nic(&nic, &self.spec), fds).await?;
             }
@@ -208,14 +211,19 @@ impl Plug {
         Ok(point("hypervisor.plug.changed")?)
     }
 
-    /// Returns whether the change removes or replaces a disk from which the guest has booted.
-    fn is_of_boot_disk(&self, change: &Change) -> bool {
-        let slot = match change {
-            Change::TakeDisk(slot) => SlotNumber::new(*slot),
-            Change::PlugDisk(name) => self.spec.disks.0.get(name).and_then(|disk| disk.slot),
-            _ => None,
+    /// Returns whether the change concerns a disk from which the guest has booted, or a vhost-user interface.
+    fn is_of_fixed_slot(&self, change: &Change) -> bool {
+        let (slot, fixed) = match change {
+            Change::TakeDisk(slot) => (SlotNumber::new(*slot), &self.boot),
+            Change::PlugDisk(name) => (self.spec.disks.0.get(name).and_then(|disk| disk.slot), &self.boot),
+            Change::TakeNic(slot) => (SlotNumber::new(*slot), &self.fixed_nics),
+            Change::PlugNic(name) => match self.spec.nics.0.get(name) {
+                Some(nic) if nic.is_vhost_user() => return true,
+                nic => (nic.and_then(|nic| nic.slot), &self.fixed_nics),
+            },
+            Change::GrowDisk(_) | Change::ChangeDisc => return false,
         };
-        slot.is_some_and(|slot| self.boot.contains(&slot))
+        slot.is_some_and(|slot| fixed.contains(&slot))
     }
 
     /// Returns the volume that a change has expanded, with its new size.

@@ -12,7 +12,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     image::DiskFormat,
-    system::{DiskSpec, QueueCount},
+    system::{DiskSpec, NicSpec, QueueCount},
 };
 use tokio::time::Instant;
 
@@ -92,14 +92,15 @@ pub(crate) async fn open_disc(client: &Client, image: &Name) -> Result<OwnedFd, 
 pub(crate) async fn open_nic(
     client: &Client,
     system: Uid,
-    name: &Name,
-    (slot, queues): (u32, QueueCount),
+    (name, spec): (&Name, &NicSpec),
+    queues: Option<QueueCount>,
     coming: Option<IncomingSystem>,
 ) -> Result<OpenNic, Failure> {
+    let (slot, queues) = (spec.slot.ok_or_else(|| incomplete(name))?.get(), spec.queues(queues));
     let several = Some(queues).filter(|queues| queues.get() > 1);
     let request = OpenTapRequest { system, nic: name.clone(), process: None, coming, queues: several };
     let (reply, fds) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
-    if u32::try_from(fds.len()) != Ok(queues.get()) {
+    if u32::try_from(fds.len()) != Ok(if spec.is_vhost_user() { 1 } else { queues.get() }) {
         return Err(Failure::internal(format!(
             "network returned {} descriptors for {} queues",
             fds.len(),

@@ -12,6 +12,9 @@ const BUSY_MAX: Duration = Duration::from_secs(3);
 /// Maximum delay of this service's view of the objects: milliseconds, on a busy machine up to this value.
 const BEHIND_MAX: Duration = Duration::from_secs(1);
 
+/// Time for which a start waits for Open vSwitch. Its first check after a boot takes less.
+const SWITCH_MAX: Duration = Duration::from_secs(3);
+
 /// A step that failed. Nothing was changed, and the next reconcile retries it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StepError {
@@ -54,6 +57,14 @@ pub(crate) enum OpenError {
         /// The reason.
         reason: String,
     },
+    /// Open vSwitch cannot connect a vhost-user interface now.
+    #[error("the network {network} is not up on this node: {reason}")]
+    SwitchDown {
+        /// Name of the network.
+        network: String,
+        /// The reason.
+        reason: String,
+    },
     /// A link with the tap's name exists but does not belong to ACP.
     #[error("the link {0} already exists, and ACP did not create it; to delete it: ip link delete {0}")]
     Clash(String),
@@ -71,6 +82,7 @@ impl OpenError {
     pub(crate) const fn passes_within(&self) -> Option<Duration> {
         match self {
             Self::Tap(TapError::Busy(_)) => Some(BUSY_MAX),
+            Self::SwitchDown { .. } => Some(SWITCH_MAX),
             Self::Unknown(_) => Some(BEHIND_MAX),
             _ => None,
         }
@@ -83,7 +95,7 @@ impl From<OpenError> for Failure {
         match error {
             OpenError::Asked(failure) => failure,
             OpenError::Unknown(_) => Self::not_found(message),
-            OpenError::NoBridge { .. } => Self::unavailable(message),
+            OpenError::NoBridge { .. } | OpenError::SwitchDown { .. } => Self::unavailable(message),
             OpenError::Clash(_) => Self::precondition(message).blame(Blame::Operator),
             OpenError::Tap(TapError::Busy(_)) => Self::precondition(message),
             OpenError::Tap(TapError::BadName(_)) => Self::internal(message),

@@ -18,6 +18,7 @@ mod resolver_probe;
 mod resolvers;
 mod service;
 mod snapshot;
+mod switch;
 mod taps;
 mod uplinks;
 
@@ -29,6 +30,7 @@ use acp_wire_model::Kind;
 use tokio::sync::{mpsc, watch};
 
 pub use config::Config;
+pub use switch::switch_ports;
 
 /// Maximum number of waiting calls: more than a node has systems that start at the same time. Further calls wait in
 /// their handlers.

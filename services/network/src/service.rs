@@ -4,25 +4,26 @@
 //! timer. Only taps are created on request.
 
 mod requests;
+mod status;
+mod switch_ports;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
-    sync::Arc,
     time::Duration,
 };
 
 use acp_base::{Name, Uid, sentence};
 use acp_core_netplan::{
     BRIDGE_FAMILY, DesiredBridge, DesiredState, ForeignFilters, NetworkInput, Plan, Problem, SystemInput, TABLE_FAMILY,
-    bridge_document, dhcp::UplinkOptions, nft_document, plan,
+    bridge_document, dhcp::UplinkOptions, nft_document, plan, switch_link,
 };
 use acp_io_client::{Mirror, Reporter};
 use acp_io_daemon::{Context, Fatal, Health, Pace, Reconciler};
 use acp_io_netlink::{Monitor, Netlink, NetlinkError};
 use acp_wire_model::{
     Kind,
-    network::{NetworkSpec, NetworkState, UplinkState},
+    network::NetworkSpec,
     system::{SystemState, SystemStatus},
     zone::{self, ZoneSpec},
 };
@@ -44,7 +45,8 @@ use crate::{
     observe::{Observation, observe},
     overlay_paths::{self, OverlayNeed},
     report::{Reports, is_present},
-    snapshot::{NetworkView, Snapshot},
+    snapshot::Snapshot,
+    switch::{Switch, sockets::VhostSockets},
     uplinks::{self, DesiredUplink},
 };
 
@@ -120,6 +122,10 @@ pub(crate) struct Service {
     /// Systems that are being migrated to this node and already have taps. The rules for their guests apply before they
     /// run here.
     coming: BTreeMap<Uid, SystemInput>,
+    switch: Switch,
+    sockets: VhostSockets,
+    /// The vhost-user interfaces of running guests, and whether each has its socket yet.
+    vhost_links: BTreeMap<String, bool>,
 }
 
 impl Service {
@@ -159,6 +165,9 @@ impl Service {
             problems: Vec::new(),
             missing: BTreeMap::new(),
             coming: BTreeMap::new(),
+            switch: Switch::start(context, config.reconcile_interval()),
+            sockets: VhostSockets::new(&context.paths.state),
+            vhost_links: BTreeMap::new(),
         }
     }
 
@@ -188,6 +197,7 @@ impl Service {
                     self.look_soon();
                 }
                 Ok(()) = self.uplinks.changed() => self.look_soon(),
+                Ok(()) = self.switch.reports.changed() => self.look_soon(),
                 Some(command) = inputs.commands.recv() => self.answer(command).await,
                 is_due = self.schedule.due() => match is_due {
                     true => self.reconcile().await,
@@ -217,6 +227,7 @@ impl Service {
             },
         };
         self.schedule.done(result);
+        self.await_sockets();
     }
 
     /// Returns the desired state of this node, or `None` until all specs have been received.
@@ -240,8 +251,8 @@ impl Service {
     /// Returns the networks with the uplinks of this node.
     fn networks(&self) -> Vec<NetworkInput> {
         let (here, mut networks) = (self.here(), self.objects.all::<NetworkSpec>());
-        for NetworkInput { spec, .. } in &mut networks {
-            spec.uplink = spec.uplink_on(&here).cloned();
+        for NetworkInput { uid, spec, .. } in &mut networks {
+            spec.uplink = if spec.is_on_switch() { Some(switch_link(*uid)) } else { spec.uplink_on(&here).cloned() };
         }
         networks
     }
@@ -258,7 +269,11 @@ impl Service {
         let mut seen = observe(&self.netlink, &desired, self.name_servers.as_ref()).await?;
         let has_tap =
             |system: &Uid| seen.observed.links.iter().any(|link| link.tap_of().is_some_and(|(of, _)| of == *system));
-        self.coming.retain(|uid, _system| self.objects.get(*uid).is_none() && has_tap(uid));
+        self.vhost_links = self.sockets.sweep();
+        let has_socket = |system: &Uid| {
+            desired.taps.values().any(|tap| tap.system == *system && self.vhost_links.contains_key(&tap.link))
+        };
+        self.coming.retain(|uid, _system| self.objects.get(*uid).is_none() && (has_tap(uid) || has_socket(uid)));
         // This is read now, because an address is recorded before it is moved to a bridge.
         let held = self.uplinks.borrow().held.clone();
         let left = desired.keep_own_addresses(&held, &seen.observed);
@@ -287,6 +302,7 @@ impl Service {
         self.miss_taps(desired, &seen, &mut faults);
         self.want_dhcp(desired, &faults, self.way_out(desired, &seen));
         self.want_uplinks(desired, &seen);
+        self.want_ports(desired, &mut faults);
         let statuses = self.statuses(desired, &faults);
         self.reports.networks(&statuses, desired, &seen);
         if is_round {
@@ -378,7 +394,8 @@ impl Service {
     /// Reports deleted taps. A deleted tap cannot be returned to its QEMU process.
     fn miss_taps(&mut self, desired: &DesiredState, seen: &Observation, faults: &mut Faults) {
         let before = std::mem::take(&mut self.missing);
-        for tap in desired.taps.values().filter(|tap| runs(&self.objects, tap.system) && !is_present(tap, seen)) {
+        let taps = desired.taps.values().filter(|tap| !tap.is_vhost_user && !self.vhost_links.contains_key(&tap.link));
+        for tap in taps.filter(|tap| runs(&self.objects, tap.system) && !is_present(tap, seen)) {
             let since = before.get(&tap.link).copied().unwrap_or_else(Instant::now);
             if since.elapsed() >= TAP_MISSED_AFTER {
                 faults.lost_tap(tap);
@@ -431,52 +448,6 @@ impl Service {
             *current = wanted;
             is_changed
         });
-    }
-
-    fn statuses(&self, desired: &DesiredState, faults: &Faults) -> BTreeMap<Uid, NetworkView> {
-        let rejected = desired.rejected.iter().map(|rejected| rejected.uid);
-        let networks = desired.bridges.keys().copied().chain(rejected);
-        networks.map(|uid| (uid, self.status(uid, desired, faults))).collect()
-    }
-
-    fn status(&self, uid: Uid, desired: &DesiredState, faults: &Faults) -> NetworkView {
-        let mut reasons = faults.reasons.get(&uid).cloned().unwrap_or_default();
-        let network = desired.networks.get(&uid);
-        let bridge = desired.bridges.get(&uid);
-        let version =
-            bridge.map(|bridge| bridge.version).or_else(|| self.objects.get(uid).map(|network| network.version));
-        let mut is_done = !faults.passing.contains(&uid);
-        if let Some(network) = network.filter(|network| network.dhcp && !faults.blocked.contains(&uid)) {
-            match self.dhcp.servers.get(&uid) {
-                Some((version, Ok(()))) => is_done &= *version >= network.version,
-                Some((_, Err(reason))) => {
-                    is_done = false;
-                    reasons.push(format!("DHCP: {reason}"));
-                }
-                None => {
-                    is_done = false;
-                    reasons.push("DHCP: the server is starting".to_owned());
-                }
-            }
-        }
-        let is_led = |bridge: &DesiredBridge| bridge.overlay.as_ref().is_none_or(|overlay| overlay.is_led);
-        is_done &= bridge.is_none_or(is_led);
-        let uplink = bridge.filter(|bridge| bridge.uplink.is_some()).map(|bridge| {
-            let report = self.uplinks.borrow().reports.get(&uid).cloned();
-            let report = report.filter(|report| report.version == bridge.version);
-            is_done &= report.as_ref().is_some_and(|report| report.is_done);
-            let reason = report.as_ref().map_or("checking the link", |report| report.reason.as_str());
-            reasons.extend((!reason.is_empty()).then(|| format!("uplink: {reason}")));
-            report.map_or(UplinkState::Waiting, |report| report.state)
-        });
-        let state = if reasons.is_empty() { NetworkState::Up } else { NetworkState::Degraded };
-        NetworkView { state, reason: reasons.join("; "), done: version.filter(|_| is_done), uplink }
-    }
-
-    fn show(&self, networks: BTreeMap<Uid, NetworkView>) {
-        let up = networks.values().filter(|status| status.state == NetworkState::Up).count();
-        metrics::networks(networks.len(), up);
-        self.snapshot.send_replace(Some(Arc::new(networks)));
     }
 }
 

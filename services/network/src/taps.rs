@@ -48,6 +48,7 @@ pub(crate) struct TapPlan {
     network: NetworkInput,
     mac: String,
     queues: u32,
+    pub(crate) is_vhost_user: bool,
     /// Firewall of the interface.
     firewall: Option<Name>,
     /// Link of a container, with a process in its network namespace.
@@ -88,7 +89,8 @@ impl TapPlan {
             }
         };
         let firewall = spec.firewall.clone().or_else(|| network.spec.firewall.clone());
-        Ok(Self { link, network, mac, queues: queues.unwrap_or_default().get(), firewall, system, inside })
+        let (queues, is_vhost_user) = (queues.unwrap_or_default().get(), spec.is_vhost_user());
+        Ok(Self { link, network, mac, queues, is_vhost_user, firewall, system, inside })
     }
 
     /// Returns whether the interface has a firewall.
@@ -152,7 +154,11 @@ impl TapPlan {
         self.attach(netlink, bridge).await?;
         metrics::tap_opened();
         tracing::info!(link = self.link, system = %self.system.name, network = %self.network.name, "opened a tap");
-        Ok((OpenTapReply { link: self.link.clone(), mac: self.mac.clone(), mtu: bridge.mtu, inside }, tap))
+        Ok((OpenTapReply { inside, ..self.reply(bridge.mtu) }, tap))
+    }
+
+    pub(crate) fn reply(&self, mtu: u32) -> OpenTapReply {
+        OpenTapReply { link: self.link.clone(), mac: self.mac.clone(), mtu, inside: None }
     }
 
     /// Replaces an existing pair, which belongs to an earlier run whose namespace is ending, or to an attempt whose

@@ -119,6 +119,8 @@ pub struct DesiredTap {
     pub sender: Sender,
     /// Whether the guest may use any sender address.
     pub is_trusted: bool,
+    /// Whether the interface has a socket instead of a tap.
+    pub is_vhost_user: bool,
     /// Whether the system starts without a command, for example with its node.
     pub is_expected: bool,
 }

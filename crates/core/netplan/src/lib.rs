@@ -40,8 +40,8 @@ pub use foreign::ForeignFilters;
 pub use guard::{BRIDGE_FAMILY, Sender, bridge_document, refused, tracking_probe};
 pub use ipv6::{FORWARDING6_SYSCTL, advertisements_sysctl};
 pub use link::{
-    Alias, LINK_NAME_LEN_MAX, NIC_COUNT_MAX, bond_link, bridge_link, bridge_mac, overlay_link, patch_links, tap_link,
-    vlan_link,
+    Alias, LINK_NAME_LEN_MAX, NIC_COUNT_MAX, bond_link, bridge_link, bridge_mac, overlay_link, patch_links,
+    switch_link, tap_link, vlan_link,
 };
 pub use nft::{TABLE_FAMILY, TableContent, nft_document};
 pub use observed::{LinkKind, ObservedLink, ObservedRoute, ObservedState};

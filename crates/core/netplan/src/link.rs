@@ -39,6 +39,11 @@ pub fn patch_links(network: Uid) -> [String; 2] {
     ["acpp", "acpq"].map(|prefix| format!("{prefix}{}", network.tail(UID_DIGITS)))
 }
 
+/// Returns the name of a network's internal port in Open vSwitch.
+pub fn switch_link(network: Uid) -> String {
+    format!("acps{}", network.tail(UID_DIGITS))
+}
+
 /// Returns the name of a network's VLAN link.
 pub fn vlan_link(network: Uid) -> String {
     format!("acpv{}", network.tail(UID_DIGITS))

@@ -48,9 +48,9 @@ impl HugePages {
     }
 }
 
-/// Returns whether the memory is a file (memfd). Huge pages need that, and so do the servers of shares.
+/// Returns whether the memory is a file (memfd). Huge pages need that, and so do shares and vhost-user.
 pub(crate) fn is_file(spec: &SystemSpec) -> bool {
-    spec.hugepages || !spec.shares.is_empty()
+    spec.hugepages || !spec.shares.is_empty() || spec.has_vhost_user()
 }
 
 /// Returns QEMU's object for a part of the memory.

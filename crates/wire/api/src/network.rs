@@ -14,9 +14,12 @@ interface! {
     /// Creates the tap device of a system's network interface and connects it to the bridge. The reply contains its
     /// file descriptor. The tap exists as long as somebody holds the descriptor. For a container, this creates a pair
     /// of interfaces instead. One of them is in the network namespace of the given process, and exists as long as the
-    /// namespace.
+    /// namespace. For vhost-user, the reply contains a directory in which QEMU creates its socket.
     Once OpenTap(OpenTapRequest) -> OpenTapReply, Internal, ["hypervisor"];
 }
+
+/// Name of the socket in the directory of a vhost-user interface.
+pub const VHOST_SOCKET: &str = "socket";
 
 /// See [`OpenTap`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]

@@ -100,7 +100,7 @@ impl StepContext {
             fds.extend(layers);
         }
         for OpenNic { nic, fds: queues } in parts.nics {
-            names.extend(command_line::tap_fds(nic.slot, nic.queues));
+            names.extend(command_line::tap_fds(nic.slot, nic.queues).into_iter().take(queues.len()));
             fds.extend(queues);
         }
         let limit = limits::memory_limit(self.additions.memory_range(&self.system.spec).1, parts.accelerator);

@@ -60,7 +60,7 @@ impl IncomingMigrations {
         }
         obstacles.extend(crate::firmware::missing_package(spec).map(|why| format!("{here} {why}")));
         let decided = self.shared.verdict.borrow().clone();
-        if let Some(why) = decided.as_ref().and_then(|verdict| verdict.check_cpu_model(name, spec.cpu_model()).err()) {
+        if let Some(why) = decided.as_ref().and_then(|verdict| verdict.check_hardware(name, spec).err()) {
             obstacles.push(format!("{here} {why}"));
         }
         if let Some((machine, verdict)) = spec.machine.zip(decided)

@@ -215,7 +215,7 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid).filter(|entry| !entry.spec.is_container()) else { return Ok(()) };
         let (name, Some(run)) = (&entry.name, &mut entry.started) else { return Ok(()) };
         let unsupported = |why| Failure::precondition(format!("node {} {why}", self.context.node()));
-        verdict.check_cpu_model(name.as_str(), run.cpu_model()).map_err(unsupported)?;
+        verdict.check_hardware(name.as_str(), run).map_err(unsupported)?;
         if let Some(machine) = run.machine {
             return verdict.check_machine(machine).map_err(|why| {
                 let newest = verdict.machines.map_or(machine, |[_oldest, newest]| newest);

@@ -7,7 +7,7 @@ use acp_core_system::{additions::Additions, change::Change, limits, work::Work};
 use acp_wire_model::{
     device::DeviceClass,
     resource::{BoundedU32, Named},
-    system::{SlotNumber, SystemState},
+    system::{NicSpec, SlotNumber, SystemState},
 };
 use tokio::time::{Duration, Instant};
 
@@ -90,6 +90,7 @@ impl Owner {
             accelerator: entry.accelerator,
             nic_queues: entry.run().nic_queues,
             boot,
+            fixed_nics: entry.spec.changed_vhost_user_slots(entry.run()),
             has_to_start_anew,
             growth,
         };
@@ -205,7 +206,13 @@ impl Entry {
             slot.is_none_or(|slot| !plugged.left.contains(&change(slot.get())))
         };
         take_parts(&self.spec.disks, &mut started.disks, is_disk_there, |disk| is_gone(disk.slot, Change::TakeDisk));
+        // QEMU shows the same device with and without vhost-user, so `left` lacks such a change.
+        let fixed = self.spec.changed_vhost_user_slots(started);
+        let is_fixed = |nic: &NicSpec| nic.slot.is_some_and(|slot| fixed.contains(&slot));
+        let kept: Vec<_> = started.nics.0.clone().into_iter().filter(|(_name, nic)| is_fixed(nic)).collect();
         take_parts(&self.spec.nics, &mut started.nics, is_nic_there, |nic| is_gone(nic.slot, Change::TakeNic));
+        started.nics.0.retain(|_name, nic| !is_fixed(nic));
+        started.nics.0.extend(kept);
     }
 }
 

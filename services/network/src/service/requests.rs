@@ -29,6 +29,7 @@ impl Service {
         let has_firewall = planned.as_ref().is_ok_and(TapPlan::has_firewall);
         let mut result = match planned {
             Ok(tap) if tap.is_unprotected(self.tracks_bridges) => Err(tap.unprotected()),
+            Ok(tap) if tap.is_vhost_user => self.open_socket(&tap),
             Ok(tap) => self.open(tap).await,
             Err(error) => Err(error),
         };

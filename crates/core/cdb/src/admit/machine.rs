@@ -36,7 +36,9 @@ pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
     }
     for (name, nic) in &mut spec.nics.0 {
         let like = old.and_then(|old| old.nics.0.get(name).or_else(|| old.nics.0.values().next()));
-        nic.model.get_or_insert(like.map_or(NicModel::E1000e, |like| like.model.unwrap_or_default()));
+        nic.model.get_or_insert(
+            like.map_or(NicModel::E1000e, |like| like.model.filter(|_| !like.is_vhost_user()).unwrap_or_default()),
+        );
     }
 }
 

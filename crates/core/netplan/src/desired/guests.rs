@@ -32,6 +32,7 @@ impl DesiredState {
                 firewall: None,
                 sender: sender.clone(),
                 is_trusted: nic.trusted,
+                is_vhost_user: nic.is_vhost_user(),
                 is_expected: system.spec.autostart || system.spec.power == Some(PowerIntent::On),
             };
             let Some(bridge) = self.bridges.get(uid) else {

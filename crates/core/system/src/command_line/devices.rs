@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use acp_wire_api::network::VHOST_SOCKET;
 use acp_wire_model::system::{DiskSpec, NicModel, SlotNumber, SystemSpec};
 
 use super::{Disk, Line, Machine, Nic, ON_ERROR, disk_fd, tap_fds};
@@ -32,7 +33,7 @@ pub(crate) fn is_sata(spec: &SystemSpec, slot: u32) -> bool {
 pub(crate) fn nic_driver(spec: &SystemSpec, slot: u32) -> &'static str {
     let nic = spec.nics.0.values().find(|nic| nic.slot == SlotNumber::new(slot));
     match nic.and_then(|nic| nic.model).unwrap_or_default() {
-        NicModel::Virtio => "virtio-net-pci",
+        NicModel::Virtio | NicModel::VhostUser => "virtio-net-pci",
         NicModel::E1000e => E1000E,
     }
 }
@@ -78,7 +79,14 @@ impl Line {
         let driver = nic_driver(spec, *slot);
         let vhost = if *has_vhost && driver != E1000E { ",vhost=on" } else { "" };
         let features = if driver == E1000E { String::new() } else { format!(",{QUEUE_RESET}=off{multiqueue}") };
-        self.option("-netdev", format!("tap,id=net{slot},{key}={}{vhost}", fds.join(":")));
+        if spec.nics.0.values().any(|nic| nic.slot == SlotNumber::new(*slot) && nic.is_vhost_user()) {
+            // The descriptor is a directory. QEMU waits until the switch has connected.
+            let path = format!("/proc/self/fd/{}/{VHOST_SOCKET}", fds[0]);
+            self.option("-chardev", format!("socket,id=net{slot},path={path},server=on,wait=off"));
+            self.option("-netdev", format!("vhost-user,id=net{slot},chardev=net{slot},queues={queues}"));
+        } else {
+            self.option("-netdev", format!("tap,id=net{slot},{key}={}{vhost}", fds.join(":")));
+        }
         self.option(
             "-device",
             format!("{driver},id=nic{slot},netdev=net{slot},mac={mac},romfile=,bus=nics,addr={slot:#04x}{features}"),

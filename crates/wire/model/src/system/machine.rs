@@ -4,7 +4,7 @@ use acp_base::ByteSize;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use super::SystemSpec;
+use super::{SlotNumber, SystemSpec};
 
 /// Firmware of a virtual machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -69,6 +69,20 @@ impl SystemSpec {
     /// Returns the number of NUMA nodes of the guest.
     pub fn numa_nodes(&self) -> u32 {
         self.numa_nodes.unwrap_or_default().get()
+    }
+
+    /// Returns whether it has a vhost-user interface.
+    pub fn has_vhost_user(&self) -> bool {
+        self.nics.0.values().any(|nic| nic.is_vhost_user())
+    }
+
+    /// Returns the slots in which a vhost-user interface was added, removed or replaced since the guest has started.
+    pub fn changed_vhost_user_slots(&self, running: &Self) -> Vec<SlotNumber> {
+        let [now, then] = [self, running].map(|spec| {
+            let nics = spec.nics.0.values().filter(|nic| nic.is_vhost_user());
+            nics.filter_map(|nic| Some((nic.slot?, &nic.mac))).collect::<std::collections::BTreeSet<_>>()
+        });
+        now.symmetric_difference(&then).map(|(slot, _mac)| *slot).collect()
     }
 
     /// Whether its guest is Windows.

@@ -30,6 +30,8 @@ pub enum NicModel {
     Virtio,
     /// Intel 82574L, which guests support without additional drivers.
     E1000e,
+    /// Virtio, with packets that bypass the kernel of the host. Needs Open vSwitch with DPDK.
+    VhostUser,
 }
 
 /// A network interface of a system.
@@ -69,7 +71,7 @@ pub struct NicSpec {
     /// Short names by which the containers of this network find the system, for example `db`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<Name>,
-    /// Network card: `virtio`, or `e1000e` for guests without virtio drivers. Default: `virtio`.
+    /// Network card: `virtio`, `e1000e` for guests without virtio drivers, or `vhost_user` for DPDK. Default: `virtio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<NicModel>,
 }
@@ -77,7 +79,12 @@ pub struct NicSpec {
 impl NicSpec {
     /// Returns its number of queues in a system with this setting. Only virtio supports several.
     pub fn queues(&self, setting: Option<QueueCount>) -> QueueCount {
-        setting.filter(|_| self.model.unwrap_or_default() == NicModel::Virtio).unwrap_or_default()
+        setting.filter(|_| self.model != Some(NicModel::E1000e)).unwrap_or_default()
+    }
+
+    /// Returns whether it is connected to a switch by a socket instead of a tap.
+    pub fn is_vhost_user(&self) -> bool {
+        self.model == Some(NicModel::VhostUser)
     }
 
     /// Returns its IPv6 address: the assigned one, or the one that is derived from its MAC address in this subnet.

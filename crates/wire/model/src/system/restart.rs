@@ -18,6 +18,7 @@ impl SystemSpec {
             ("hugepages", now.hugepages != then.hugepages),
             ("numa-nodes", now.numa_nodes() != then.numa_nodes()),
             ("nic-queues", now.nic_queues.unwrap_or_default() != then.nic_queues.unwrap_or_default()),
+            ("vhost-user", !now.changed_vhost_user_slots(then).is_empty()),
             ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),
             ("cpu-model", now.cpu_model() != then.cpu_model()),
             ("clock", now.clock.unwrap_or_default() != then.clock.unwrap_or_default()),
