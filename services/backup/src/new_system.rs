@@ -101,7 +101,8 @@ async fn declare(
     (spec.node, spec.power, spec.made, spec.previous_image) = (api.context.node(), None, None, None);
     // A backup must also be restorable on older hardware. The system then gets its CPU model like a new one.
     let node = api.find(Kind::Node, spec.node.as_str()).await?;
-    if let Some(best) = node.and_then(|node| node.status_as::<NodeStatus>()?.cpu_model) {
+    if let Some(NodeStatus { cpu_model: Some(best), cpu_features, .. }) = node.and_then(|node| node.status_as()) {
+        spec.cpu_features.retain(|feature| cpu_features.iter().any(|name| name == feature.name()));
         spec.cpu_model = spec.cpu_model.filter(|model| *model <= best);
     }
     give_up_missing_devices(api, &mut spec).await?;

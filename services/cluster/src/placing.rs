@@ -237,7 +237,8 @@ fn add(view: &mut View, members: &Members, object: &Object) {
             let alone = (NodeStanding::Online, false, false);
             let (standing, parked, is_controller) = members.get(&record.uid).copied().unwrap_or(alone);
             view.set_tags(name.clone(), Notes::of(&record.value).tags);
-            if let Some(model) = said(object, Facet::Status).and_then(|status: NodeStatus| status.cpu_model) {
+            if let Some(NodeStatus { cpu_model: Some(model), cpu_features, .. }) = said(object, Facet::Status) {
+                view.set_cpu_features(name.clone(), cpu_features);
                 view.set_cpu_model(name.clone(), model);
             }
             view.set_node(

@@ -15,7 +15,7 @@ use acp_base::Failure;
 use acp_core_system::command_line::Accelerator;
 use acp_io_process::{Command, ProcessError};
 use acp_wire_api::hypervisor::MachineHost;
-use acp_wire_model::{cpu_model::CpuModel, machine_type::MachineType, system::SystemSpec};
+use acp_wire_model::{cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineType, system::SystemSpec};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -53,11 +53,18 @@ impl Verdict {
                 self.qemu
             ));
         }
+        if let Some(feature) =
+            self.cpu.as_ref().and_then(|best| CpuFeature::first_missing(&spec.cpu_features, &best.features))
+        {
+            return Err(format!(
+                "lacks the CPU feature {feature}; to do without it from the next start: acpctl system set {system} --unset cpu-features"
+            ));
+        }
         self.check_cpu_model(system, spec.cpu_model())
     }
 
     fn check_cpu_model(&self, system: &str, wanted: CpuModel) -> Result<(), String> {
-        let Some(BestModel { model, reason }) = self.cpu.as_ref().filter(|best| best.model < wanted) else {
+        let Some(BestModel { model, reason, .. }) = self.cpu.as_ref().filter(|best| best.model < wanted) else {
             return Ok(());
         };
         Err(format!(

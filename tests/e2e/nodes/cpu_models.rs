@@ -18,8 +18,10 @@ const NAME: &str = "nodes::cpu_models_let_guests_move_between_different_processo
 /// Cases of this scenario.
 pub(crate) const CASES: &[Case<Cluster>] = &[Case { name: NAME, run: in_own_lab }];
 
-/// A QEMU that fails the probe for x86-64-v3, because it also asks for a feature that emulation lacks.
+/// A QEMU that fails the probe for x86-64-v3, because it also asks for a feature that emulation lacks. It also
+/// reports that `pdpe1gb` is missing.
 const OLDER_QEMU: &str = r#"#!/bin/sh
+case "$*" in *+pdpe1gb*) echo "no support requested feature: CPUID.80000001H:EDX.pdpe1gb [bit 26]" >&2; exit 1;; esac
 case "$*" in *+avx2*) set -- "$@" -global qemu64-x86_64-cpu.avx512f=on;; esac
 exec qemu-system-x86_64 "$@"
 "#;
@@ -62,6 +64,21 @@ fn story(cluster: &Cluster) -> Result<()> {
     has("fast", "x86-64-v3")?;
     run("system move late n2")?;
     ensure!(!cpu_option(cluster, "late")?.contains("+avx"), "the guest has more features than its model");
+
+    says(cluster, "system set late --cpu-features pdpe1gb", "node n2 lacks pdpe1gb; it has svm, ")?;
+    says(cluster, "system set late --cpu-features invtsc", "use vmx, svm, ")?;
+    says(cluster, "system create wrong --cpu-features vmx", "lacks the CPU feature vmx")?;
+    says(
+        cluster,
+        "system create wrong --on n1 --cpu-model x86-64-v2 --cpu-features vaes",
+        "needs --cpu-model x86-64-v3",
+    )?;
+    run("system create nested --on n1 --memory 64MiB --cpu-model x86-64-v2 --cpu-features svm,pdpe1gb --start")?;
+    says(cluster, "why nested", "n2 lacks the CPU feature pdpe1gb")?;
+    says(cluster, "system move nested n2", "lacks the CPU feature pdpe1gb")?;
+    run("system move nested n3")?;
+    ensure!(cpu_option(cluster, "nested")?.ends_with(",+pdpe1gb,+svm,+npt"), "the guest lacks its additional features");
+    says(cluster, "system set nested --unset cpu-features", "next start or reboot: cpu-features")?;
 
     // The model that a guest was started with counts until it restarts.
     says(cluster, "why early", "n2 supports CPU models up to x86-64-v2")?;

@@ -72,7 +72,10 @@ pub fn common_cpu_model(view: &View, system: &System) -> Option<CpuModel> {
     let needs = system.needs();
     let is_possible = |node: &&Name| {
         let mut places = needs.iter().filter_map(|needed| view.thing(needed)?.nodes.as_ref());
-        **node == system.spec.node || view.mismatch(system, node).is_none() && places.all(|nodes| nodes.contains(*node))
+        **node == system.spec.node
+            || view.mismatch(system, node).is_none()
+                && view.missing_cpu_feature(system, node).is_none()
+                && places.all(|nodes| nodes.contains(*node))
     };
     view.nodes().map(|(name, _node)| name).filter(is_possible).filter_map(|node| view.cpu_model(node)).min()
 }
@@ -124,6 +127,9 @@ fn judge(
     let wants = system.spec.cpu_model();
     if let Some(has) = view.cpu_model(name).filter(|has| *has < wants) {
         return Err(RejectReason::CpuModel { has, wants });
+    }
+    if let Some(feature) = view.missing_cpu_feature(system, name) {
+        return Err(RejectReason::CpuFeature(feature));
     }
     for needed in needs {
         let Some(thing) = view.thing(needed) else { continue };

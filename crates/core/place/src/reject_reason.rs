@@ -3,7 +3,9 @@
 use std::fmt;
 
 use acp_base::{ByteSize, Name};
-use acp_wire_model::{Kind, cpu_model::CpuModel, entry::NodeStanding, machine_type::MachineType};
+use acp_wire_model::{
+    Kind, cpu_feature::CpuFeature, cpu_model::CpuModel, entry::NodeStanding, machine_type::MachineType,
+};
 
 /// Resources used by all systems of a node, including the one to be placed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +87,8 @@ pub enum RejectReason {
         /// Model of the system.
         wants: CpuModel,
     },
+    /// The node lacks a CPU feature of the system.
+    CpuFeature(CpuFeature),
     /// The node has fewer processors than the system.
     Processors {
         /// Processors of the node.
@@ -138,6 +142,7 @@ impl fmt::Display for RejectReason {
             Self::Broken(kind, name, why) => write!(f, "cannot use {kind} {name}: {why}"),
             Self::Machine(machine) => write!(f, "has a QEMU version that does not support {machine}"),
             Self::CpuModel { has, wants } => f.write_str(&has.lacks(*wants)),
+            Self::CpuFeature(feature) => write!(f, "lacks the CPU feature {feature}"),
             Self::Processors { has, wants } => write!(f, "has {has} processors, but the system needs {wants}"),
             Self::CpuReserve { free, wants } => {
                 write!(f, "has {free}% of processor time left to reserve, but this system reserves {wants}%")

@@ -13,6 +13,7 @@ use acp_core_system::{
 };
 use acp_wire_model::{
     Kind,
+    cpu_feature::CpuFeature,
     cpu_model::CpuModel,
     entry::NodeStanding,
     machine_type::MachineType,
@@ -163,6 +164,7 @@ pub struct View {
     nodes: BTreeMap<Name, (Node, Load)>,
     tags: BTreeMap<Name, Named<String>>,
     cpu_models: BTreeMap<Name, CpuModel>,
+    cpu_features: BTreeMap<Name, Vec<String>>,
     things: BTreeMap<(Kind, Name), Prerequisite>,
     systems: BTreeMap<Name, System>,
 }
@@ -182,6 +184,15 @@ impl View {
     /// Sets the best CPU model of a node, as it has last reported it. A node without one is not checked.
     pub fn set_cpu_model(&mut self, node: Name, model: CpuModel) {
         self.cpu_models.insert(node, model);
+    }
+
+    /// Sets the additional CPU features of a node. Until then, the node is not checked.
+    pub fn set_cpu_features(&mut self, node: Name, features: Vec<String>) {
+        self.cpu_features.insert(node, features);
+    }
+
+    pub(crate) fn missing_cpu_feature(&self, system: &System, node: &Name) -> Option<CpuFeature> {
+        CpuFeature::first_missing(&system.spec.cpu_features, self.cpu_features.get(node)?)
     }
 
     pub(crate) fn cpu_model(&self, node: &Name) -> Option<CpuModel> {

@@ -4,7 +4,7 @@
 //! the processor that it was started with.
 
 use acp_base::ByteSize;
-use acp_wire_model::cpu_model::CpuModel;
+use acp_wire_model::{cpu_feature::CpuFeature, cpu_model::CpuModel};
 
 use crate::command_line::Accelerator;
 
@@ -52,6 +52,35 @@ const NARROW_MEMORY_MAX: ByteSize = ByteSize::gib(512);
 pub(crate) const HYPER_V: &str = "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,hv-time=on,\
                                   hv-synic=on,hv-stimer=on,hv-tlbflush=on,hv-ipi=on,hv-frequencies=on,hv-reset=on";
 
+/// VMX with the controls that Intel processors have had since Westmere. With `vmx` alone, a guest gets none of them.
+const VMX: &str = "vmx vmx-ins-outs vmx-true-ctls vmx-store-lma vmx-activity-hlt \
+    vmx-intr-exit vmx-nmi-exit vmx-vnmi vmx-preemption-timer \
+    vmx-vintr-pending vmx-tsc-offset vmx-hlt-exit vmx-invlpg-exit vmx-mwait-exit vmx-rdpmc-exit vmx-rdtsc-exit \
+    vmx-cr3-load-noexit vmx-cr3-store-noexit vmx-cr8-load-exit vmx-cr8-store-exit vmx-flexpriority vmx-vnmi-pending \
+    vmx-movdr-exit vmx-io-exit vmx-io-bitmap vmx-mtf vmx-msr-bitmap vmx-monitor-exit vmx-pause-exit vmx-secondary-ctls \
+    vmx-apicv-xapic vmx-ept vmx-desc-exit vmx-rdtscp-exit vmx-apicv-x2apic vmx-vpid vmx-wbinvd-exit vmx-unrestricted-guest \
+    vmx-exit-nosave-debugctl vmx-exit-ack-intr vmx-exit-save-pat vmx-exit-load-pat vmx-exit-save-efer vmx-exit-load-efer \
+    vmx-exit-save-preemption-timer vmx-entry-noload-debugctl vmx-entry-ia32e-mode vmx-entry-load-pat vmx-entry-load-efer \
+    vmx-ept-execonly vmx-page-walk-4 vmx-ept-2mb vmx-invept vmx-invept-single-context vmx-invept-all-context \
+    vmx-invvpid vmx-invvpid-single-addr vmx-invvpid-all-context";
+
+/// Returns the flags of QEMU that make up an additional feature.
+pub fn flags(feature: CpuFeature, accelerator: Accelerator) -> impl Iterator<Item = &'static str> {
+    let flags = match (feature.name(), accelerator) {
+        ("vmx", _) => VMX,
+        ("svm", Accelerator::Kvm) => "svm npt nrip-save",
+        ("svm", _) => "svm npt",
+        (name, _) => name,
+    };
+    flags.split(' ')
+}
+
+/// Returns the text that adds these features to the value of `-cpu`. The model `host` has all features of its node.
+pub fn additions(model: CpuModel, features: &[CpuFeature], accelerator: Accelerator) -> String {
+    let flags = features.iter().filter(|_| model != CpuModel::Host).flat_map(|feature| flags(*feature, accelerator));
+    flags.flat_map(|flag| [",+", flag]).collect()
+}
+
 /// Returns QEMU's name of the processor on which a model is based.
 pub(crate) const fn base(model: CpuModel, accelerator: Accelerator) -> &'static str {
     match (model, accelerator) {
@@ -83,8 +112,9 @@ pub fn option(model: CpuModel, accelerator: Accelerator, vendor: Vendor, memory:
 /// Returns the features that QEMU has reported as missing.
 pub fn missing(stderr: &str) -> Vec<&str> {
     let reports = stderr.lines().filter_map(|line| line.split_once("support requested feature: "));
-    // A report is like `CPUID.07H:EBX.avx512f [bit 16]`: the name follows the register. Some bits have no name.
-    let names = reports.filter_map(|(_, report)| report.split_once("X.")?.1.split(' ').next());
+    // A report is like `CPUID.07H:EBX.avx512f [bit 16]` or `MSR(48BH).vmx-ept [bit 1]`. Some bits have no name.
+    let names =
+        reports.filter_map(|(_, report)| report.split_once("X.").or(report.split_once(")."))?.1.split(' ').next());
     names.collect()
 }
 

@@ -17,6 +17,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
+    cpu_feature::CpuFeature,
     cpu_model::CpuModel,
     entry::Action,
     machine_type::MachineType,
@@ -313,7 +314,7 @@ impl App {
         self.check_cpu_reserve(uid, patch).await?;
         check_disk_progress(caller, patch)?;
         let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
-        if changes(&["cpus", "memory_bytes", "machine", "cpu_model", "node", "of", "when", "systems"]) {
+        if changes(&["cpus", "memory_bytes", "machine", "cpu_model", "cpu_features", "node", "of", "when", "systems"]) {
             // If the object does not exist, the log rejects the entry.
             let known = self.database.get(kind, Key::Uid(uid)).await.ok().and_then(|found| found.view.record);
             let mut after = known.map(|record| Value::clone(&record.value)).unwrap_or_default();
@@ -420,6 +421,11 @@ impl App {
         if let Some((wanted, best)) = model.zip(host.cpu_model).filter(|(wanted, best)| best < wanted) {
             let text = format!("cpu_model: node {node} {} ({})", best.lacks(wanted), host.cpu_model_reason);
             return Err(Failure::precondition(text));
+        }
+        let features: Vec<CpuFeature> = serde_json::from_value(spec["cpu_features"].clone()).unwrap_or_default();
+        if let Some(feature) = host.cpu_model.and(CpuFeature::first_missing(&features, &host.cpu_features)) {
+            let has = if host.cpu_features.is_empty() { "none".to_owned() } else { host.cpu_features.join(", ") };
+            return Err(Failure::precondition(format!("cpu_features: node {node} lacks {feature}; it has {has}")));
         }
         Ok(Some(host))
     }

@@ -266,6 +266,7 @@ impl Owner {
             let [oldest, newest] = verdict.machines.map_or([None; 2], |machines| machines.map(Some));
             (self.node_status.machine_oldest, self.node_status.machine_newest) = (oldest, newest);
             self.node_status.cpu_model = verdict.cpu.as_ref().map(|best| best.model);
+            self.node_status.cpu_features = verdict.cpu.iter().flat_map(|best| best.features.clone()).collect();
             self.node_status.cpu_model_reason =
                 verdict.cpu.as_ref().map(|best| best.reason.clone()).unwrap_or_default();
         }

@@ -241,6 +241,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         ("numa_nodes", spec.numa_nodes.is_some()),
         ("nic_queues", spec.nic_queues.is_some()),
         ("cpu_model", spec.cpu_model.is_some()),
+        ("cpu_features", !spec.cpu_features.is_empty()),
         ("time_zone", spec.time_zone.is_some()),
         ("clock", spec.clock.is_some()),
         ("watchdog", spec.watchdog),

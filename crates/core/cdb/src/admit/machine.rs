@@ -4,7 +4,10 @@
 //! system has the hardware of its original, and `os: windows` changes no device of an existing system.
 
 use acp_base::ByteSize;
-use acp_wire_model::system::{Clock, DiskBus, Firmware, NicModel, QUEUES_MAX, SystemSpec};
+use acp_wire_model::{
+    cpu_model::CpuModel,
+    system::{Clock, DiskBus, Firmware, NicModel, QUEUES_MAX, SystemSpec},
+};
 use serde_json::{Value, json};
 
 use crate::refusal::Refusal;
@@ -16,6 +19,8 @@ pub(super) fn windows_template() -> Value {
 
 /// Fills in the firmware, the clock, and the hardware of Windows.
 pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
+    spec.cpu_features.sort_unstable();
+    spec.cpu_features.dedup();
     if spec.has_secure_boot() {
         spec.firmware.get_or_insert(Firmware::Uefi);
     }
@@ -68,6 +73,12 @@ pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
         return Err(Refusal::invalid(format!(
             "nic_queues: its interfaces would have {queues} queues in total, and the maximum is {QUEUES_MAX}; give fewer --nic-queues"
         )));
+    }
+    let model = spec.cpu_model();
+    if let Some(feature) =
+        spec.cpu_features.iter().find(|feature| model != CpuModel::Host && model < feature.model_min())
+    {
+        return Err(Refusal::invalid(format!("cpu_features: {feature} needs --cpu-model {}", feature.model_min())));
     }
     admit_numa(spec)
 }

@@ -41,6 +41,7 @@ fn fullest_system() -> Value {
         "start_order": 3, "floating": true, "apart": "web", "shares": {"files": {"read_only": true}},
         "together": "shop", "only": "ssd zone=a", "balance": false, "cpu_max_percent": 150,
         "cpu_reserve_percent": 50, "priority": "high", "cpu_model": "x86-64-v3", "devices": {"gpu": {}},
+        "cpu_features": ["svm"],
         "disks": {"root": {"image": "base", "bus": "sata"}, "data": {"size_bytes": 1 << 20, "volume": "v", "slot": 7}},
         "nics": {
             "lan": {"mac": "52:54:00:AA:BB:CC", "firewall": "open", "trusted": false, "forwards": {"ssh": "2222:22/tcp"}},

@@ -48,6 +48,7 @@ impl Line {
         let Machine { spec, accelerator, vendor, additions, .. } = *machine;
         let ((cpus, cpus_max), (memory, memory_max)) = (additions.cpu_range(spec), additions.memory_range(spec));
         let mut model = cpu::option(spec.cpu_model(), accelerator, vendor, memory_max);
+        model += &cpu::additions(spec.cpu_model(), &spec.cpu_features, accelerator);
         if spec.is_windows() && accelerator == Accelerator::Kvm {
             model = format!("{model},{}", cpu::HYPER_V);
         }

@@ -21,6 +21,7 @@ impl SystemSpec {
             ("vhost-user", !now.changed_vhost_user_slots(then).is_empty()),
             ("machine", now.machine.is_some_and(|machine| then.machine.is_some_and(|then| then != machine))),
             ("cpu-model", now.cpu_model() != then.cpu_model()),
+            ("cpu-features", now.cpu_features != then.cpu_features),
             ("clock", now.clock.unwrap_or_default() != then.clock.unwrap_or_default()),
             ("time-zone", now.time_zone != then.time_zone),
             ("watchdog", now.watchdog != then.watchdog),
