@@ -10,16 +10,19 @@ use acp_wire_api::{
     Empty, Method,
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::{
-        CarryFirmware, CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks, FreezePart, GetNode, GetNodeReply,
-        KeepSystem, MoveDisk, MoveSystem, MoveSystemRequest, NoteReplica, NoteReplicaRequest, PauseSystem, PlanMove,
-        PlanMoveReply, ReceiveSystem, ResetSystem, RestartSystem, ResumeSystem, RevertSystem, RevertSystemRequest,
-        ShutdownSystem, ShutdownSystemRequest, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest,
-        TakeSnapshot, TakeSnapshotRequest,
+        AdaptSystem, AdaptSystemReply, CarryFirmware, CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks,
+        FreezePart, GetNode, GetNodeReply, KeepSystem, MoveDisk, MoveSystem, MoveSystemRequest, NoteReplica,
+        NoteReplicaRequest, PauseSystem, PlanMove, PlanMoveReply, ReceiveSystem, ResetSystem, RestartSystem,
+        ResumeSystem, RevertSystem, RevertSystemRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem,
+        StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot, TakeSnapshotRequest,
     },
     jobs::{JobRequest, StartedJob, Watch},
     vmm,
 };
-use acp_wire_model::{Kind, system::PowerIntent};
+use acp_wire_model::{
+    Kind,
+    system::{PowerIntent, SystemSpec},
+};
 use serde_json::json;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -91,6 +94,7 @@ impl Handlers {
             let message = |reply| Message::MoveDisk { request: call.request.clone(), by: call.caller.actor(), reply };
             this.ask_owner(&call.request.name, message).await
         });
+        routes.once::<AdaptSystem, _>(|this, call| this.adapt(call.request.name, call.caller.actor()));
         routes.once::<PlanMove, _>(|this, call| this.plan_move(call.request));
         let mut routes = router.with(&self.arrivals);
         routes.stream::<ReceiveSystem, _>(|arrivals, call, sink| arrivals.receive(call, sink));
@@ -246,6 +250,25 @@ impl Handlers {
         let message =
             |reply| Message::Move { name: name.clone(), to: to.clone(), by: by.clone(), why: why.clone(), reply };
         self.ask_owner(&name, message).await
+    }
+
+    async fn adapt(self, name: Name, by: String) -> Result<AdaptSystemReply, Failure> {
+        let cluster = self.context.client.service("cluster").by(&by);
+        let object = cluster.call::<Get>(declared(&name)).await?.object;
+        let disks = object.spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default();
+        let on_sata: Vec<_> = disks.iter().filter(|(_name, disk)| disk.is_sata()).map(|(name, _disk)| name).collect();
+        if on_sata.is_empty() {
+            return Err(Failure::precondition(format!(
+                "system {name} has no SATA disks, so there is nothing to switch"
+            )));
+        }
+        self.ask_owner(&name, |reply| Message::ProbeVirtio { name: name.clone(), reply }).await?;
+        let disks: serde_json::Value = on_sata.iter().map(|disk| (disk.as_str(), json!({ "bus": "virtio" }))).collect();
+        let (kind, uid, patch) = (Kind::System, object.uid, json!({ "disks": disks }));
+        cluster.call::<Update>(UpdateRequest { kind, uid, patch, if_version: Some(object.version) }).await?;
+        let back: Vec<String> = on_sata.iter().map(|disk| format!("--disk {disk},bus=sata")).collect();
+        let back = format!("if it does not boot then: acpctl system set {name} {}", back.join(" "));
+        Ok(AdaptSystemReply { notes: vec!["its disks use virtio after its next restart".to_owned(), back] })
     }
 
     async fn plan_move(self, request: MoveSystemRequest) -> Result<PlanMoveReply, Failure> {

@@ -37,6 +37,9 @@ const TRIES: u32 = 3;
 const ENABLE_LIMIT: Duration = Duration::from_secs(10);
 const ENABLE_PAUSE: Duration = Duration::from_millis(250);
 
+/// Time that a guest has to read a new disk. Windows installs the driver first.
+const PROBE_LIMIT: Duration = Duration::from_secs(20);
+
 /// A guest that was started with room for more processors and memory.
 #[derive(Debug)]
 pub(crate) struct Growth {
@@ -95,6 +98,22 @@ impl Plug {
             plugged = self.try_all().await;
         }
         plugged
+    }
+
+    /// Shows the guest a virtio disk, and waits until it reads the disk. Windows can boot from virtio only after that.
+    /// [`Self::bring`] removes the disk.
+    pub(crate) async fn probe_virtio(&self) -> Result<(), Failure> {
+        self.apply(change::plug_probe(&self.inspect().await?), Vec::new()).await?;
+        let (deadline, mut pause) = (Instant::now() + PROBE_LIMIT, Backoff::new(ENABLE_PAUSE, ENABLE_PAUSE));
+        while !self.inspect().await?.has_read_probe {
+            if !pause.until(deadline).await {
+                return Err(Failure::precondition(
+                    "its guest has ignored a virtio disk, so nothing was changed: wait until it has booted, or install the \
+                     virtio drivers in it (virtio-win for Windows)",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Makes all changes once. A failed change does not prevent the others.

@@ -75,6 +75,8 @@ pub(crate) enum Message {
     /// Asks whether the guest can be reset, paused or resumed now. The reply contains the ID of the system, and whether
     /// this changes its state.
     AskButton { name: Name, pauses: Option<bool>, reply: oneshot::Sender<Result<(Uid, bool), Failure>> },
+    /// Request to test the virtio driver of a guest.
+    ProbeVirtio { name: Name, reply: hotplug::ProbeReply },
     /// Asks whether a system is floating.
     AskFloating { name: Name, reply: oneshot::Sender<bool> },
     /// Asks for the properties and the load of the node.
@@ -272,6 +274,7 @@ impl Owner {
                     tracing::trace!("the caller has not waited for the reply");
                 }
             }
+            Message::ProbeVirtio { name, reply } => self.probe_virtio(&name, reply),
             Message::AskNode { reply } => drop(reply.send(self.node())),
             Message::DisksSeen { uid, missing, result } => self.disks_seen(uid, missing, result),
             Message::ImageComes { uid, step, percent } => self.report_image_progress(uid, &step, percent),

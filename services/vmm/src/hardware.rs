@@ -11,7 +11,7 @@ use acp_io_failpoint::point;
 use acp_io_qmp::ExecuteError;
 use acp_wire_api::{
     Empty,
-    vmm::{ApplyRequest, BlockJob, BlockNode, Command, Device, GivenFile, Hardware, Progress, Step},
+    vmm::{ApplyRequest, BlockJob, BlockNode, Command, Device, GivenFile, Hardware, PROBE_SLOT, Progress, Step},
 };
 use serde_json::{Value, json};
 use tokio::{
@@ -62,6 +62,7 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
     let has_modules = devices.iter().any(|device| device.driver == "pc-dimm");
     let direct = list(&nodes).iter().filter(|node| node["cache"]["direct"] == true);
     Ok(Hardware {
+        has_read_probe: has_read_probe(&machine, &devices).await?,
         guest_memory_bytes: if has_modules { guest_memory(&machine).await? } else { None },
         qemu: format!("{}.{}.{}", number("major"), number("minor"), number("micro")),
         devices,
@@ -69,6 +70,16 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
         nodes: list(&nodes).iter().map(node).collect(),
         files: list(&sets).iter().flat_map(files).collect(),
     })
+}
+
+async fn has_read_probe(machine: &Machine, devices: &[Device]) -> Result<bool, Failure> {
+    let probe = format!("disk{PROBE_SLOT}");
+    if !devices.iter().any(|device| device.id == probe) {
+        return Ok(false);
+    }
+    let disks = machine.run("query-blockstats", Value::Null, None).await?;
+    let is_probe = |disk: &&Value| text(&disk["node-name"]).starts_with(&probe);
+    Ok(list(&disks).iter().filter(is_probe).any(|disk| disk["stats"]["rd_operations"].as_u64() > Some(0)))
 }
 
 /// Returns the memory that the guest has last reported to its balloon device.

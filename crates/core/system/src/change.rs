@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use acp_base::Name;
-use acp_wire_api::vmm::{Command, Hardware, Step};
+use acp_wire_api::vmm::{Command, Hardware, PROBE_SLOT, Step};
 use acp_wire_model::system::SystemSpec;
 use serde_json::{Value, json};
 
@@ -179,6 +179,18 @@ pub fn plug_disk(disk: &Disk) -> Vec<Step> {
         }),
     ));
     steps
+}
+
+/// Adds a small virtio disk that contains zeros and stores nothing, unless the machine has it.
+pub fn plug_probe(has: &Hardware) -> Vec<Step> {
+    let (id, node) = (disk_id(PROBE_SLOT), disk_fd(PROBE_SLOT, 0));
+    if has.has_device(&id) {
+        return Vec::new();
+    }
+    let zeros = json!({ "driver": "null-co", "node-name": node, "size": 1 << 20, "read-zeroes": true });
+    let device =
+        json!({ "driver": "virtio-blk-pci", "id": id, "drive": node, "bus": "disks", "addr": address(PROBE_SLOT) });
+    [take_disk(PROBE_SLOT, has), vec![plain("blockdev-add", zeros), plain("device_add", device)]].concat()
 }
 
 /// Shows the guest the new size of a disk.

@@ -52,6 +52,9 @@ interface! {
     Once MoveSystem(MoveSystemRequest) -> StartedJob, Write, ["cluster"], system name => POST moveSystem "/systems/{name}/move" "system move";
     /// Moves a disk of a system to another pool, with its snapshots. A running guest continues.
     Once MoveDisk(MoveDiskRequest) -> StartedJob, Write, [], system name => POST moveDisk "/systems/{name}/move-disk" "system move-disk";
+    /// Switches the SATA disks of a running system to virtio with its next restart. Fails unless its guest has a working
+    /// virtio driver.
+    Once AdaptSystem(SystemRequest) -> AdaptSystemReply, Write, [], system name => POST adaptSystem "/systems/{name}/adapt" "system adapt";
     /// Returns everything that prevents the migration of a system to another node. Changes nothing. Fails if the system is busy with an operation
     /// that can take hours.
     Once PlanMove(MoveSystemRequest) -> PlanMoveReply, Read, ["node"], system name => POST planMove "/systems/{name}/move-plan";
@@ -214,6 +217,14 @@ pub struct MoveSystemRequest {
     /// Reason for the event log, as a sentence; absent: requested by the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+}
+
+/// See [`AdaptSystem`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct AdaptSystemReply {
+    /// The next step and the way back, as sentences.
+    pub notes: Vec<String>,
 }
 
 /// See [`MoveDisk`].

@@ -120,6 +120,9 @@ pub struct Hardware {
     /// Names of the nodes that bypass the page cache.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub direct_nodes: Vec<String>,
+    /// Whether the guest has read the disk that tests its virtio driver.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_read_probe: bool,
     /// File descriptors that it received.
     pub files: Vec<GivenFile>,
     /// Memory that the guest's kernel manages, in bytes. Absent without hot-plugged memory, or without a balloon driver.
@@ -139,6 +142,9 @@ pub struct Device {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub driver: String,
 }
+
+/// Slot of the disk that tests the virtio driver of a guest. No spec has it, so each hot-plug removes it.
+pub const PROBE_SLOT: u32 = 30;
 
 /// A node of QEMU's block layer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]

@@ -9,7 +9,10 @@ use acp_wire_model::{
     resource::{BoundedU32, Named},
     system::{NicSpec, SlotNumber, SystemState},
 };
-use tokio::time::{Duration, Instant};
+use tokio::{
+    sync::oneshot,
+    time::{Duration, Instant},
+};
 
 use super::{Message, Owner, work::Cancel};
 use crate::{
@@ -32,7 +35,12 @@ pub(crate) struct HotplugState {
     retry_at: Option<Instant>,
     /// Reason why a change failed; empty if only the guest has to respond.
     trouble: String,
+    /// Receives the result of a test of the virtio driver, with which the next hot-plug begins.
+    probe: Option<ProbeReply>,
 }
+
+/// Receives whether a guest has a virtio driver.
+pub(crate) type ProbeReply = oneshot::Sender<Result<(), Failure>>;
 
 impl HotplugState {
     /// Creates the state for a guest that was already running when this process started. A change may have been
@@ -53,6 +61,27 @@ impl HotplugState {
 }
 
 impl Owner {
+    /// Tests the virtio driver of a running guest.
+    pub(super) fn probe_virtio(&mut self, name: &Name, reply: ProbeReply) {
+        let Some(entry) = self.find(name).map(|entry| entry.uid).and_then(|uid| self.entries.get_mut(&uid)) else {
+            return drop(reply.send(Err(Failure::not_found(format!("there is no system {name}")))));
+        };
+        if entry.report.as_ref().is_none_or(|report| report.state != SystemState::Running) {
+            let text =
+                format!("system {name} is not running, so its virtio driver cannot be tested: start or resume it");
+            return drop(reply.send(Err(Failure::precondition(text))));
+        }
+        let uid = entry.uid;
+        (entry.plugging.probe, entry.plugging.is_unsure) = (Some(reply), true);
+        self.plug(uid, true);
+        if let Some(reply) = self.entries.get_mut(&uid).and_then(|entry| entry.plugging.probe.take()) {
+            drop(reply.send(Err(Failure::new(
+                Code::Conflict,
+                format!("system {name} is busy with another operation: try again"),
+            ))));
+        }
+    }
+
     /// Hot-plugs the pending changes of a running guest. Returns whether this is in progress, or will begin after other
     /// operations. `is_wanted`: a user waits for it.
     pub(super) fn plug(&mut self, uid: Uid, is_wanted: bool) -> bool {
@@ -94,11 +123,18 @@ impl Owner {
             has_to_start_anew,
             growth,
         };
+        let probe = entry.plugging.probe.take();
         self.context.spawn("plug", async move {
+            let bring = async {
+                if let Some(reply) = probe {
+                    drop(reply.send(plug.probe_virtio().await));
+                }
+                plug.bring().await
+            };
             let result = tokio::select! {
                 biased;
                 () = guest_end.cancelled() => Err(Failure::unavailable("its guest has ended")),
-                result = plug.bring() => result,
+                result = bring => result,
             };
             // The owner task may have ended.
             drop(inbox.send(Message::Plugged { uid, run, version, result }).await);
