@@ -29,6 +29,7 @@ mod s8_failover;
 mod s9_upgrade;
 mod stacks;
 mod succession;
+mod switch;
 mod traffic;
 mod view;
 mod ways;
@@ -54,6 +55,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         backups::CASES,
         images::CASES,
         overlay::CASES,
+        switch::CASES,
         stacks::CASES,
         placing::CASES,
         balance::CASES,

@@ -221,12 +221,20 @@ pub(crate) fn silent_server(world: &World) -> Result<()> {
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }
 
-/// Runs `pools/zfs.sh` in a machine with Debian's kernel.
 pub(crate) fn zfs(world: &World) -> Result<()> {
-    let dir = Directory::closed("zfs")?;
+    in_a_machine(world, "zfs", &std::env::var("ACP_ZFS")?)
+}
+
+pub(crate) fn lvm(world: &World) -> Result<()> {
+    in_a_machine(world, "lvm", "")
+}
+
+/// Runs `pools/NAME.sh` in a machine with Debian's kernel.
+fn in_a_machine(world: &World, name: &str, argument: &str) -> Result<()> {
+    let dir = Directory::closed(name)?;
     let (lab, programs) = (dir.0.join("acp"), world.bin.to_string_lossy());
     xtask(&["lab", "up", "--vm", "--nodes", "1", "--bin-dir", &programs], &lab)?;
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/pools/zfs.sh");
-    xtask(&["lab", "exec", "n1", "--", "sh", script, &std::env::var("ACP_ZFS")?], &lab)?;
+    let script = format!("{}/pools/{name}.sh", env!("CARGO_MANIFEST_DIR"));
+    xtask(&["lab", "exec", "n1", "--", "sh", &script, argument], &lab)?;
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }

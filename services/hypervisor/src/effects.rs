@@ -29,7 +29,7 @@ use crate::{
     container, disk_server, disks,
     entry::LeaseState,
     firmware, images, lease, memory,
-    opening::{OpenDisk, OpenNic, incomplete, open_disk, open_nic},
+    opening::{OpenDisk, OpenNic, open_disk, open_nic},
     replicas, shares,
 };
 

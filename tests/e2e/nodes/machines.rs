@@ -33,6 +33,7 @@ pub(crate) const CASES: &[Case<Cluster>] = &[
         run: |_shared| in_own_lab(&[clock_and_watchdog]),
     },
     Case { name: "nodes::machines_keep_their_numa_nodes_and_queues", run: |_shared| in_own_lab(&[numa_and_queues]) },
+    Case { name: "nodes::machines_switch_to_virtio_only_with_a_driver", run: |_shared| in_own_lab(&[adapts]) },
     Case { name: "nodes::machines_use_huge_pages", run: |_shared| with_huge_pages() },
 ];
 
@@ -97,6 +98,21 @@ fn snapshots(cluster: &Cluster) -> Result<()> {
     run(cluster, "system stop copy; volume reset-tpm default/copy-root; system start copy")?;
     answers(cluster, "copy", &format!("{TPM}; t {READ} | cut -c13-20"), NO_SUCH_INDEX)?;
     run(cluster, "system stop copy; system delete copy")
+}
+
+fn adapts(cluster: &Cluster) -> Result<()> {
+    run(cluster, "system create old --on n2 --image demo --disk data,size=8MiB,bus=sata")?;
+    says(cluster, "system adapt old", "is not running")?;
+    run(cluster, "system start old")?;
+    answers(cluster, "old", "echo 0 | tee /sys/bus/virtio/drivers_autoprobe", "0")?;
+    says(cluster, "system adapt old", "has ignored a virtio disk")?;
+    answers(cluster, "old", "echo 1 | tee /sys/bus/virtio/drivers_autoprobe", "1")?;
+    // This fails if the disk of the test is still there.
+    run(cluster, "system move old n1")?;
+    eventually(cluster, "system adapt old", "acpctl system set old --disk data,bus=sata")?;
+    says(cluster, "system adapt old", "has no SATA disks")?;
+    run(cluster, "system restart old")?;
+    answers(cluster, "old", "cat /sys/block/vdb/serial", "data")
 }
 
 fn migrations(cluster: &Cluster) -> Result<()> {

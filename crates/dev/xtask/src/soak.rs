@@ -4,6 +4,7 @@
 
 mod debian;
 mod package;
+mod switch;
 mod systems;
 pub(crate) mod tools;
 mod upgrade;
@@ -60,6 +61,10 @@ enum SoakKind {
     Pools,
     /// Tests pools on ZFS in a virtual machine, once. The first run builds the kernel modules.
     Zfs,
+    /// Tests pools on LVM in a virtual machine, once.
+    Lvm,
+    /// Tests guests on Open vSwitch with DPDK, once.
+    Switch,
     /// Passes emulated PCI and USB devices through to guests, in a virtual machine, once.
     Devices,
     /// Tests and measures the layered disks of a container, in a virtual machine, once.
@@ -152,6 +157,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             | SoakKind::Ha
             | SoakKind::Backup
             | SoakKind::Files
+            | SoakKind::Switch
             | SoakKind::Import
             | SoakKind::Tools,
             _,
@@ -222,6 +228,11 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             command.env("ACP_MACHINES", "1").args(["--", "pools::machines_"]);
         }
         SoakKind::Zfs => drop(command.env("ACP_ZFS", out::step("ZFS", zfs::build)?).args(["--", "pools::zfs_"])),
+        SoakKind::Lvm => {
+            packages::install(&["lvm2", "thin-provisioning-tools", "xfsprogs"])?;
+            command.env("ACP_MACHINES", "1").args(["--", "pools::lvm_"]);
+        }
+        SoakKind::Switch => return switch::soak(&mut command),
         SoakKind::Devices => {
             packages::install(&["btrfs-progs", "pci.ids"])?;
             command.env("ACP_MACHINES", "1").args(["--", "passthrough::"]);

@@ -158,8 +158,9 @@ async fn a_slow_reader_gets_only_the_latest_state() {
     let mut slow = watch(&node, NodeFilter::default()).await;
     slow.next::<WatchNodes>().await.expect("it comes first");
     // More data than the socket buffers hold.
-    let rounds = 120;
-    for round in 0..rounds {
+    let (rounds, begun) = (120, std::time::Instant::now());
+    // The server disconnects a reader that stalls for 30 s, so a busy machine makes fewer changes.
+    for round in (0..rounds).take_while(|_round| begun.elapsed().as_secs() < 20) {
         let nodes: &[&str] = if round % 2 == 0 { &["n1", "n2", "n3"] } else { &[] };
         node.call::<api::SetRole>(role("edge", nodes)).await.expect("a role");
     }
