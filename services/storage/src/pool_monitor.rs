@@ -31,7 +31,9 @@ use crate::{
 pub(crate) const fn template(driver: PoolDriver) -> &'static str {
     match driver {
         PoolDriver::Directory => "storage-worker",
-        PoolDriver::Btrfs | PoolDriver::Nfs | PoolDriver::Zfs | PoolDriver::LvmThin => "storage-mount",
+        PoolDriver::Btrfs | PoolDriver::Nfs | PoolDriver::Zfs | PoolDriver::LvmThin | PoolDriver::Cephfs => {
+            "storage-mount"
+        }
     }
 }
 
@@ -265,6 +267,10 @@ impl PoolMonitor {
             ScanError::Hung(failure) => {
                 tracing::warn!(pool = %self.name(), reason = %failure, "replacing a worker that does not answer");
                 match self.pool.driver {
+                    PoolDriver::Cephfs => format!(
+                        "Ceph has not answered for {limit} s: check `ceph status`; after the loss of a node, this lasts until \
+                         Ceph has evicted it"
+                    ),
                     PoolDriver::Nfs => format!(
                         "{} has not answered for {limit} s: check that the server runs and can be reached from this \
                          node; guests wait for it and then continue by themselves",

@@ -6,6 +6,7 @@
 //! **Invariants**: every path is opened below the pool's directory without following links (`directory`). A file appears in `images/` or
 //! `volumes/` complete and durable or not at all (`staged`). `qemu-img` receives file descriptors and never resolves names in the pool.
 
+mod ceph;
 mod config;
 mod covered;
 mod digest;
@@ -193,10 +194,9 @@ impl Worker {
         blocking(move || pool.open()).await
     }
 
-    /// Makes the layers of a guest bypass the page cache on a thin pool. When the thin pool is full, a write then fails at
-    /// once, and QEMU repeats it later. A cached write would fail after it was acknowledged.
+    /// Makes the layers of a guest bypass the page cache, if the pool needs that.
     fn set_cache_mode(&self, layers: &[OwnedFd]) -> Result<(), WorkerError> {
-        let mut layers = layers.iter().filter(|_layer| self.pool.is_thin());
+        let mut layers = layers.iter().filter(|_layer| self.pool.needs_direct_io());
         let set = layers.try_for_each(|layer| rustix::fs::fcntl_setfl(layer, OFlags::DIRECT));
         set.map_err(WorkerError::errno("turn off the page cache for a disk"))
     }

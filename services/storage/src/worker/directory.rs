@@ -93,8 +93,10 @@ impl Root {
         self.pool.shared
     }
 
-    pub(super) fn is_thin(&self) -> bool {
-        self.pool.driver == PoolDriver::LvmThin
+    /// Returns whether a cached write could fail after it was acknowledged: in a full thin pool, or when Ceph has evicted this
+    /// node. A direct write fails at once, and QEMU pauses its guest.
+    pub(super) const fn needs_direct_io(&self) -> bool {
+        matches!(self.pool.driver, PoolDriver::LvmThin | PoolDriver::Cephfs)
     }
 
     pub(super) fn path(&self) -> String {
@@ -216,6 +218,9 @@ impl Root {
 
     fn refused(&self, errno: Errno, doing: &str) -> WorkerError {
         match errno {
+            Errno::ACCESS | Errno::PERM if self.pool.driver == PoolDriver::Cephfs => WorkerError::Mount(
+                "Ceph refuses this node: after an eviction, it reconnects by itself; otherwise check `ceph auth get client.acp`".to_owned(),
+            ),
             Errno::ACCESS | Errno::PERM if self.pool.driver == PoolDriver::Nfs => {
                 WorkerError::ServerPermission { path: self.path(), uid: own_uid() }
             }

@@ -9,7 +9,7 @@ use rustix::{
     io::Errno,
 };
 
-use super::{Pool, StorageWorker, WorkerError, directory::CONFINED, zfs};
+use super::{Pool, StorageWorker, WorkerError, ceph, directory::CONFINED, zfs};
 use crate::thin_pool::ThinPool;
 
 /// Directory of the pool on a device or a dataset, because the root directory belongs to root.
@@ -33,6 +33,7 @@ pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
     let mounted = acp_io_mount::once(move || match pool.driver {
         PoolDriver::Nfs => acp_io_mount::nfs(&pool.path.to_string_lossy()).map_err(WorkerError::Mount),
         PoolDriver::Zfs => zfs::mount(&pool),
+        PoolDriver::Cephfs => ceph::mount(&pool),
         PoolDriver::LvmThin => xfs(&ThinPool::of(&pool).device()),
         PoolDriver::Btrfs | PoolDriver::Directory => btrfs(&pool),
     });
@@ -48,6 +49,7 @@ pub(super) fn how_to_remove(pool: &Pool, file: &str) -> String {
         PoolDriver::Btrfs | PoolDriver::LvmThin => {
             format!("run: mount {source} /mnt && rm /mnt/{DIRECTORY}/{file} && umount /mnt")
         }
+        PoolDriver::Cephfs => format!("mount {source} on a client of Ceph, and remove {DIRECTORY}/{file}"),
         // Without `-i`, the helper of ZFS refuses datasets that have their own mount point.
         PoolDriver::Zfs => format!("run: mount -i -t zfs {source} /mnt && rm /mnt/{DIRECTORY}/{file} && umount /mnt"),
     }

@@ -95,8 +95,8 @@ impl Worker {
         let pool = Arc::clone(&self.pool);
         blocking(move || {
             let mut own = pool.own.lock();
-            // A new staging directory is created when it is needed.
-            drop(own.take_if(|own| own.is_gone()));
+            // A new staging directory is created when it is needed. CephFS refuses all locks on a file whose lock was lost.
+            drop(own.take_if(|own| own.is_gone() || is_locked(&own.lock, 0).is_err()));
             own.as_mut().map_or(Ok(()), StagingArea::compare)
         })
         .await
