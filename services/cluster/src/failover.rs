@@ -48,6 +48,9 @@ const STARTS_MAX: usize = 3;
 /// See [`STARTS_MAX`].
 const STARTS_WINDOW: Duration = Duration::from_secs(600);
 
+/// Time for which a file server may keep the locks of a lost node: 90 s with NFS and 60 s with Ceph, plus one retry.
+const LOCKS_KEPT_MAX: Duration = Duration::from_secs(120);
+
 /// Time for which one view of the cluster is reused for several systems. It is shorter than the time for which
 /// placements are remembered.
 const VIEW_MAX: Duration = Duration::from_secs(2);
@@ -140,7 +143,10 @@ impl FailoverTask {
         else {
             return Ok(());
         };
-        if self.database.look(move |state| starts(state, one.system, wall_now())).await? >= STARTS_MAX {
+        if self.database.look(move |state| awaits_locks(state, one, wall_now())).await? {
+            return Ok(());
+        }
+        if self.database.look(move |state| starts(state, one.system, wall_now(), STARTS_WINDOW)).await? >= STARTS_MAX {
             let text = format!(
                 "system {name} was restarted on other nodes {STARTS_MAX} times within {STARTS_WINDOW:?}; waiting \
                  before the next attempt"
@@ -241,10 +247,21 @@ fn nodes(state: &State) -> BTreeMap<Name, Uid> {
 }
 
 /// Returns how often a system was recently restarted on another node, according to the log.
-fn starts(state: &State, system: Uid, now: WallTime) -> usize {
-    let window = u64::try_from(STARTS_WINDOW.as_millis()).unwrap_or(u64::MAX);
+fn starts(state: &State, system: Uid, now: WallTime, window: Duration) -> usize {
+    let window = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
     let elsewhere = state.lease(system).unwrap_or_default().elsewhere;
     elsewhere.iter().flatten().filter(|at| now.0.saturating_sub(at.0) < window).count()
+}
+
+/// Returns whether a system has just come to its node, and its file server may still lock its disks. Any other node would
+/// wait too, and the moves would use up the failovers that the system needs when its next node is lost.
+fn awaits_locks(state: &State, one: UnleasedSystem, now: WallTime) -> bool {
+    let disks =
+        state.get(one.system).and_then(|record| system(record)).into_iter().flat_map(|spec| spec.disks.0.values());
+    let mut pools = disks.filter_map(|disk| state.find(Kind::Pool, disk.pool.as_ref()?.as_str()));
+    !one.is_away
+        && starts(state, one.system, now, LOCKS_KEPT_MAX) > 0
+        && pools.any(|pool| matches!(&pool.spec, Spec::Pool(pool) if pool.driver.is_remote()))
 }
 
 /// Builds the `Move` of a failover. Returns `None` if the system or its node no longer exists.
@@ -280,6 +297,56 @@ mod tests {
         let entry = Entry { index, epoch, time: WallTime(index), actor: "root".into(), request: String::new(), action };
         let outcome = state.apply(&encode(&entry));
         assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    }
+
+    #[test]
+    fn a_system_waits_for_the_locks_of_its_server_unless_its_node_is_lost() {
+        use acp_core_membership::{Command, Digest, NewNode, NewToken};
+        use acp_wire_model::entry::LeaseAct;
+        let (name, uid) = (|text: &str| text.parse::<Name>().expect("a name"), Uid::from_u128);
+        let node = |number: u8| NewNode {
+            uid: uid(number.into()),
+            name: name(&format!("n{number}")),
+            address: ([10, 9, 0, number], 9_000).into(),
+            key: Digest::of(&[number]),
+            root_key: None,
+            systems: Vec::new(),
+        };
+        let (mut state, token, system) = (State::default(), Digest::of(b"t"), uid(100));
+        apply(&mut state, Action::Genesis { cluster: uid(8), node: NODE, node_name: name("n1") });
+        for command in [
+            Command::Init { cluster: uid(8), name: name("prod"), authority: "30".to_owned(), node: node(1) },
+            Command::CreateToken(NewToken {
+                uid: uid(7),
+                digest: token,
+                lifetime_ms: 3_600_000,
+                uses: 1,
+                no_root_key: false,
+            }),
+            Command::Join { token, node: node(2) },
+        ] {
+            apply(&mut state, Action::Membership { command: json!(command) });
+        }
+        let spec = json!({"driver": "nfs", "source": "nas:/vms"});
+        apply(&mut state, Action::Create { kind: Kind::Pool, name: name("nas"), uid: uid(99), spec });
+        let spec = json!({"node": "n1", "floating": true, "power": "on", "disks": {"root": {"pool": "nas", "size_bytes": 1 << 30}}});
+        apply(&mut state, Action::Create { kind: Kind::System, name: name("db"), uid: system, spec });
+        for act in [LeaseAct::Grant { node: NODE }, LeaseAct::Revoke { node: NODE, term: 1 }] {
+            apply(&mut state, Action::Lease { system, act });
+        }
+        let waits = |state: &State, is_away, now_s: u64| {
+            awaits_locks(state, UnleasedSystem { is_away, ..idle(state)[0] }, WallTime(now_s * 1_000))
+        };
+        assert!(!waits(&state, false, 1), "the first failover is not delayed");
+        let version = state.get(system).expect("declared").version;
+        apply(
+            &mut state,
+            Action::Move { system, from: NODE, to: uid(2), version, term: Some(1), replica: None, why: String::new() },
+        );
+        assert_eq!(
+            [waits(&state, false, 100), waits(&state, true, 100), waits(&state, false, 121)],
+            [true, false, false]
+        );
     }
 
     #[test]
