@@ -229,6 +229,20 @@ pub(crate) fn lvm(world: &World) -> Result<()> {
     in_a_machine(world, "lvm", "")
 }
 
+/// Runs `pools/ceph.sh` next to a machine with Debian's kernel.
+pub(crate) fn ceph(world: &World) -> Result<()> {
+    let dir = Directory::closed("ceph")?;
+    let (lab, programs) = (dir.0.join("acp"), world.bin.to_string_lossy());
+    xtask(&["lab", "up", "--vm", "--nodes", "1", "--bin-dir", &programs], &lab)?;
+    let mut script = Command::new("unshare");
+    script.args(["--mount", "sh", concat!(env!("CARGO_MANIFEST_DIR"), "/pools/ceph.sh")]);
+    // This test is in `deps`, below the directory of xtask.
+    script.arg(std::env::current_exe()?.with_file_name("../xtask")).arg(&lab);
+    let ended = acp_dev_lab::Lab::open(&lab)?.fabric()?.run(|| Ok(script.status()?))?;
+    ensure!(ended.success(), "the script has failed");
+    xtask(&["lab", "down", "--purge"], &lab).map(drop)
+}
+
 /// Runs `pools/NAME.sh` in a machine with Debian's kernel.
 fn in_a_machine(world: &World, name: &str, argument: &str) -> Result<()> {
     let dir = Directory::closed(name)?;

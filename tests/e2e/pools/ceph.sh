@@ -61,15 +61,16 @@ wait_for a volume create ceph/after --size 1MiB
 wait_for is_at_least wrote $(($(last wrote) + 2))
 
 step "another client takes the disk of a node that is cut off, and that node never writes to it again"
-ceph-fuse --pid-file "$ceph/fuse.pid" /mnt >"$output" 2>&1
-disk=/mnt/acp/volumes/scribe-data.qcow2
-if qemu-io -c 'read 0 512' $disk 2>"$output"; then fail "the disk of a running guest is not locked"; fi
+mkdir "$ceph/mount"
+ceph-fuse --pid-file "$ceph/fuse.pid" "$ceph/mount" >"$output" 2>&1 || fail "the second client has not started"
+disk=$ceph/mount/acp/volumes/scribe-data.qcow2
+if qemu-io -c 'read 0 512' "$disk" 2>"$output"; then fail "the disk of a running guest is not locked"; fi
 cut_off
-wait_for qemu-io -c 'read 0 512' $disk
-qemu-img convert $disk "$ceph/data"
+wait_for qemu-io -c 'read 0 512' "$disk"
+qemu-img convert "$disk" "$ceph/data"
 [ "$(head -c 9 "$ceph/data")" -ge "$(last wrote)" ] || fail "an acknowledged write is lost"
 printf %9d 5000 >"$ceph/data"
-qemu-io -c "write -s $ceph/data 0 9" -c flush $disk
+qemu-io -c "write -s $ceph/data 0 9" -c flush "$disk"
 nft delete table inet cut
 wait_for prints 'has evicted this node' -o json system show scribe
 wait_for a volume delete ceph/after

@@ -57,7 +57,7 @@ is_refused "$used" 'it contains ext4'
 vgcreate --yes old-vg "$used"
 is_refused "$used" 'already belongs to LVM'
 is_refused old-vg/data 'has no thin pool'
-lvcreate --type thin-pool --size 400M --chunksize 64k --errorwhenfull y --name data old-vg
+lvcreate --type thin-pool --size 400M --chunksize 64k --name data old-vg
 lvcreate --thin --virtualsize 1G --name data_acp old-vg/data
 create vms old-vg/data 'does not belong to ACP'
 # An interrupted attempt has left this volume.

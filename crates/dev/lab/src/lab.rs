@@ -182,7 +182,7 @@ impl Lab {
     }
 
     /// Returns the namespace of the fabric. Its name is derived from the directory, like those of the nodes.
-    fn fabric(&self) -> Result<Namespace> {
+    pub fn fabric(&self) -> Result<Namespace> {
         let layout = acp_dev_testkit::Layout::new(&self.dir, &self.record.plan.bin)?;
         Ok(Namespace::named(&format!("{}-lab", layout.name())))
     }

@@ -63,6 +63,8 @@ enum SoakKind {
     Zfs,
     /// Tests pools on LVM in a virtual machine, once.
     Lvm,
+    /// Tests a pool on CephFS in a virtual machine, once.
+    Ceph,
     /// Tests guests on Open vSwitch with DPDK, once.
     Switch,
     /// Passes emulated PCI and USB devices through to guests, in a virtual machine, once.
@@ -231,6 +233,10 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         SoakKind::Lvm => {
             packages::install(&["lvm2", "thin-provisioning-tools", "xfsprogs"])?;
             command.env("ACP_MACHINES", "1").args(["--", "pools::lvm_"]);
+        }
+        SoakKind::Ceph => {
+            packages::install(&["ceph-mon", "ceph-osd", "ceph-mds", "ceph-mgr", "ceph-fuse"])?;
+            command.env("ACP_MACHINES", "1").args(["--", "pools::ceph_"]);
         }
         SoakKind::Switch => return switch::soak(&mut command),
         SoakKind::Devices => {

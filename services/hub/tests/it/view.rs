@@ -158,7 +158,7 @@ async fn a_slow_reader_gets_only_the_latest_state() {
     let mut slow = watch(&node, NodeFilter::default()).await;
     slow.next::<WatchNodes>().await.expect("it comes first");
     // More data than the socket buffers hold.
-    let (rounds, begun) = (120, std::time::Instant::now());
+    let (rounds, begun) = (120, Instant::now());
     // The server disconnects a reader that stalls for 30 s, so a busy machine makes fewer changes.
     for round in (0..rounds).take_while(|_round| begun.elapsed().as_secs() < 20) {
         let nodes: &[&str] = if round % 2 == 0 { &["n1", "n2", "n3"] } else { &[] };

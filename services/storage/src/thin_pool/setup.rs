@@ -107,8 +107,9 @@ impl ThinPool {
             run("vgcreate", &[&self.group, disk]).await?;
         }
         // XFS never reads blocks that it has not written, so new chunks need no zeros.
-        let options = ["--type=thin-pool", "--extents=95%FREE", "--zero=n", "--errorwhenfull=y", "--name", &self.name];
-        run("lvcreate", &[&options[..], &[&self.group]].concat()).await.map(drop)
+        let options = ["--type=thin-pool", "--extents=95%FREE", "--zero=n", "--name", &self.name];
+        run("lvcreate", &[&options[..], &[&self.group]].concat()).await?;
+        run("lvchange", &["--errorwhenfull=y", &self.to_string()]).await.map(drop)
     }
 
     async fn activate_volume(&self, volume: &str) -> Result<(), String> {

@@ -5,8 +5,9 @@
 
 use std::{
     fs,
-    net::{IpAddr, SocketAddr, ToSocketAddrs as _},
+    net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _},
     os::fd::OwnedFd,
+    time::Duration,
 };
 
 use rustix::io::Errno;
@@ -22,6 +23,9 @@ const PORT_V2: u16 = 3300;
 
 /// Maximum length of a mount option. The kernel learns further monitors from those that fit.
 const OPTION_BYTES_MAX: usize = 255;
+
+/// Time limit for a monitor to accept a connection.
+const CONNECT_LIMIT: Duration = Duration::from_secs(1);
 
 /// Options of every mount. An attempt ends before the time limit of a scan, so that its error is reported.
 const OPTIONS: [(&str, &str); 4] =
@@ -41,16 +45,20 @@ pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
             format!("mon_host in {CONFIGURATION} has no usable address: name monitors that listen on port {PORT_V2}");
         return Err(WorkerError::Mount(text));
     }
+    let answers =
+        |monitor: &String| monitor.parse().is_ok_and(|at| TcpStream::connect_timeout(&at, CONNECT_LIMIT).is_ok());
+    if !monitors.iter().any(answers) {
+        let text = format!("Ceph does not answer at {}: check `ceph status` and the network", monitors.join(", "));
+        return Err(WorkerError::Mount(text));
+    }
     let failed = |errno| {
         let why = match errno {
             Errno::NODEV => "this node's kernel has no Ceph client: boot the distribution's kernel".to_owned(),
-            Errno::TIMEDOUT => {
-                format!("Ceph does not answer at {}: check `ceph status` and the network", monitors.join(", "))
-            }
-            Errno::HOSTUNREACH => {
-                "no metadata server is up, or the key is wrong: see `ceph fs status` and `dmesg`".to_owned()
-            }
-            Errno::NOENT => "the file system or the directory does not exist: see `ceph fs ls`".to_owned(),
+            // The kernel has one error for everything that happens before it knows a metadata server.
+            Errno::HOSTUNREACH => format!(
+                "the file system does not exist (`ceph fs ls`), no metadata server is up, or the key in {KEYRING} is wrong (`dmesg`)"
+            ),
+            Errno::NOENT => format!("the file system has no directory /{directory}: create it, or see `ceph fs ls`"),
             Errno::ACCESS | Errno::PERM => format!("Ceph refuses the key in {KEYRING}: use that of `{authorize}`"),
             other => format!("{other}; see `dmesg`"),
         };

@@ -79,7 +79,7 @@ export function NetworkPage() {
 
 /** Where it leads to, in a few words. */
 function about({ spec }: Thing, areMany: boolean): string {
-  const words = { own: areMany && "separate on each node", overlay: spec.encrypt === false ? "overlay" : "overlay, encrypted", wire: `bridge on ${spec.uplink}`, vlan: `VLAN ${spec.vlan} of ${spec.trunk}` };
+  const words = { own: areMany && "separate on each node", overlay: spec.encrypt === false ? "overlay" : "overlay, encrypted", wire: `${spec.vlan ? `VLAN ${spec.vlan}` : "bridge"} on ${spec.uplink}`, vlan: `VLAN ${spec.vlan} of ${spec.trunk}` };
   return [words[sortOf(spec)], spec.nat && "NAT"].filter(Boolean).join(", ");
 }
 /** How it joins its nodes: not at all, by a line, or by one that is dotted because it has no wire of its own. */

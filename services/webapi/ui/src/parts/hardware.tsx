@@ -4,7 +4,7 @@ import { NativeSelect, TextInput } from "@mantine/core";
 import { IconCircleMinus, IconCpu, IconCpu2, IconDatabase, IconDisc, IconFolderShare, IconKey, IconPencil, IconShieldLock, IconUsb, IconVariable, IconWorld } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
-import { change, may, type Action } from "../actions";
+import { adapt, change, may, type Action } from "../actions";
 import { free, offered, OPERATING_SYSTEMS, preferred } from "../choices";
 import { diskQuestion, newNic, nicQuestion } from "../hardware";
 import { isOff } from "../states";
@@ -68,7 +68,7 @@ export function Parts({ system, open, edit }: PartsProps) {
   const next = [cpus !== spec.cpus && some(spec.cpus, "CPU"), memory !== spec.memory_bytes && size(spec.memory_bytes)].filter(Boolean).join(", ");
   return (
     <ul onKeyDown={onKey}>
-      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${spec.cpu_model}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.hotplug && "hot-plug", spec.hugepages && "huge pages", spec.numa_nodes > 1 && `${spec.numa_nodes} NUMA nodes`, spec.nic_queues > 1 && `${spec.nic_queues} network queues`].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "hotplug", "hugepages", "numa-nodes", "nic-queues", "burst", "layered-disks"))}
+      {row("size", IconCpu, `${some(cpus, "CPU")}, ${size(memory)}`, next ? `${next} after a restart` : [spec.cpu_model && `CPU model ${[spec.cpu_model, ...(spec.cpu_features ?? [])].join(" + ")}`, spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`, spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`, spec.priority && `${spec.priority} priority`, spec.burst_cpus && "may use all CPUs", spec.burst_memory && "may use half of the node's memory", spec.layered_disks && "layered disks", spec.autostart && "starts with its node", spec.hotplug && "hot-plug", spec.hugepages && "huge pages", spec.numa_nodes > 1 && `${spec.numa_nodes} NUMA nodes`, spec.nic_queues > 1 && `${spec.nic_queues} network queues`].filter(Boolean).join(", "), later("cpus", "memory", "cpu-model", "cpu-features", "hotplug", "hugepages", "numa-nodes", "nic-queues", "burst", "layered-disks"))}
       {spec.type !== "container" && row("firmware", IconShieldLock, spec.firmware === "uefi" ? "UEFI" : "BIOS", [spec.os === "windows" && "Windows", spec.secure_boot && "Secure Boot", spec.tpm && "TPM 2.0", spec.clock === "local" && `clock in ${spec.time_zone ?? "the node's time zone"}`, spec.watchdog && "watchdog"].filter(Boolean).join(", "), later("firmware", "secure-boot", "tpm", "os", "clock", "time-zone", "watchdog"))}
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
@@ -77,7 +77,7 @@ export function Parts({ system, open, edit }: PartsProps) {
         return row(`disk ${disk.name}`, IconDatabase, disk.name, about, later(`disk ${disk.name}`) || (written && <Fill used={written.allocated_bytes} whole={written.size_bytes} />));
       })}
       {nics.map((nic) => {
-        const about = [nic.name !== nic.network && `on ${nic.network}`, nic.address, nic.model === "e1000e" && "e1000e", nic.firewall && `behind ${nic.firewall}`, ...Object.values<string>(nic.forwards ?? {}).map((ports) => `port ${ports.replace(":", " → ")}`), nic.mac].filter(Boolean).join(", ");
+        const about = [nic.name !== nic.network && `on ${nic.network}`, nic.address, nic.model !== "virtio" && nic.model?.replace("_", "-"), nic.firewall && `behind ${nic.firewall}`, ...Object.values<string>(nic.forwards ?? {}).map((ports) => `port ${ports.replace(":", " → ")}`), nic.mac].filter(Boolean).join(", ");
         return row(`nic ${nic.name}`, IconWorld, <Link to="/network/$name" params={{ name: nic.network }}>{nic.name}</Link>, about, later(`nic ${nic.name}`));
       })}
       {named(spec.shares).map((share) => row(`share ${share.name}`, IconFolderShare, share.name, share.mount ?? <span title="Run this in the guest to mount the share">mount -t virtiofs {share.name} /mnt</span>, later("shares") || (share.read_only && "read-only")))}
@@ -143,7 +143,17 @@ function DiskChange({ system, name, close }: FormProps & { name: string }) {
   const { pool, volume, size_bytes: bytes } = system.spec.disks[name];
   const written = useVolumes(nodeOf(system)).find((one) => one.name === `${pool}/${volume}`)?.status.size_bytes;
   const pools = offered(useNow().of.pool ?? [], nodeOf(system));
-  return <Form question={diskQuestion(system, name, bytes ?? written ?? 0, pools)} close={close} isInline />;
+  return (
+    <>
+      {system.spec.disks[name].bus === "sata" && !isOff(system) && (
+        <div className="row">
+          <span className="s2 grow">Virtio is faster than SATA.</span>
+          <Do action={adapt(system.name)} look="s" />
+        </div>
+      )}
+      <Form question={diskQuestion(system, name, bytes ?? written ?? 0, pools)} close={close} isInline />
+    </>
+  );
 }
 
 function NicChange({ system, name, close }: FormProps & { name: string }) {
@@ -223,6 +233,7 @@ function Size({ system, close }: FormProps) {
   const [autostart, setAutostart] = useState(!!from.autostart);
   const [order, setOrder] = useState(String(from.start_order ?? ""));
   const [model, setModel] = useState<string>(from.cpu_model ?? "host");
+  const [features, setFeatures] = useState<string>(from.cpu_features?.join(", ") ?? "");
   const [hotplug, setHotplug] = useState(!!from.hotplug);
   const [hugepages, setHugepages] = useState(!!from.hugepages);
   const [numa, setNuma] = useState(String(from.numa_nodes ?? ""));
@@ -241,6 +252,7 @@ function Size({ system, close }: FormProps) {
   if (priority !== (from.priority ?? "normal")) patch.priority = priority === "normal" ? null : priority;
   if (memory !== size(from.memory_bytes)) patch.memory_bytes = bytes;
   if (model !== (from.cpu_model ?? "host")) patch.cpu_model = model;
+  if (features !== (from.cpu_features?.join(", ") ?? "")) patch.cpu_features = features.match(/[^\s,]+/g);
   if (order !== String(from.start_order ?? "")) patch.start_order = order ? Number(order) : null;
   if (autostart !== !!from.autostart) patch.autostart = autostart;
   const fault = !Number.isInteger(count) || count < 1 ? "Enter at least one CPU." : !bytes ? "Enter a size like 512 MiB." : Object.keys(patch).length ? undefined : "No changes yet.";
@@ -261,6 +273,7 @@ function Size({ system, close }: FormProps) {
         </div>
       )}
       {!isContainer && <NativeSelect label="CPU model" value={model} onChange={(event) => setModel(event.target.value)} data={CPU_MODELS} />}
+      {!isContainer && <TextInput label="Additional CPU features" placeholder="vmx or svm for nested virtualization" value={features} onChange={(event) => setFeatures(event.target.value)} />}
       <NativeSelect label="Priority" value={priority} onChange={(event) => setPriority(event.target.value)} data={[{ value: "high", label: "High: first in a failover" }, { value: "normal", label: "Normal" }, { value: "low", label: "Low: shut down if others need its memory" }]} />
       {!isContainer && (
         <label className="row">
@@ -443,13 +456,20 @@ function Nic({ system, close }: FormProps) {
   const [picked, setNetwork] = useState("");
   const network = picked || preferred(networks);
   const [firewall, setFirewall] = useState("");
-  const patch = { nics: newNic(system, network, { firewall: firewall || undefined }) };
+  const [wantsVhost, setVhost] = useState(false);
+  const canVhost = !firewall && system.spec.type !== "container" && of.network?.find((one) => one.name === network)?.spec.uplink?.startsWith("ovs:");
+  const patch = { nics: newNic(system, network, canVhost && wantsVhost ? { model: "vhost_user", trusted: true } : { firewall: firewall || undefined }) };
   return (
     <>
       <div className="pair">
         <NativeSelect label="Network" value={network} onChange={(event) => setNetwork(event.target.value)} data={networks} />
         <NativeSelect label="Firewall" value={firewall} onChange={(event) => setFirewall(event.target.value)} data={[{ value: "", label: "none" }, ...firewalls]} />
       </div>
+      {canVhost && (
+        <label className="row">
+          <Tick checked={wantsVhost} change={() => setVhost(!wantsVhost)} /> vhost-user: needs DPDK and a restart; the guest can use any address
+        </label>
+      )}
       <Save system={system} close={close} patch={patch} fault={network ? undefined : `No network on ${nodeOf(system)} works.`} />
     </>
   );

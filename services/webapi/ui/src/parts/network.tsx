@@ -47,10 +47,12 @@ const ADDRESS = /^[\d.]+\/\d+$/;
 const ADDRESS6 = /^[\da-f:]+\/\d+$/i;
 const VLAN_MAX = 4094;
 const [MTU_MIN, MTU_MAX] = [1280, 9216];
+const isSwitch = (uplink?: string): boolean => !!uplink?.startsWith("ovs:");
 const NONE = "none";
 
 /** What of a network depends on its sort; a text: what is missing or wrong. */
 function wayOf(sort: Sort, { uplink, trunk, vlan, vni, address, address6 }: Record<string, string>): Json | string {
+  if (sort === "wire" && vlan && isSwitch(uplink)) return Number(vlan) >= 1 && Number(vlan) <= VLAN_MAX ? { uplink, vlan: Number(vlan) } : `Enter a VLAN ID from 1 to ${VLAN_MAX}, or none.`;
   if (sort === "wire") return uplink ? { uplink } : "Enter the network link of the nodes, like eth1.";
   if (sort === "vlan" && !trunk) return "Create a network of the type “a physical network” first.";
   if (sort === "vlan") return Number(vlan) >= 1 && Number(vlan) <= VLAN_MAX ? { trunk, vlan: Number(vlan) } : `Enter a VLAN ID from 1 to ${VLAN_MAX}.`;
@@ -66,7 +68,7 @@ export function useNetworkQuestion(network?: Thing): Question {
   const links = useFreeLinks();
   const { of: now } = useNow();
   const firewalls = (now.firewall ?? []).map((one) => one.name);
-  const trunks = (now.network ?? []).filter((one) => one.spec.uplink).map((one) => one.name);
+  const trunks = (now.network ?? []).filter((one) => one.spec.uplink && !isSwitch(one.spec.uplink)).map((one) => one.name);
   const spec = network?.spec ?? { dhcp: true, nat: true, address: freeAddress(now.network ?? []) };
   const yes = (value: boolean) => (value ? "yes" : "no");
   return ask({
@@ -75,9 +77,9 @@ export function useNetworkQuestion(network?: Thing): Question {
     fields: {
       ...(network ? {} : { name: { label: "Name" } }),
       sort: { label: "Connects guests of", choices: Object.values(SORTS), value: SORTS[sortOf(spec)] },
-      uplink: { label: "Uplink", hint: links.join(" or ") || "eth1, a bridge of the host, or eth1+eth2 as a bond", value: spec.uplink, ...of("wire") },
+      uplink: { label: "Uplink", hint: links.join(" or ") || "eth1, a bridge, eth1+eth2 as a bond, or ovs:br0", value: spec.uplink, ...of("wire") },
       trunk: { label: "Physical network", choices: trunks, value: spec.trunk ?? trunks[0], ...of("vlan") },
-      vlan: { label: "VLAN ID", hint: "40", value: spec.vlan && String(spec.vlan), ...of("vlan") },
+      vlan: { label: "VLAN ID", hint: "40", value: spec.vlan && String(spec.vlan), only: ({ sort, uplink }: Record<string, string>) => sort === SORTS.vlan || (sort === SORTS.wire && isSwitch(uplink)) },
       vni: { label: "Overlay number (VNI)", hint: "7", value: spec.vni && String(spec.vni), ...of("overlay") },
       address: { label: "Address of the gateway", hint: "10.78.0.1/24", value: spec.address, ...of("own", "overlay") },
       address6: { label: "IPv6 address of the gateway", hint: "fd00:78::1/64; empty: none", value: spec.address6, ...of("own", "overlay") },
@@ -128,7 +130,7 @@ export function NetworkPanel({ network, close }: { network: Thing; close: () => 
   const reasons = new Set(places.map((place) => place.reason));
   const common = places.length > 1 && reasons.size === 1 && places[0]!.reason;
   const facts = {
-    Uplink: spec.uplink ?? (spec.trunk && `${spec.trunk}, VLAN ${spec.vlan}`),
+    Uplink: [spec.uplink ?? spec.trunk, spec.vlan && `VLAN ${spec.vlan}`].filter(Boolean).join(", "),
     Overlay: spec.vni && `${spec.vni}, ${spec.encrypt === false ? "not encrypted" : "encrypted"} between nodes`,
     Address: [spec.address, spec.address6].filter(Boolean).join(", "),
     Guests: spec.uplink || spec.trunk ? "directly connected; addresses come from the router there" : [spec.dhcp && "addresses by DHCP", spec.nat && "source NAT"].filter(Boolean).join(", ") || "isolated",

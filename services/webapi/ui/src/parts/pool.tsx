@@ -20,7 +20,7 @@ import { Upload, type Uploaded } from "./import";
 import { Panel } from "./page";
 import { Tags } from "./tags";
 
-const DRIVERS = { directory: "directory", btrfs: "device (btrfs)", zfs: "ZFS dataset", nfs: "NFS server" } as const;
+const DRIVERS = { directory: "directory", btrfs: "device (btrfs)", lvm_thin: "LVM thin pool", zfs: "ZFS dataset", nfs: "NFS server", cephfs: "Ceph file system" } as const;
 type Driver = keyof typeof DRIVERS;
 const driverOf = (words: string): Driver => (Object.keys(DRIVERS) as Driver[]).find((one) => DRIVERS[one] === words) ?? "directory";
 
@@ -28,8 +28,10 @@ const driverOf = (words: string): Driver => (Object.keys(DRIVERS) as Driver[]).f
 function fault(driver: Driver, source: string, isShared: boolean, on: string): string | undefined {
   if (driver === "nfs") return /^[^/]+:\/./.test(source) ? undefined : "Enter a server and its directory, like 10.0.0.5:/vms.";
   if (driver === "zfs") return /^[a-z][^/]*\/./i.test(source) ? undefined : "Enter a dataset in an existing zpool, like tank/acp.";
+  if (driver === "cephfs") return /^[a-z]/i.test(source) ? undefined : "Enter a file system, like cephfs, or a directory in it, like cephfs/vms.";
+  if (driver === "lvm_thin" && !source.startsWith("/dev/")) return /^[^/]+\/[^/]+$/.test(source) ? undefined : "Enter a thin pool, like pve/data, or an empty device, like /dev/sdb.";
   if (driver === "btrfs" && !/^(\/dev\/.|UUID=)/.test(source)) return "Enter a device, like /dev/sdb or UUID=...";
-  if (driver === "btrfs" && !on) return "Select the nodes that have this device.";
+  if (driver !== "directory" && !on) return "Select the nodes that have this device.";
   if (isShared && !source) return "Enter a directory that all nodes share, like /srv/cluster.";
   return source && !/^(\/.|UUID=)/.test(source) ? "Enter an absolute path, like /srv/fast." : undefined;
 }
