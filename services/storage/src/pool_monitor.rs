@@ -219,7 +219,9 @@ impl PoolMonitor {
     /// Prepares the thin pool. A slow command of LVM is reported but not killed, because it may have suspended a device.
     async fn thin_space(&self, helper: &mut Helper) -> Result<ThinSpace, Failure> {
         let pool = Pool { is_prepared: self.records.is_prepared(self.pool.uid), ..self.pool.clone() };
-        let mut reply = pin!(helper.call(&pool, thin_pool::LIMIT));
+        let node = self.context.node_uid().ok_or_else(|| Failure::unavailable("this node does not know its ID yet"))?;
+        let request = (pool, node);
+        let mut reply = pin!(helper.call(&request, thin_pool::LIMIT));
         if let Ok(reply) = timeout(LVM_PATIENCE, &mut reply).await {
             return reply;
         }

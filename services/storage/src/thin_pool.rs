@@ -5,7 +5,7 @@ mod setup;
 
 use std::{path::Path, process::ExitCode, time::Duration};
 
-use acp_base::sentence;
+use acp_base::{Uid, sentence};
 use acp_io_process::{Command, ProcessError};
 use acp_wire_model::pool::split_thin_pool;
 use serde::{Deserialize, Serialize};
@@ -135,14 +135,14 @@ impl Usage {
 /// Entry point of `acp-thin-pool`.
 pub fn main() -> ExitCode {
     let mut fitted_bytes = None;
-    acp_io_daemon::helper_main("acp-thin-pool", async |pool: Pool| reconcile(&pool, &mut fitted_bytes).await)
+    acp_io_daemon::helper_main("acp-thin-pool", async |(pool, node)| reconcile(&pool, node, &mut fitted_bytes).await)
 }
 
 /// `fitted_bytes` is the size of the thin pool when the file system was last fitted to it.
-async fn reconcile(pool: &Pool, fitted_bytes: &mut Option<u64>) -> Result<ThinSpace, String> {
+async fn reconcile(pool: &Pool, node: Uid, fitted_bytes: &mut Option<u64>) -> Result<ThinSpace, String> {
     let thin = ThinPool::of(pool);
     if fitted_bytes.is_none() || !Path::new(&thin.device()).exists() {
-        thin.activate(pool.is_prepared).await?;
+        thin.activate(node, pool.is_prepared).await?;
     }
     let mut usage = thin.usage().await?;
     if usage.metadata_percent >= METADATA_HIGH && thin.extend_metadata(usage.metadata_bytes / 2).await.is_ok() {

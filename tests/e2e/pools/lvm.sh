@@ -23,6 +23,9 @@ guest_says() { a system log scribe | tee /run/output | grep -q "^scribe: $1"; }
 for unit in monitor telemetry dns ingress webapi api; do a service stop $unit; done
 echo 3 | tee /sys/fs/cgroup/*/hub/cpu.weight /sys/fs/cgroup/*/cluster/cpu.weight
 
+# LVM relies on udev for its device nodes.
+/lib/systemd/systemd-udevd --daemon >/dev/null 2>&1
+
 step "an empty device becomes a thin pool, which grows with another device"
 create fast "$(disk first 600M)" '"ready"'
 a volume create fast/kept --size 8MiB
@@ -38,7 +41,12 @@ wait_for vgchange --activate n "$group"
 lvrename "$group" data_acp other
 a service start storage
 pool_says fast 'rename it back'
+tag=$(lvs --noheadings -o lv_tags "$group/other" | tr -d ' ')
+lvchange --deltag "$tag" --addtag acp_node=another "$group/other"
 lvrename "$group" other data_acp
+pool_says fast 'belongs to another node'
+[ ! -e "/dev/$group/data_acp" ] || fail "the volume of another node was activated"
+sh -c "$(sed -n 's/.*reach its disks, run: \([^"]*\).*/\1/p' /run/output | head -n 1)"
 pool_says fast '"ready"'
 a volume expand fast/kept --size 16MiB
 
@@ -61,7 +69,7 @@ lvcreate --type thin-pool --size 400M --chunksize 64k --name data old-vg
 lvcreate --thin --virtualsize 1G --name data_acp old-vg/data
 create vms old-vg/data 'does not belong to ACP'
 # An interrupted attempt has left this volume.
-lvcreate --thin --virtualsize 388M --name data_acp_new --addtag acp old-vg/data
+lvcreate --thin --virtualsize 388M --name data_acp_new --addtag "$tag" old-vg/data
 lvrename old-vg data_acp neighbour
 pool_says vms '"ready"'
 

@@ -231,7 +231,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
         }
         SoakKind::Zfs => drop(command.env("ACP_ZFS", out::step("ZFS", zfs::build)?).args(["--", "pools::zfs_"])),
         SoakKind::Lvm => {
-            packages::install(&["lvm2", "thin-provisioning-tools", "xfsprogs"])?;
+            packages::install(&["lvm2", "thin-provisioning-tools", "xfsprogs", "udev"])?;
             command.env("ACP_MACHINES", "1").args(["--", "pools::lvm_"]);
         }
         SoakKind::Ceph => {

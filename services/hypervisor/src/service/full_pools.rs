@@ -26,9 +26,6 @@ use crate::{effects::VMM, entry::Entry, persist::PauseReason};
 /// so that the guest is resumed.
 const PAUSE_LANDS_MAX: Duration = Duration::from_secs(60);
 
-/// Error of CephFS for a file that was open for writing when this node was evicted. The file never works again.
-const LOST_FILE: &str = "Bad file descriptor";
-
 impl Owner {
     /// Compares the disks of all guests with the last status of the pools.
     pub(super) fn check_pool_space(&mut self) {
@@ -125,10 +122,16 @@ pub(super) fn reason(entry: &Entry, objects: &Mirror) -> String {
         Some(PauseReason::Asked) => String::new(),
         None if entry.is_stuck => {
             let error = named_disk_error(entry, objects).unwrap_or_else(|| entry.said.clone());
-            if error.contains(LOST_FILE) {
-                return format!("{error}: the storage has evicted this node; stop the system, and start it again");
-            }
-            format!("{error}: it continues automatically when the problem is solved")
+            let mut pools =
+                entry.run().disks.0.values().filter_map(|disk| objects.get(disk.pool.as_ref()?.as_str().parse().ok()?));
+            // With NFS and CephFS, an open file never works again after its locks were lost.
+            let unless = match pools.any(|pool| pool.spec["shared"] == true) {
+                true => {
+                    "; if it stays paused while the pool is ready, the server has evicted this node: stop and start the system"
+                }
+                false => "",
+            };
+            format!("{error}: it continues automatically when the problem is solved{unless}")
         }
         None => entry.report.as_ref().map(|report| report.reason.clone()).unwrap_or_default(),
     }

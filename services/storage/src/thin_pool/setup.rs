@@ -1,19 +1,20 @@
 //! Creates, activates and grows the thin volume of a pool.
 //!
 //! **Invariants**: the volume gets its name after it was formatted, and is never formatted again. Nothing is removed. A
-//! pool that was prepared before is not created again. Each step can be interrupted and repeated.
+//! pool that was prepared before is not created again. Each step can be interrupted and repeated. Only the node
+//! in the tag of a volume activates it, because two hosts on one LUN would destroy the thin pool.
 
 use std::path::Path;
 
-use acp_base::{ByteSize, sentence};
+use acp_base::{ByteSize, Uid, sentence};
 use acp_io_failpoint::point;
 use acp_io_process::Command;
 use serde::Deserialize;
 
 use super::{ThinPool, run};
 
-/// Tag of the volumes that ACP has created.
-const TAG: &str = "acp";
+/// Beginning of the tag of the volumes that ACP has created. The ID of the node follows.
+const TAG: &str = "acp_node=";
 
 /// Minimum size of a thin pool. XFS needs 300 MiB.
 const SIZE_MIN: ByteSize = ByteSize::mib(400);
@@ -44,21 +45,23 @@ const fn volume_mib(pool_bytes: u64) -> u64 {
 
 impl ThinPool {
     /// Activates the volume. Creates what is missing, unless the pool was prepared before.
-    pub(super) async fn activate(&self, is_prepared: bool) -> Result<(), String> {
+    pub(super) async fn activate(&self, node: Uid, is_prepared: bool) -> Result<(), String> {
         let missing = TOOLS.iter().filter(|(_package, tool)| !Path::new("/usr/sbin").join(tool).exists());
         let missing: Vec<&str> = missing.map(|(package, _tool)| *package).collect();
         if !missing.is_empty() {
             return Err(format!("this node lacks tools for LVM: apt install {}", missing.join(" ")));
         }
-        let (volume, volumes) = (self.volume(), self.volumes().await?);
-        if self.find_own(&volumes, &volume)?.is_none() {
+        let (volume, volumes, tag) = (self.volume(), self.volumes().await?, format!("{TAG}{node}"));
+        if !self.has_own(&volumes, &volume, &tag)? {
             if is_prepared {
                 return Err(format!(
                     "the logical volume {} is missing: attach its disks, or rename it back",
                     self.qualified(&volume)
                 ));
             }
-            self.create(volumes).await?;
+            self.create(volumes, &tag).await?;
+            // Another node may have done the same on this LUN.
+            self.has_own(&self.volumes().await?, &volume, &tag)?;
         }
         self.activate_volume(&volume).await
     }
@@ -79,7 +82,7 @@ impl ThinPool {
         run("lvextend", &["--poolmetadatasize", &format!("+{bytes}b"), &self.to_string()]).await.map(drop)
     }
 
-    async fn create(&self, mut volumes: Vec<LogicalVolume>) -> Result<(), String> {
+    async fn create(&self, mut volumes: Vec<LogicalVolume>, tag: &str) -> Result<(), String> {
         if let Some(disk) = self.disk.as_ref().filter(|_| volumes.is_empty()) {
             self.create_thin_pool(disk).await?;
             volumes = self.volumes().await?;
@@ -90,9 +93,9 @@ impl ThinPool {
         if pool_bytes < SIZE_MIN.0 {
             return Err(format!("the thin pool {self} is smaller than {SIZE_MIN}: enlarge it with lvextend"));
         }
-        if self.find_own(&volumes, &new)?.is_none() {
+        if !self.has_own(&volumes, &new, tag)? {
             let size = format!("--virtualsize={}m", volume_mib(pool_bytes));
-            run("lvcreate", &["--thin", &size, "--name", &new, "--addtag", TAG, &self.to_string()]).await?;
+            run("lvcreate", &["--thin", &size, "--name", &new, "--addtag", tag, &self.to_string()]).await?;
         }
         self.activate_volume(&new).await?;
         run("mkfs.xfs", &["-q", "-f", &format!("/dev/mapper/{}", self.mapped(&new))]).await?;
@@ -104,7 +107,7 @@ impl ThinPool {
     async fn create_thin_pool(&self, disk: &str) -> Result<(), String> {
         if run("vgs", &[&self.group]).await.is_err() {
             check_empty(disk).await?;
-            run("vgcreate", &[&self.group, disk]).await?;
+            run("vgcreate", &["--setautoactivation=n", &self.group, disk]).await?;
         }
         // XFS never reads blocks that it has not written, so new chunks need no zeros.
         let options = ["--type=thin-pool", "--extents=95%FREE", "--zero=n", "--name", &self.name];
@@ -116,13 +119,17 @@ impl ThinPool {
         run("lvchange", &["--activate", "y", &self.qualified(volume)]).await.map(drop)
     }
 
-    /// Finds a volume, and checks that ACP has created it in this thin pool.
-    fn find_own<'a>(&self, volumes: &'a [LogicalVolume], name: &str) -> Result<Option<&'a LogicalVolume>, String> {
-        match volumes.iter().find(|found| found.lv_name == name) {
-            Some(found) if found.pool_lv != self.name || !found.lv_tags.split(',').any(|tag| tag == TAG) => Err(
-                format!("the logical volume {} does not belong to ACP: rename it with lvrename", self.qualified(name)),
-            ),
-            found => Ok(found),
+    /// Returns whether a volume exists. Fails unless this node has created it in this thin pool.
+    fn has_own(&self, volumes: &[LogicalVolume], name: &str, own_tag: &str) -> Result<bool, String> {
+        let Some(found) = volumes.iter().find(|found| found.lv_name == name) else { return Ok(false) };
+        let volume = self.qualified(name);
+        match found.lv_tags.split(',').find(|tag| tag.starts_with(TAG) && found.pool_lv == self.name) {
+            Some(tag) if tag == own_tag => Ok(true),
+            Some(tag) => Err(format!(
+                "the logical volume {volume} belongs to another node, and nodes cannot share a thin pool; if no other host can \
+                 reach its disks, run: lvchange --deltag {tag} --addtag {own_tag} {volume}"
+            )),
+            None => Err(format!("the logical volume {volume} does not belong to ACP: rename it with lvrename")),
         }
     }
 
