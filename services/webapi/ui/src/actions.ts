@@ -56,7 +56,7 @@ export const pause = (name: string): Action => interrupting(act("pauseSystem", "
 export const shutdown = (name: string): Action => interrupting(act("shutdownSystem", "Shut down", { name }), name, "The guest shuts down. Its services are unavailable until it is started again.");
 export const restart = (name: string): Action => interrupting(act("restartSystem", "Restart", { name }), name, "The guest shuts down and starts again. Its services are unavailable in the meantime.");
 
-export const adapt = (name: string): Action => ({ ...act("adaptSystem", "Switch to virtio", { name }), ask: { title: `Switch the SATA disks of ${name} to virtio?`, about: "Tests the guest’s virtio driver first. The disks change with the next restart." } });
+export const adapt = (name: string): Action => ({ ...act("adaptSystem", "Switch to virtio", { name }), ask: { title: `Switch the SATA disks of ${name} to virtio?`, about: `Tests the guest’s virtio driver first. The disks change with the next restart. If it does not boot then, run: acpctl system set ${name} --disk DISK,bus=sata` } });
 export const moveDisk = (name: string, disk: string, to: string): Action => act("moveDisk", `Move to ${to}`, { name, disk, to });
 /** Takes a system to another node; a running guest is migrated live. */
 export const moveTo = (name: string, to: string): Action => act("moveSystem", "Move", { name, to });

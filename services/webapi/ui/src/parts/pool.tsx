@@ -53,15 +53,17 @@ export function poolQuestion(nodes: string[], pool?: Thing): Question {
     title: pool ? "Edit" : "New pool",
     about: pool ? "Existing files are kept. Nodes whose systems use the pool keep it." : "Stores disks and images. Existing files in a directory are kept; a device has to be empty.",
     fields: fields as Record<"name" | "driver" | "source" | "shared" | "reserve" | "on", Field>,
-    make: ({ name, driver: words, source, shared, reserve, on }) => {
+    make: ({ name, driver: words, source, shared, reserve, on: chosen }) => {
+      // A pool on a device must name its nodes, and a single node has no field for that.
+      const on = chosen || (nodes.length === 1 && /^(\/dev\/|UUID=)/.test(source ?? "") ? nodes[0] : undefined);
       const bytes = readSize(reserve);
       if (bytes === undefined) return "Enter a size, like 256 MiB.";
-      const nodes = on ? listOf(on) : undefined;
-      if (pool) return declare("pool", undefined, { reserve_bytes: bytes, nodes }, pool);
+      const members = on ? listOf(on) : undefined;
+      if (pool) return declare("pool", undefined, { reserve_bytes: bytes, nodes: members }, pool);
       const driver = driverOf(words ?? "");
       // A device belongs to one node, and a server is shared in any case.
       const isShared = driver === "directory" && shared === "yes";
-      const spec = { driver: driver === "directory" ? undefined : driver, source: source || undefined, shared: isShared || undefined, reserve_bytes: bytes === 256 * 1024 ** 2 ? undefined : bytes, nodes };
+      const spec = { driver: driver === "directory" ? undefined : driver, source: source || undefined, shared: isShared || undefined, reserve_bytes: bytes === 256 * 1024 ** 2 ? undefined : bytes, nodes: members };
       return (name ? fault(driver, source ?? "", isShared, on ?? "") : undefined) ?? declare("pool", name, spec);
     },
   });
