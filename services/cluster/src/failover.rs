@@ -314,6 +314,7 @@ mod tests {
         };
         let (mut state, token, system) = (State::default(), Digest::of(b"t"), uid(100));
         apply(&mut state, Action::Genesis { cluster: uid(8), node: NODE, node_name: name("n1") });
+        apply(&mut state, Action::FeatureLevel { level: 1 });
         for command in [
             Command::Init { cluster: uid(8), name: name("prod"), authority: "30".to_owned(), node: node(1) },
             Command::CreateToken(NewToken {
