@@ -266,8 +266,8 @@ impl Handlers {
         let disks: serde_json::Value = on_sata.iter().map(|disk| (disk.as_str(), json!({ "bus": "virtio" }))).collect();
         let (kind, uid, patch) = (Kind::System, object.uid, json!({ "disks": disks }));
         cluster.call::<Update>(UpdateRequest { kind, uid, patch, if_version: Some(object.version) }).await?;
-        let back: Vec<String> = on_sata.iter().map(|disk| format!("--disk {disk},bus=sata")).collect();
-        let back = format!("if it does not boot then: acpctl system set {name} {}", back.join(" "));
+        let list = on_sata.iter().map(|disk| disk.as_str()).collect::<Vec<_>>().join(",bus=sata --disk ");
+        let back = format!("if it does not boot then: acpctl system set {name} --disk {list},bus=sata");
         Ok(AdaptSystemReply { notes: vec!["its disks use virtio after its next restart".to_owned(), back] })
     }
 
