@@ -131,6 +131,9 @@ pub(crate) fn device(world: &World) -> Result<()> {
         if said.status == 0 { Ok(()) } else { Err(said.stderr) }
     })?;
     ensure!(world.show("swift")?.status["state"] == "running", "its guest was not left alone");
+    world.node.run(&["pool", "set", "fast", "--provision-max", "200%"])?;
+    let grown = world.node.acpctl(&["system", "set", "swift", "--disk", "root,size=1GiB"])?;
+    ensure!(grown.status != 0 && grown.stderr.contains("the limit is 200%"), "it says {:?}", grown.stderr);
     world.stop_system("swift")?;
     world.delete("swift")?;
     world.node.run(&["--yes", "volume", "delete", "fast/disk"])?;

@@ -15,6 +15,7 @@ mod objects;
 mod placement;
 mod plan;
 mod promotion;
+mod provisioning;
 mod publish;
 pub(crate) mod secrets;
 mod shares;

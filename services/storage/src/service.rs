@@ -214,6 +214,7 @@ impl Service {
             path: spec.source_on(&self.here()).map_or_else(own, Into::into),
             shared: spec.shared,
             reserve_bytes: spec.reserve_bytes,
+            provision_max_percent: spec.provision_max_percent.map(|percent| percent.get()),
             is_prepared: false,
         }
     }

@@ -24,6 +24,7 @@ mod mount;
 mod nbd;
 mod online;
 mod prepared;
+mod provisioning;
 mod reading;
 mod registry;
 mod retrieve;
@@ -100,6 +101,9 @@ pub struct Pool {
     pub shared: bool,
     /// Space that new files may not use, so that the thin-provisioned disks of running systems can still grow.
     pub reserve_bytes: ByteSize,
+    /// Limit for the total size of all volumes, in percent of the capacity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provision_max_percent: Option<u32>,
     /// Whether the directory was marked before. In that case, a missing marker file means that the file system is not mounted.
     pub is_prepared: bool,
 }
@@ -111,7 +115,15 @@ impl Pool {
     /// Creates the configuration of a new pool in this directory, without a reserve.
     pub fn for_test(path: PathBuf) -> Self {
         let (driver, reserve_bytes) = (PoolDriver::Directory, ByteSize(0));
-        Self { uid: Uid::from_u128(1), driver, path, shared: false, reserve_bytes, is_prepared: false }
+        Self {
+            uid: Uid::from_u128(1),
+            driver,
+            path,
+            shared: false,
+            reserve_bytes,
+            provision_max_percent: None,
+            is_prepared: false,
+        }
     }
 
     fn from_environment() -> Result<Self, Fatal> {
@@ -236,6 +248,7 @@ impl Worker {
             free_bytes: space.usable_bytes(),
             used_percent: space.used_percent(),
             promised_bytes: inventory.promised(),
+            provisioned_percent: acp_wire_model::pool::provisioned_percent(inventory.promised(), space.capacity_bytes),
             volumes_bytes: inventory.taken(|place| !matches!(place, PoolFile::Image(_)) && !inventory.is_kept(place)),
             snapshots_bytes: inventory.taken(|place| inventory.is_kept(place)),
             images_bytes: inventory.taken(|place| matches!(place, PoolFile::Image(_))),

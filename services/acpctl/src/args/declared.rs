@@ -127,7 +127,9 @@ fn flag_name(field: &Field<'_>) -> String {
         "node" => "on".to_owned(),
         "until" => "for".to_owned(),
         "stop" => "stop-time".to_owned(),
-        "cpu_max_percent" | "cpu_reserve_percent" => name.trim_end_matches("_percent").replace('_', "-"),
+        "cpu_max_percent" | "cpu_reserve_percent" | "provision_max_percent" => {
+            name.trim_end_matches("_percent").replace('_', "-")
+        }
         "aliases" => "alias".to_owned(),
         _ => name.replace('_', "-"),
     }
@@ -229,9 +231,7 @@ pub(super) fn read(name: &str, ty: &Type<'_>, text: &str) -> Result<Value, Strin
         Type::Int if name.ends_with("_ms") => Ok(json!(text.parse::<Span>()?.millis())),
         Type::Int if name.ends_with("_percent") => {
             let percent = text.strip_suffix('%').unwrap_or(text).parse::<u64>();
-            percent
-                .map(Value::from)
-                .map_err(|_error| "use whole percent, like 150% for one and a half processors".to_owned())
+            percent.map(Value::from).map_err(|_error| "use whole percent, like 150%".to_owned())
         }
         Type::Int => text.parse::<u64>().map(Value::from).map_err(|_error| "this is not a whole number".to_owned()),
         Type::Enum(_) => {

@@ -1,7 +1,7 @@
 //! Shows an object that is on several nodes, with a row for each node.
 
 use acp_base::Failure;
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, pool::provisioned_percent};
 use serde_json::{Value, json};
 
 use crate::{output::Column, session::Session};
@@ -11,6 +11,7 @@ const POOL: &[(&str, &str)] = &[
     ("FREE", "/stats/free_bytes"),
     ("USED", "/stats/used_percent"),
     ("PROMISED", "/stats/promised_bytes"),
+    ("PROVISIONED", "/stats/provisioned_percent"),
     ("VOLUMES", "/stats/volumes"),
 ];
 
@@ -50,6 +51,7 @@ fn total(rows: &[Value]) -> Value {
     let stats = json!({
         "capacity_bytes": capacity, "free_bytes": free, "used_percent": used,
         "promised_bytes": sum("promised_bytes"), "volumes": sum("volumes"),
+        "provisioned_percent": provisioned_percent(sum("promised_bytes"), capacity),
     });
     json!({ "node": "total", "status": {}, "stats": stats, "age_ms": 0 })
 }

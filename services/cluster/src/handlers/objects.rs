@@ -312,6 +312,7 @@ impl App {
         check_time_zone(kind, patch)?;
         self.check_only(kind, patch).await?;
         self.check_cpu_reserve(uid, patch).await?;
+        self.check_disk_growth(uid, patch).await?;
         check_disk_progress(caller, patch)?;
         let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
         if changes(&["cpus", "memory_bytes", "machine", "cpu_model", "cpu_features", "node", "of", "when", "systems"]) {

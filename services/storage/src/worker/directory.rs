@@ -89,6 +89,10 @@ impl Root {
         self
     }
 
+    pub(super) const fn provision_max_percent(&self) -> Option<u32> {
+        self.pool.provision_max_percent
+    }
+
     pub(super) const fn is_shared(&self) -> bool {
         self.pool.shared
     }

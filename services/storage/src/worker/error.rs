@@ -126,6 +126,9 @@ pub enum WorkerError {
         /// Space that the new file needs, if known.
         needed: Option<ByteSize>,
     },
+    /// The volumes would exceed the provisioning limit. Nothing has changed.
+    #[error("{0}")]
+    Overprovisioned(String),
     /// The file system has no inodes left.
     #[error("the pool cannot have more files: {LACKS_FILES}")]
     NoFiles,
@@ -285,6 +288,7 @@ impl WorkerError {
             | Self::InUse(_) => Code::FailedPrecondition,
             Self::Io { source, .. } => io_code(source),
             Self::NoSpace { .. } | Self::NoFiles | Self::TooLarge(_) | Self::Layers { .. } => Code::ResourceExhausted,
+            Self::Overprovisioned(_) => Code::FailedPrecondition,
             Self::Chain(ChainError::Missing(_))
             | Self::Deleted(_)
             | Self::NoRestorePoint { .. }

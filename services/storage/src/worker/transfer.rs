@@ -107,6 +107,7 @@ impl Worker {
         let (top, directory) = (layers.pop().ok_or_else(incomplete)?.info, self.directory().await?);
         let name = volume::name(&top.file.name)?;
         self.check_space(&directory, Some(ByteSize(needed))).await?;
+        self.check_limit(&directory, &self.inventory(&directory).await?, top.virtual_size_bytes.0).await?;
         let total_bytes = if is_running { needed - top.allocated_bytes.0 } else { needed };
         let mut importer = Importer {
             worker: &self,

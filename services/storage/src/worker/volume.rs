@@ -121,6 +121,7 @@ impl Worker {
             }
             let chain = inventory.files.chain(&source)?;
             self.check_space(&directory, Some(inventory.allocated(&chain))).await?;
+            self.check_limit(&directory, &inventory, inventory.info(&source)?.virtual_size_bytes.0).await?;
             let format = chain.0[0].1;
             check_free(&directory, &inventory, &source, format).await?;
             (open_layers(&directory, &chain).await?, format)
@@ -149,6 +150,7 @@ impl Worker {
         if info.virtual_size_bytes == request.size_bytes {
             return Ok(info);
         }
+        self.check_limit(&directory, &inventory, request.size_bytes.0 - info.virtual_size_bytes.0).await?;
         let format = chain.0[0].1;
         let file = match format {
             // `qemu-img` locks the file itself.
@@ -287,7 +289,11 @@ impl Worker {
 
     async fn look_at(&self, directory: &Directory, place: &PoolFile) -> Result<FileInfo, WorkerError> {
         point("storage-worker.put.durable")?;
-        self.inventory(directory).await?.info(place)
+        let inventory = self.inventory(directory).await?;
+        if inventory.is_limited(place) {
+            self.check_limit(directory, &inventory, 0).await?;
+        }
+        inventory.info(place)
     }
 
     /// Returns an error if only the reserve of the pool is left, or if less space than needed is free.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code};
-use acp_storage::worker::WorkerConfig;
+use acp_storage::worker::{Pool, WorkerConfig};
 use acp_wire_api::worker as api;
 use acp_wire_model::image::DiskFormat;
 use nix::{
@@ -100,4 +100,24 @@ async fn a_full_file_system_fails_only_the_current_operation() {
     assert_eq!(copied.code, Code::ResourceExhausted, "{copied}");
     assert_eq!(rig.files(), ["volumes/a.raw"]);
     rig.scan().await.expect("the pool goes on");
+}
+
+#[tokio::test]
+async fn no_volume_is_added_or_enlarged_beyond_the_provisioning_limit() {
+    let mut rig = Rig::start();
+    rig.restart(Pool { provision_max_percent: Some(200), ..rig.pool.clone() }).await;
+    let capacity_mib = rig.scan().await.expect("scans").stats.capacity_bytes >> 20;
+    let percent = |percent: u64| ByteSize::mib(capacity_mib * percent / 100);
+    rig.create("a", Some(percent(150))).await.expect("within the limit");
+    for refused in [
+        rig.create("b", Some(percent(60))).await,
+        rig.create_as("b", DiskFormat::Qcow2, None, Some(volume("a"))).await,
+        rig.copy("a", "b").await,
+        rig.expand("a", percent(210)).await,
+    ] {
+        let failure = refused.expect_err("beyond the limit");
+        assert!(failure.message.contains("the limit is 200%"), "{failure}");
+    }
+    assert_eq!(rig.files(), ["volumes/a.qcow2"]);
+    rig.expand("a", percent(190)).await.expect("only the increase counts");
 }

@@ -61,7 +61,7 @@ fn examples(kind: Kind) -> Vec<Value> {
             {"uplink": "eth2+eth3", "bond": "lacp", "at": {"n2": {"uplink": "eth4"}}},
             {"nodes": ["n2", "n1"], "address": "10.1.0.1/24", "address6": "FD00:0:0::1/64", "vni": 7, "encrypt": false,
              "dhcp": false, "nat": false, "mtu": 1400, "firewall": "open"}]),
-        Kind::Pool => json!([{}, {"driver": "nfs", "source": "nas:/vms"},
+        Kind::Pool => json!([{}, {"driver": "nfs", "source": "nas:/vms", "provision_max_percent": 200},
             {"nodes": ["n1"], "source": "/srv/a", "at": {"n1": {"source": "/srv/b"}}, "shared": false, "reserve_bytes": 0}]),
         Kind::Share => json!([{}, {"nodes": ["n1"], "pool": "local", "size_bytes": 16 << 20}]),
         Kind::Mapping => {

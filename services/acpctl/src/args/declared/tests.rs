@@ -26,6 +26,7 @@ fn flags_become_the_fields_of_a_spec() {
                    "data": {"size_bytes": 1_u64 << 30}}, "nics": {"lan": {"slot": 1}, "dmz": {"slot": 2, "address": "10.0.0.9"}}})
     );
     assert_eq!(spec("mapping set m --device n1=a --device n1=b,c"), json!({"devices": {"n1": ["a", "b", "c"]}}));
+    assert_eq!(spec("pool set fast --provision-max 200%"), json!({"provision_max_percent": 200}));
     assert_eq!(spec("system set db --cpu-max 150% --balance=no"), json!({"cpu_max_percent": 150, "balance": false}));
     assert_eq!(
         spec("network set lan --nat=no --dhcp --unset nodes"),

@@ -47,23 +47,26 @@ export function poolQuestion(nodes: string[], pool?: Thing): Question {
   const fields = {
     ...(pool ? {} : where),
     reserve: { label: "Reserved free space", value: size(pool?.spec.reserve_bytes ?? 256 * 1024 ** 2) },
+    limit: { label: "Provisioning limit in %", hint: "no limit", value: String(pool?.spec.provision_max_percent ?? "") },
     ...(nodes.length > 1 || pool?.spec.nodes ? { on: { label: "Nodes", hint: "None selected: all nodes, including future ones.", choices: nodes, many: true, value: (pool?.spec.nodes ?? []).join(",") } } : {}),
   };
   return ask({
     title: pool ? "Edit" : "New pool",
     about: pool ? "Existing files are kept. Nodes whose systems use the pool keep it." : "Stores disks and images. Existing files in a directory are kept; a device has to be empty.",
-    fields: fields as Record<"name" | "driver" | "source" | "shared" | "reserve" | "on", Field>,
-    make: ({ name, driver: words, source, shared, reserve, on: chosen }) => {
+    fields: fields as Record<"name" | "driver" | "source" | "shared" | "reserve" | "limit" | "on", Field>,
+    make: ({ name, driver: words, source, shared, reserve, limit, on: chosen }) => {
       // A pool on a device must name its nodes, and a single node has no field for that.
       const on = chosen || (nodes.length === 1 && /^(\/dev\/|UUID=)/.test(source ?? "") ? nodes[0] : undefined);
       const bytes = readSize(reserve);
       if (bytes === undefined) return "Enter a size, like 256 MiB.";
+      if (limit && !/^[1-9]\d* ?%?$/.test(limit)) return "Enter the limit in percent of the capacity, like 200.";
+      const percent = limit ? parseInt(limit, 10) : undefined;
       const members = on ? listOf(on) : undefined;
-      if (pool) return declare("pool", undefined, { reserve_bytes: bytes, nodes: members }, pool);
+      if (pool) return declare("pool", undefined, { reserve_bytes: bytes, provision_max_percent: percent, nodes: members }, pool);
       const driver = driverOf(words ?? "");
       // A device belongs to one node, and a server is shared in any case.
       const isShared = driver === "directory" && shared === "yes";
-      const spec = { driver: driver === "directory" ? undefined : driver, source: source || undefined, shared: isShared || undefined, reserve_bytes: bytes === 256 * 1024 ** 2 ? undefined : bytes, nodes: members };
+      const spec = { driver: driver === "directory" ? undefined : driver, source: source || undefined, shared: isShared || undefined, reserve_bytes: bytes === 256 * 1024 ** 2 ? undefined : bytes, provision_max_percent: percent, nodes: members };
       return (name ? fault(driver, source ?? "", isShared, on ?? "") : undefined) ?? declare("pool", name, spec);
     },
   });
@@ -172,7 +175,7 @@ function Filling({ pool, place }: { pool: Thing; place: Place }) {
               <span className="end num">{size(room.free)}</span>
             </li>
             <li className="row part sum">
-              Allocated to disks
+              Allocated to disks <span className="s3">{Math.ceil((room.promised * 100) / room.whole)}%{pool.spec.provision_max_percent && `, limit ${pool.spec.provision_max_percent}%`}</span>
               <span className="end num">{size(room.promised)}</span>
             </li>
             {over > 0 && <li className="warn small">Overcommitted by {size(over)}: the pool can be full before its disks are.</li>}
