@@ -211,6 +211,9 @@ async fn show(session: &mut Session, kind: Kind, names: &[String]) -> Result<u8,
 async fn print(session: &mut Session, object: &Object) -> Result<u8, Failure> {
     let row = view(object);
     per_node::print(session, object.kind, &row)?;
+    if object.kind == Kind::Pool && session.out.is_for_people() {
+        per_node::print_forecasts(session, object).await?;
+    }
     if let Some(hint) = unknown_states(session, object.kind, &[row]).await {
         error::say(&hint);
     }

@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use acp_base::{Code, Failure, Mutex, Uid};
+use acp_core_health::days_until_full;
 use acp_io_client::Client;
 use acp_io_daemon::{Health, wall_now};
 use acp_io_series::{Sample, SeriesQuery, Store, StoreError};
@@ -24,6 +25,13 @@ const POINTS_DEFAULT: u32 = 700;
 /// Time over which the processor time of a system is averaged, in seconds, and the number of its parts.
 const AVERAGE_S: u64 = 3_600;
 const AVERAGE_POINTS: u32 = 20;
+
+/// Number of days on which the forecast of a pool is based. They have seven daily changes.
+const FORECAST_DAYS: u64 = 8;
+const DAY_S: u64 = 86_400;
+
+/// Time over which the current free space of a pool is averaged, in seconds.
+const RECENT_S: u64 = 60;
 
 /// Store of the history, or the reason why it is not available. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -76,6 +84,12 @@ impl History {
         Ok(CpuAverages { percent: read.map_err(|error| Failure::internal(reason(&error)))? })
     }
 
+    /// Returns the days until the pool with this key is full. Returns `None` if that is unknown.
+    pub(crate) async fn full_in_days(&self, object: String) -> Option<u32> {
+        let (store, now) = (self.store.clone().ok()?, wall_now().0 / 1_000);
+        tokio::task::spawn_blocking(move || forecast(&store.lock(), &object, now)).await.ok()?
+    }
+
     pub(crate) async fn read(&self, client: &Client, request: SeriesRequest) -> Result<Series, Failure> {
         let SeriesRequest { kind, name, on, fields, from_ms, to_ms, points } = request;
         if !KEPT.contains(&kind) {
@@ -97,6 +111,7 @@ impl History {
         let node = cluster.call::<Get>(GetRequest::named(Kind::Node, place)).await;
         let node = node.map_or_else(|_unknown| place.to_owned(), |reply| reply.object.uid.to_string());
         let object = key(kind, object.uid, &node);
+        let full_in_days = if kind == Kind::Pool { self.full_in_days(object.clone()).await } else { None };
         let store = self.store.clone().map_err(|reason| Failure::new(Code::FailedPrecondition, reason))?;
         let wanted =
             SeriesQuery { object, fields, from: from_ms / 1_000, to: to_ms.div_ceil(1_000), points: points.into() };
@@ -108,8 +123,19 @@ impl History {
             let (average, largest) = points.into_iter().map(|[average, largest]| (average, largest)).unzip();
             FieldSeries { name, average, largest }
         });
-        Ok(Series { from_ms: series.from * 1_000, step_s: series.step, fields: fields.collect() })
+        Ok(Series { from_ms: series.from * 1_000, step_s: series.step, fields: fields.collect(), full_in_days })
     }
+}
+
+fn forecast(store: &Store, object: &str, now: u64) -> Option<u32> {
+    let free_bytes = |to: u64, span_s: u64, points: u64| -> Option<Vec<Option<f64>>> {
+        let (object, fields) = (object.to_owned(), vec!["free_bytes".to_owned()]);
+        let query = SeriesQuery { object, fields, from: to.saturating_sub(span_s), to, points };
+        let (_name, points) = store.read(&query, now).ok()??.fields.pop()?;
+        Some(points.into_iter().map(|[average, _largest]| average).collect())
+    };
+    let days = free_bytes(now - now % DAY_S, FORECAST_DAYS * DAY_S, FORECAST_DAYS)?;
+    days_until_full(&days, free_bytes(now, RECENT_S, 1)?.into_iter().flatten().next()?)
 }
 
 fn reason(error: &StoreError) -> String {

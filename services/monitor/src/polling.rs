@@ -31,7 +31,8 @@ pub(crate) const NODES_PERIOD: Duration = Duration::from_secs(2);
 /// Interval at which measurements are read. The services measure every few seconds.
 pub(crate) const MEASUREMENTS_PERIOD: Duration = Duration::from_secs(10);
 
-/// Interval of the what-if calculation for the loss of a node. It can take a moment if there are very many systems.
+/// Interval of the what-if calculation for the loss of a node, and of the forecasts for pools.
+/// They can take a moment if there are very many systems.
 const HOMELESS_PERIOD: Duration = Duration::from_secs(60);
 
 /// Number of consecutive failures of the hub after which the state of the nodes counts as unknown. The hub may be
@@ -97,8 +98,10 @@ pub(crate) async fn measurements(
     let client = &context.client;
     let mut counters = Counters::default();
     let (mut homeless, mut asked) = (BTreeMap::new(), None::<Instant>);
+    let mut forecasts = BTreeMap::new();
     while reconciler.due().await {
-        if asked.is_none_or(|asked| asked.elapsed() >= HOMELESS_PERIOD) {
+        let is_due = asked.is_none_or(|asked| asked.elapsed() >= HOMELESS_PERIOD);
+        if is_due {
             asked = Some(Instant::now());
             homeless = unplaceable_if_lost(client).await.unwrap_or_else(|failure| {
                 tracing::debug!(%failure, "cannot compute which systems would have no place after the loss of a node");
@@ -108,6 +111,14 @@ pub(crate) async fn measurements(
         reconciler.done(match measure(client, &context.node(), &mut counters).await {
             Ok((mut measured, samples)) => {
                 measured.take_homeless(homeless.clone());
+                if is_due {
+                    forecasts.clear();
+                    for place @ (pool, node) in measured.pools() {
+                        let days = history.full_in_days(counters.pool_key(*pool, node)).await;
+                        forecasts.extend(days.map(|days| (place.clone(), days)));
+                    }
+                }
+                measured.take_forecasts(forecasts.clone());
                 told.send_replace(Arc::new(measured));
                 history.write(samples).await;
                 Ok(())

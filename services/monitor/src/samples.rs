@@ -48,6 +48,11 @@ pub(crate) fn place<'a>(object: &'a Object, on: Option<&'a Name>) -> Option<&'a 
 }
 
 impl Counters {
+    /// Returns the key of a pool on a node in the history.
+    pub(crate) fn pool_key(&self, pool: Uid, node: &Name) -> String {
+        key(Kind::Pool, pool, self.nodes.get(node.as_str()).map_or(node.as_str(), String::as_str))
+    }
+
     /// Converts the measurements of an object into samples. `now` is the time of any monotonic clock.
     pub(crate) fn take(&mut self, object: &Object, now: Duration) -> Vec<Sample> {
         let mut samples: BTreeMap<String, Vec<(String, f64)>> = BTreeMap::new();

@@ -12,6 +12,7 @@ mod backups;
 mod bill;
 mod blame;
 mod episodes;
+mod forecast;
 mod measurements;
 mod remedy;
 mod rules;
@@ -19,6 +20,7 @@ mod subject;
 
 pub use alarms::{Alarm, Alarms, Order, is_muted, is_outdated, message, unmuted_ms, unwritten};
 pub use episodes::{Health, Question};
+pub use forecast::days_until_full;
 pub use measurements::Measurements;
 pub use remedy::examples;
 pub use rules::{MAJORITY, RuleInput};

@@ -15,6 +15,8 @@ pub struct Measurements {
     pub(crate) taken: Option<(Name, BootInstant)>,
     /// Used space of each pool on each of its nodes, in percent.
     pub(crate) pools: BTreeMap<(Uid, Name), f64>,
+    /// Days until a pool is full on a node, if its usage grows.
+    pub(crate) forecasts: BTreeMap<(Uid, Name), u32>,
     /// Memory of each node that is available for new systems, in percent.
     pub(crate) memory: BTreeMap<(Uid, Name), f64>,
     /// Age of the last report of each service in milliseconds, by node and noun of the service.
@@ -89,6 +91,16 @@ impl Measurements {
     /// Sets the systems that would fit nowhere, by the node whose failure would cause it.
     pub fn take_homeless(&mut self, homeless: BTreeMap<Name, String>) {
         self.homeless = homeless;
+    }
+
+    /// Lists the measured pools with their nodes.
+    pub fn pools(&self) -> impl Iterator<Item = &(Uid, Name)> {
+        self.pools.keys()
+    }
+
+    /// Sets the days until pools are full.
+    pub fn take_forecasts(&mut self, forecasts: BTreeMap<(Uid, Name), u32>) {
+        self.forecasts = forecasts;
     }
 
     /// Sets the roles.

@@ -5,6 +5,7 @@ mod declared;
 mod elements;
 mod maintenance;
 mod placement;
+mod pools;
 mod replicas;
 mod roles;
 mod silent;
@@ -103,10 +104,6 @@ const UNUSED: Rule = rule("unused", 600, [1, 5]);
 const SILENT: Rule = rule("silent", 20, [5, 40]);
 /// The database of the monitor's own node does not answer.
 const UNANSWERED: Rule = rule("silent", 10, [5, 40]);
-/// A pool is filling up.
-const ROOM: Rule = rule("room", 0, [2, 10]);
-/// A pool is almost full.
-const FULL: Rule = rule("full", 0, [5, 40]);
 /// A node is low on memory.
 const MEMORY: Rule = rule("memory", 300, [2, 10]);
 /// Some floating systems would fit nowhere if the node failed. This is calculated once a minute; the hold time is
@@ -152,8 +149,6 @@ impl Bounds {
     }
 }
 
-const ROOM_PERCENT: Bounds = Bounds { raise: 85.0, end: 80.0 };
-const FULL_PERCENT: Bounds = Bounds { raise: 95.0, end: 90.0 };
 const MEMORY_PERCENT: Bounds = Bounds { raise: 5.0, end: 10.0 };
 /// The limit is above 0, because a guest may send a few packets with a wrong address while it obtains its own.
 const UNHEARD_PER_S: Bounds = Bounds { raise: 1.0, end: 0.1 };
@@ -415,30 +410,7 @@ fn mend(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<
 }
 
 fn measured(known: &RuleInput<'_>) -> Vec<Finding> {
-    let mut found = Vec::new();
-    for ((uid, node), used) in &known.measured.pools {
-        let Some(pool) = known.subjects.get(uid) else { continue };
-        // The service already reports the full pool, and that it has paused systems.
-        if pool.complaints.iter().any(|complaint| complaint.node == *node) {
-            continue;
-        }
-        let judged = FULL_PERCENT.judge(*used).map(|strength| (FULL, strength));
-        let is_full = judged.as_ref().is_some_and(|(_, strength)| *strength == Strength::Raises);
-        let filling = ROOM_PERCENT.judge(*used).filter(|_| !is_full).map(|strength| (ROOM, strength));
-        found.extend(judged.into_iter().chain(filling).map(|(rule, strength)| Finding {
-            rule,
-            strength,
-            kind: Kind::Pool,
-            name: pool.name.clone(),
-            uid: *uid,
-            node: Some(node.clone()),
-            text: format!("{used:.0} % of its space is used"),
-            since_ms: None,
-            about: None,
-            lies_on: vec![(Kind::Node, node.to_string())],
-            remedy: vec![remedy::volumes(node, &pool.name)],
-        }));
-    }
+    let mut found = pools::space(known);
     found.extend(unheard(known));
     for ((uid, node), free) in &known.measured.memory {
         let Some(strength) = MEMORY_PERCENT.judge(*free) else { continue };

@@ -70,6 +70,9 @@ pub struct Series {
     pub step_s: u64,
     /// The fields. A counter `x_total` is returned as `x_per_s`.
     pub fields: Vec<FieldSeries>,
+    /// For a pool whose usage grows: days until it is full at the rate of the last week, rounded up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full_in_days: Option<u32>,
 }
 
 /// Values of one field. Null where nothing was measured.

@@ -1,10 +1,23 @@
 //! Shows an object that is on several nodes, with a row for each node.
 
+use std::time::Duration;
+
 use acp_base::Failure;
-use acp_wire_model::{Kind, pool::provisioned_percent};
+use acp_wire_api::monitor::{GetSeries, SeriesRequest};
+use acp_wire_model::{
+    Kind, Object,
+    object::Facet,
+    pool::{describe_forecast, provisioned_percent},
+};
 use serde_json::{Value, json};
 
-use crate::{output::Column, session::Session};
+use crate::{
+    output::{Column, now_ms},
+    session::Session,
+};
+
+/// Time limit for all forecasts. A pool must also be shown while no monitor answers.
+const FORECASTS_LIMIT: Duration = Duration::from_secs(1);
 
 const POOL: &[(&str, &str)] = &[
     ("CAPACITY", "/stats/capacity_bytes"),
@@ -41,6 +54,24 @@ pub(super) fn print(session: &mut Session, kind: Kind, object: &Value) -> Result
         [&first, own, &last].concat().into_iter().map(|(name, path)| Column::of(name, path)).collect();
     let table = session.out.table(&rows, &columns);
     session.out.writer().text(&format!("\n{table}"))
+}
+
+/// Prints when a pool will be full, for each node on which its usage grows.
+pub(super) async fn print_forecasts(session: &mut Session, pool: &Object) -> Result<(), Failure> {
+    let stats = pool.slots.iter().filter(|slot| slot.facet == Facet::Stats);
+    let nodes = stats.filter_map(|slot| Some(slot.reporter.split_once('@')?.1));
+    let (until, from_ms) = (tokio::time::Instant::now() + FORECASTS_LIMIT, now_ms().saturating_sub(3_600_000));
+    for node in nodes.take(if pool.spec["shared"] == true { 1 } else { usize::MAX }) {
+        let (kind, name, on) = (pool.kind, pool.name.clone(), node.parse().ok());
+        let request = SeriesRequest { kind, name, on, fields: Vec::new(), from_ms, to_ms: None, points: Some(1) };
+        let Ok(series) = tokio::time::timeout_at(until, session.call::<GetSeries>("monitor", request)).await else {
+            break;
+        };
+        if let Some(days) = series.ok().and_then(|series| series.full_in_days) {
+            session.out.writer().text(&format!("{} on {node}: {}\n", pool.name, describe_forecast(days)))?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the row with the sums of a pool.

@@ -293,3 +293,14 @@ fn reserved_huge_pages_are_no_lack_of_memory() {
     world.put(Kind::Node, 1, "n1", json!({}), "hypervisor@n1", memory);
     assert_eq!(world.says(301), "100");
 }
+
+#[test]
+fn a_pool_is_reported_two_weeks_before_it_is_full() {
+    let mut world = World::new(3);
+    world.pool(500);
+    for (days, is_reported) in [(15, false), (14, true), (20, true), (21, false)] {
+        world.forecasts.insert((acp_base::Uid::from_u128(100), name("n1")), days);
+        let said = world.says(120);
+        assert_eq!(said.contains("it is full in"), is_reported, "{days}: {said}");
+    }
+}

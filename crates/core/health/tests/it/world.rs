@@ -23,6 +23,7 @@ pub(crate) struct World {
     pub(crate) degraded: String,
     pub(crate) clocks: Vec<(Name, i64)>,
     pub(crate) homeless: BTreeMap<Name, String>,
+    pub(crate) forecasts: BTreeMap<(Uid, Name), u32>,
     pub(crate) roles: Vec<Role>,
     /// Packets per second with a foreign source address.
     pub(crate) refused: f64,
@@ -65,6 +66,7 @@ impl World {
             degraded: String::new(),
             clocks: Vec::new(),
             homeless: BTreeMap::new(),
+            forecasts: BTreeMap::new(),
             roles: Vec::new(),
             refused: 0.0,
             unanswered: None,
@@ -121,6 +123,7 @@ impl World {
             self.objects.values().for_each(|object| measured.take_refused(object, self.refused));
             measured.take_clocks(&name("n1"), self.clocks.clone());
             measured.take_homeless(self.homeless.clone());
+            measured.take_forecasts(self.forecasts.clone());
             measured.take_roles(self.roles.clone());
             for (name, rule, uid) in &self.declared {
                 measured.take_declared(name, rule, [*uid]);

@@ -180,6 +180,7 @@ export interface Role {
 export interface Series {
   from_ms: number;
   step_s: number;
+  full_in_days?: number;
   fields: { name: string; average: (number | null)[]; largest: (number | null)[] }[];
 }
 /** How the cluster is, as its monitor judges. */

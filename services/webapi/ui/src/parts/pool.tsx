@@ -4,14 +4,14 @@ import { Modal, TextInput } from "@mantine/core";
 import { useQueryClient } from "@tanstack/react-query";
 import { useState } from "react";
 import { copyVolume, createVolume, declare, deleteVolume, expandVolume, may, remove, resetTpm } from "../actions";
-import { useLink, useMembers, useThings, useVolumes } from "../api/live";
+import { useAsked, useLink, useMembers, useThings, useVolumes } from "../api/live";
 import { withPage } from "../api/page";
-import { named, nodeOf, type Place, type Thing } from "../api/shapes";
+import { named, nodeOf, type Place, type Series, type Thing } from "../api/shapes";
 import { sendVolume, volumeFile } from "../api/upload";
 import { counted, isFull, isShared, PARTS, roomOf, type Part } from "../room";
 import { word } from "../spec";
 import { isOff } from "../states";
-import { readSize, size, sizeOf, upper } from "../words";
+import { readSize, size, sizeOf, some, upper } from "../words";
 import { ask, AskButton, listOf, More, YES_NO, type Field, type Question } from "./ask";
 import { Said, SystemLink } from "./bits";
 import { followed } from "./do";
@@ -146,6 +146,7 @@ function Filling({ pool, place }: { pool: Thing; place: Place }) {
   const { volumes = 0, images = 0 } = place.stats;
   const counts: Partial<Record<Part, number>> = { disks: volumes, images };
   const over = room.promised - room.whole;
+  const days = useAsked<Series>(`/v1/series/pool/${encodeURIComponent(pool.name)}?on=${encodeURIComponent(place.node)}&points=1`, 60_000).data?.full_in_days;
   return (
     <>
       {place.reason ? (
@@ -179,6 +180,7 @@ function Filling({ pool, place }: { pool: Thing; place: Place }) {
               <span className="end num">{size(room.promised)}</span>
             </li>
             {over > 0 && <li className="warn small">Overcommitted by {size(over)}: the pool can be full before its disks are.</li>}
+            {days && <li className={days <= 14 ? "warn small" : "s2 small"}>At last week’s rate, the pool is full in {some(days, "day")}.</li>}
           </ul>
         </>
       )}
