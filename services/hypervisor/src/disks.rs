@@ -196,7 +196,17 @@ async fn make_one(
         (_, size_bytes) => {
             let (image, snapshot) = (disk.image.clone(), disk.snapshot.clone());
             let (format, has_files) = (None, disk.mount.is_some());
-            let request = CreateVolumeRequest { pool, volume, size_bytes, image, snapshot, format, system, has_files };
+            let request = CreateVolumeRequest {
+                pool,
+                volume,
+                size_bytes,
+                image,
+                snapshot,
+                format,
+                system,
+                has_files,
+                reserve: disk.reserve,
+            };
             // For a container, the snapshot is copied.
             let storage = if has_files && request.snapshot.is_some() { storage.deadline(PACK_MAX) } else { storage };
             storage.call::<CreateVolume>(request).await?.size_bytes

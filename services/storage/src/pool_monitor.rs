@@ -201,12 +201,13 @@ impl PoolMonitor {
             *is_spawned = true;
         }
         let worker = self.context.client.instance(template(self.pool.driver), &self.pool.uid.simple());
-        let request = ScanRequest { thin_free_bytes: thin.as_ref().map(|thin| thin.free_bytes) };
+        let reserved = self.view.borrow().reserved_in(self.pool.uid);
+        let request = ScanRequest { thin_free_bytes: thin.as_ref().map(|thin| thin.free_bytes), reserved };
         let scanned = worker.deadline(self.config.scan_limit()).call::<Scan>(request).await;
         let failure = match scanned {
             Ok(scan) => {
                 self.records.set_prepared(self.pool.uid);
-                return Ok(Arc::new(ScanReply { warning: thin.map(|thin| thin.warning).unwrap_or_default(), ..scan }));
+                return Ok(Arc::new(ScanReply { warning: thin.map_or(scan.warning, |thin| thin.warning), ..scan }));
             }
             Err(failure) => failure,
         };

@@ -120,8 +120,10 @@ impl Service {
             },
             Kind::System => {
                 self.state.restoring.retain(|_volume, system| *system != object.uid);
-                let disks = object.spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default().into_values();
-                let restoring = disks.filter(DiskSpec::is_restoring).filter_map(|disk| disk.pool.zip(disk.volume));
+                let disks = object.spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default();
+                self.set_reserved(object.uid, disks.values());
+                let restoring =
+                    disks.into_values().filter(DiskSpec::is_restoring).filter_map(|disk| disk.pool.zip(disk.volume));
                 self.state.restoring.extend(restoring.map(|volume| (volume, object.uid)));
                 if self.state.systems.insert(object.uid, name).is_none() {
                     self.adopt_replicas();
@@ -132,6 +134,18 @@ impl Service {
                 self.state.schedules.insert(object.uid);
             }
             _ => {}
+        }
+    }
+
+    /// Records the reserved disks of a system, and requests the scans that pass them to the workers.
+    fn set_reserved<'a>(&mut self, system: Uid, disks: impl Iterator<Item = &'a DiskSpec>) {
+        let now: Vec<_> =
+            disks.filter(|disk| disk.reserve).filter_map(|disk| disk.pool.clone().zip(disk.volume.clone())).collect();
+        let before = self.state.reserved.insert(system, now.clone()).unwrap_or_default();
+        if before != now {
+            self.view.send_replace(self.state.clone());
+            let pools = before.iter().chain(&now).filter_map(|(pool, _volume)| self.state.pools.get(pool));
+            pools.for_each(|pool| pool.monitor.suspect());
         }
     }
 
@@ -242,6 +256,7 @@ impl Service {
 
     fn delete(&mut self, uid: Uid) {
         self.state.systems.remove(&uid);
+        self.state.reserved.remove(&uid);
         self.state.restoring.retain(|_volume, system| *system != uid);
         if self.state.schedules.remove(&uid) {
             self.publish_snapshots();

@@ -29,6 +29,8 @@ pub(crate) struct View {
     pub(crate) systems: BTreeMap<Uid, Name>,
     /// Systems by the pools and names of their volumes that are still being restored from a backup.
     pub(crate) restoring: BTreeMap<(Name, Name), Uid>,
+    /// Pools and names of the volumes with reserved space, by system.
+    pub(crate) reserved: BTreeMap<Uid, Vec<(Name, Name)>>,
     /// All schedules.
     pub(crate) schedules: BTreeSet<Uid>,
 }
@@ -133,6 +135,12 @@ pub(crate) struct ImageFile {
 }
 
 impl View {
+    /// Lists the volumes of a pool whose space is reserved.
+    pub(crate) fn reserved_in(&self, uid: Uid) -> Vec<Name> {
+        let is_it = |pool: &Name| self.pools.get(pool).is_some_and(|pool| pool.uid == uid);
+        self.reserved.values().flatten().filter(|(pool, _)| is_it(pool)).map(|(_, volume)| volume.clone()).collect()
+    }
+
     /// Returns the images that this node should have, but that are missing in a pool that is ready.
     pub(crate) fn missing_images(&self) -> BTreeMap<Uid, ImageView> {
         let is_missing = |(uid, image): &(&Uid, &ImageView)| {

@@ -39,6 +39,7 @@ pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeR
         name: request.volume.to_string(),
         format: request.format.unwrap_or(if request.has_files { DiskFormat::Raw } else { DiskFormat::Qcow2 }),
         has_files: request.has_files,
+        reserve: request.reserve,
         size_bytes: request.size_bytes,
         backing,
         owner,
@@ -88,6 +89,7 @@ pub(crate) async fn clone(api: Api, call: Call<CloneVolume>) -> Result<StartedJo
             backing: Some(volume_file(&request.volume)),
             owner: None,
             has_files: false,
+            reserve: false,
         };
         let worker = api.worker(&request.pool);
         api.await_reply(&request.pool, worker.call::<worker_api::Create>(order)).await?;

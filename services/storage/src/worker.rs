@@ -27,6 +27,7 @@ mod prepared;
 mod provisioning;
 mod reading;
 mod registry;
+mod reservation;
 mod retrieve;
 mod send;
 mod share;
@@ -141,6 +142,7 @@ impl Pool {
 pub fn serve(config: WorkerConfig, pool: Pool, context: &Context) -> Result<(), Fatal> {
     let worker = Worker::new(config, pool, context);
     context.tasks.spawn("tidy", worker.clone().keep_tidy(context.drain.clone()));
+    context.tasks.spawn("reservations", worker.clone().keep_reserved(context.drain.clone()));
     context.serve(worker.routes()).map(drop)
 }
 
@@ -159,14 +161,15 @@ struct Worker {
     /// Files for which an unreadable header or label has already been logged.
     told: Arc<Mutex<BTreeSet<PoolFile>>>,
     layers: Arc<Mutex<covered::Layers>>,
+    reservations: Arc<reservation::Reservations>,
 }
 
 impl Worker {
     fn new(config: WorkerConfig, pool: Pool, context: &Context) -> Self {
         let pool = Arc::new(directory::Root::new(pool).noted(&context.paths.state));
-        let (changes, merging, readers, is_full, told, layers) = Default::default();
+        let (changes, merging, readers, is_full, told, layers, reservations) = Default::default();
         let (config, context) = (Arc::new(config), context.clone());
-        Self { config, context, pool, changes, merging, readers, is_full, told, layers }
+        Self { config, context, pool, changes, merging, readers, is_full, told, layers, reservations }
     }
 
     fn routes(&self) -> Router {
@@ -257,7 +260,7 @@ impl Worker {
         };
         let identity = directory.identity();
         let (path, lacks_files, is_read_only) = (self.pool.path(), space.lacks_files(), space.is_read_only);
-        let (warning, files) = (String::new(), inventory.infos());
+        let (warning, files) = (self.reservations.update(request.reserved, &inventory), inventory.infos());
         Ok(api::ScanReply { path, identity, is_full, lacks_files, is_read_only, warning, stats, files })
     }
 

@@ -174,6 +174,9 @@ pub struct CreateVolumeRequest {
     /// Whether the volume is for a container: an empty file system, or a full copy of the snapshot. The format is then `raw`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_files: bool,
+    /// Whether to allocate all its space. The space stays allocated only for a disk with `reserve`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reserve: bool,
     /// The system that the volume is created for. Storage records it as the owner, so that a repeated call for the same
     /// system returns the volume. Another volume of this name is an error.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -162,6 +162,9 @@ pub struct ScanRequest {
     /// Free space of the thin pool below the file system in bytes, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thin_free_bytes: Option<u64>,
+    /// Volumes whose space must stay allocated.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reserved: Vec<acp_base::Name>,
 }
 
 /// See [`Scan`].
@@ -210,6 +213,9 @@ pub struct CreateRequest {
     /// Whether to create an empty file system. The format is then `raw`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_files: bool,
+    /// Whether to allocate all its space. The space stays allocated only for a disk with `reserve`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reserve: bool,
 }
 
 /// See [`Copy`].

@@ -341,7 +341,7 @@ fn free(directory: &Directory, Candidate { layer, above, found }: &Candidate) ->
     free().map_err(WorkerError::io(format!("free unused data in {layer}")))
 }
 
-fn has(file: &File, mark: Mode) -> std::io::Result<bool> {
+pub(super) fn has(file: &File, mark: Mode) -> std::io::Result<bool> {
     Ok(Mode::from_raw_mode(file.metadata()?.permissions().mode()).contains(mark))
 }
 
@@ -350,7 +350,7 @@ fn mark(file: &File, with: Mode) -> std::io::Result<()> {
     set_mark(file, with, true)
 }
 
-fn set_mark(file: &File, mark: Mode, is_set: bool) -> std::io::Result<()> {
+pub(super) fn set_mark(file: &File, mark: Mode, is_set: bool) -> std::io::Result<()> {
     if has(file, mark)? != is_set {
         let mode = Mode::from_raw_mode(file.metadata()?.permissions().mode());
         fchmod(file, if is_set { mode | mark } else { mode - mark })?;

@@ -103,6 +103,11 @@ impl Root {
         matches!(self.pool.driver, PoolDriver::LvmThin | PoolDriver::Cephfs)
     }
 
+    /// Returns whether allocated blocks guarantee space, and can be released safely.
+    pub(super) const fn can_reserve(&self) -> bool {
+        !self.pool.shared && matches!(self.pool.driver, PoolDriver::Directory | PoolDriver::Btrfs)
+    }
+
     pub(super) fn path(&self) -> String {
         self.pool.path.display().to_string()
     }

@@ -17,7 +17,7 @@ use acp_wire_model::{
 };
 use rustix::{fs::OFlags, io::Errno};
 
-use super::{WorkerError, directory::Directory};
+use super::{WorkerError, directory::Directory, reservation::IS_RESERVED};
 
 /// Number of bytes that are read first from a qcow2 file. The header and the name of the backing file almost always fit.
 const FIRST_BYTES: usize = 4 << 10;
@@ -46,6 +46,7 @@ pub(super) struct Inventory {
 struct Sizes {
     file_bytes: u64,
     allocated_bytes: u64,
+    is_reserved: bool,
     modified: Option<SystemTime>,
     identity: String,
 }
@@ -136,6 +137,12 @@ impl Inventory {
     /// Returns the allocated space of a file, in bytes.
     pub(super) fn allocated_of(&self, place: &PoolFile) -> u64 {
         self.sizes.get(place).map_or(0, |sizes| sizes.allocated_bytes)
+    }
+
+    /// Lists the frozen layers that still have the reserved space of their volumes.
+    pub(super) fn reserved_layers(&self) -> impl Iterator<Item = &PoolFile> {
+        let reserved = self.sizes.iter().filter(|(_, sizes)| sizes.is_reserved);
+        reserved.map(|(place, _)| place).filter(|place| matches!(place, PoolFile::Layer(..)))
     }
 
     /// Returns the time of the last write to a file.
@@ -259,6 +266,7 @@ fn look(file: &File, format: DiskFormat) -> (FileProperties, Sizes) {
     let sizes = Sizes {
         file_bytes: metadata.len(),
         allocated_bytes: metadata.blocks() * BLOCK_BYTES,
+        is_reserved: metadata.mode() & IS_RESERVED.bits() != 0,
         modified: metadata.modified().ok(),
         identity: format!("{:x}-{:x}", metadata.ino(), birth.as_nanos()),
     };

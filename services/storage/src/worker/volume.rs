@@ -83,6 +83,9 @@ impl Worker {
                 staged
             }
         };
+        if request.reserve {
+            self.allocate(&directory, staged.file(), wanted.format, wanted.size).await?;
+        }
         point("storage-worker.create.formatted")?;
         self.put(changing, &directory, staged, wanted.place, wanted.format).await
     }
@@ -231,6 +234,9 @@ impl Worker {
             true => open_file(&directory, &top.0, top.1, OFlags::RDWR).await?,
             false => open_for_writing(&directory, &top.0, top.1).await?,
         };
+        if !request.is_coming {
+            self.release_unwanted(&place, &written).await;
+        }
         let mut files = vec![OwnedFd::from(written)];
         if let Some(owner) = request.owner {
             let opened = directory.clone();

@@ -91,6 +91,7 @@ impl Node {
             format: None,
             system: None,
             has_files: false,
+            reserve: false,
         };
         self.client().call::<api::CreateVolume>(request).await
     }
@@ -386,6 +387,7 @@ async fn a_hung_worker_fails_its_pool_and_is_replaced() {
         format: None,
         system: None,
         has_files: false,
+        reserve: false,
     };
     let volume = api::OpenVolumeRequest {
         pool: name("default"),

@@ -92,8 +92,15 @@ impl Rig {
         size_bytes: Option<ByteSize>,
         backing: Option<api::FileRef>,
     ) -> Result<api::FileInfo, Failure> {
-        let request =
-            api::CreateRequest { name: name.into(), format, size_bytes, backing, owner: None, has_files: false };
+        let request = api::CreateRequest {
+            name: name.into(),
+            format,
+            size_bytes,
+            backing,
+            owner: None,
+            has_files: false,
+            reserve: false,
+        };
         self.client().call::<api::Create>(request).await
     }
 

@@ -78,7 +78,8 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
         let owner = owner.clone();
         let size_bytes = Some(SIZE);
         let (name, format) = ("a".to_owned(), DiskFormat::Qcow2);
-        let request = CreateRequest { name, format, size_bytes, backing: None, owner, has_files: false };
+        let request =
+            CreateRequest { name, format, size_bytes, backing: None, owner, has_files: false, reserve: false };
         rig.client().call::<Create>(request).await.map_err(|failure| failure.code)
     };
     let look = async |made_for: &Option<VolumeOwner>| {

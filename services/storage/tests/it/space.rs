@@ -6,6 +6,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code};
+use acp_dev_wait::{seen, wait_for_async};
 use acp_storage::worker::{Pool, WorkerConfig};
 use acp_wire_api::worker as api;
 use acp_wire_model::image::DiskFormat;
@@ -14,7 +15,10 @@ use nix::{
     sched::{CloneFlags, unshare},
 };
 
-use crate::rig::{Rig, Source, import_request, make_image, run, volume};
+use crate::{
+    layers::freeze,
+    rig::{LIMIT, Rig, Source, import_request, make_image, run, volume},
+};
 
 #[tokio::test]
 async fn the_reserve_is_kept() {
@@ -120,4 +124,39 @@ async fn no_volume_is_added_or_enlarged_beyond_the_provisioning_limit() {
     }
     assert_eq!(rig.files(), ["volumes/a.qcow2"]);
     rig.expand("a", percent(190)).await.expect("only the increase counts");
+}
+
+#[tokio::test]
+async fn reserved_space_follows_the_top_file() {
+    let rig = Rig::start();
+    let create = async |size| {
+        let (name, format, size_bytes) = ("a".into(), DiskFormat::Qcow2, Some(size));
+        let request = api::CreateRequest {
+            name,
+            format,
+            size_bytes,
+            backing: None,
+            owner: None,
+            has_files: false,
+            reserve: true,
+        };
+        rig.client().call::<api::Create>(request).await
+    };
+    let wait = async |what: &str, is_done: fn(&api::ScanReply) -> bool| {
+        let request = api::ScanRequest { reserved: vec!["a".parse().expect("a name")], ..Default::default() };
+        let scan = async || seen(rig.client().call::<api::Scan>(request.clone()).await.expect("scans"), is_done);
+        wait_for_async(what, LIMIT, scan).await.expect("the worker acts");
+    };
+    let huge = ByteSize::mib(15 << 20);
+    assert_eq!(create(huge).await.expect_err("no space").code, Code::ResourceExhausted);
+    assert!(create(ByteSize::mib(16)).await.expect("made").allocated_bytes > ByteSize::mib(16));
+    rig.client().call_fds::<api::Freeze>(freeze(1, None, Some("kept")), Vec::new()).await.expect("frozen");
+    wait("the space to move", |scan| scan.stats.volumes_bytes > 16 << 20 && scan.stats.snapshots_bytes < 1 << 20).await;
+    rig.expand("a", ByteSize::mib(32)).await.expect("enlarged");
+    wait("more space", |scan| scan.stats.volumes_bytes > 32 << 20).await;
+    rig.expand("a", huge).await.expect("enlarged");
+    wait("a warning", |scan| scan.warning.contains("cannot reserve")).await;
+    rig.scan().await.expect("nothing is reserved any more");
+    rig.open("a").await.expect("opens");
+    assert!(rig.scan().await.expect("scans").stats.volumes_bytes < 2 << 20);
 }

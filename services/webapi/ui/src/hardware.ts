@@ -3,7 +3,7 @@
 import { change, moveDisk, type Action } from "./actions";
 import { free, type Choice } from "./choices";
 import type { Json, Thing } from "./api/shapes";
-import { ask, type Question } from "./parts/ask";
+import { ask, YES_NO, type Question } from "./parts/ask";
 import { patchBack, readVariables, variableLines } from "./spec";
 import { isOff } from "./states";
 import { readSize, size } from "./words";
@@ -17,7 +17,7 @@ function patched(system: Thing, kind: "disks" | "nics", name: string, next: Json
 
 /** `bytes`: the size of its volume. */
 export function diskQuestion(system: Thing, name: string, bytes: number, pools: Choice[]): Question {
-  const { mount, pool, volume } = system.spec.disks[name];
+  const { mount, pool, volume, reserve = false } = system.spec.disks[name];
   const isContainer = system.spec.type === "container";
   const later = isContainer ? "Takes effect when the container restarts." : isOff(system) ? "" : "Takes effect at once. Then extend the partition and the file system in the guest.";
   return ask({
@@ -26,15 +26,17 @@ export function diskQuestion(system: Thing, name: string, bytes: number, pools: 
     fields: {
       room: { label: "Size", value: size(bytes) },
       mount: { label: "Mount path", value: mount, only: () => isContainer },
+      thick: { label: "Reserve all its space", value: reserve ? "yes" : "no", choices: YES_NO, only: () => !isContainer },
       to: { label: "Pool", value: pool, choices: pools, only: () => !!volume && pools.length > 1 },
     },
-    make: ({ room, mount: path, to }) => {
-      if (to && to !== pool) return room === size(bytes) && (!isContainer || path === mount) ? moveDisk(system.name, name, to) : "Change either the pool or the other fields.";
+    make: ({ room, mount: path, to, thick }) => {
+      const isToggled = (thick === "yes") !== reserve;
+      if (to && to !== pool) return room === size(bytes) && !isToggled && (!isContainer || path === mount) ? moveDisk(system.name, name, to) : "Change either the pool or the other fields.";
       const next = room === size(bytes) ? bytes : readSize(room);
       if (!next) return "Enter a size like 20 GiB.";
       if (next < bytes) return `The disk has ${size(bytes)} already, and cannot shrink.`;
       if (isContainer && !path.startsWith("/")) return "Enter the path in the container, like /var/lib/data.";
-      const made = patched(system, "disks", name, { ...(next > bytes && { size_bytes: next }), ...(isContainer && { mount: path }) });
+      const made = patched(system, "disks", name, { ...(next > bytes && { size_bytes: next }), ...(isToggled && { reserve: !reserve }), ...(isContainer && { mount: path }) });
       return typeof made === "string" || next === bytes ? made : { ...made, label: `Grow by ${size(next - bytes)}` };
     },
   });

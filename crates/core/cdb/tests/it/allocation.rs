@@ -49,7 +49,7 @@ fn what_a_system_held_alone_is_free_when_it_is_gone() {
 
 #[test]
 fn a_full_subnet_says_so() {
-    let mut world = World::new();
+    let mut world = World::furnished();
     world.create(Kind::Network, "small", json!({"address": "10.0.0.2/30"})).expect("valid");
     world.create(Kind::System, "a", system(json!([]), json!([{"network": "small"}]))).expect("one guest fits");
     assert_eq!(nics(&world, "a")[0].address.as_deref(), Some("10.0.0.1"));
@@ -60,7 +60,7 @@ fn a_full_subnet_says_so() {
 
 #[test]
 fn without_dhcp_no_address_is_filled_in() {
-    let mut world = World::new();
+    let mut world = World::furnished();
     world.create(Kind::Network, "quiet", json!({"address": "10.0.0.1/24", "dhcp": false})).expect("valid");
     let two = json!([{"network": "quiet"}, {"network": "quiet", "address": "10.0.0.9"}]);
     world.create(Kind::System, "a", system(json!([]), two)).expect("valid");
@@ -108,7 +108,7 @@ fn two_interfaces_of_one_system_cannot_share() {
 
 #[test]
 fn a_thousand_systems_share_nothing() {
-    let mut world = World::new();
+    let mut world = World::furnished();
     world.create(Kind::Network, "wide", json!({"address": "10.0.0.1/16"})).expect("valid");
     let (mut macs, mut addresses) = (BTreeSet::new(), BTreeSet::new());
     for number in 0..1_000 {
@@ -118,4 +118,14 @@ fn a_thousand_systems_share_nothing() {
         assert!(macs.insert(nic.mac) && addresses.insert(nic.address));
     }
     assert!(addresses.contains(&Some("10.0.3.233".into())) && !addresses.contains(&Some("10.0.0.1".into())));
+}
+
+#[test]
+fn space_is_reserved_only_in_pools_that_can_allocate_it() {
+    let mut world = World::furnished();
+    world.create(Kind::Pool, "tank", json!({"driver": "zfs", "source": "tank/acp"})).expect("valid");
+    world.create(Kind::Pool, "plain", json!({})).expect("valid");
+    let reserved = |pool| json!({"node": "n1", "disks": {"a": {"pool": pool, "size_bytes": 512, "reserve": true}}});
+    assert!(world.create(Kind::System, "thick", reserved("tank")).expect_err("ZFS").message.contains("reserve=no"));
+    world.create(Kind::System, "thick", reserved("plain")).expect("a directory");
 }

@@ -73,7 +73,7 @@ export function Parts({ system, open, edit }: PartsProps) {
       {disks.map((disk) => {
         const written = volumes.find((one) => one.name === `${disk.pool}/${disk.volume}`)?.status;
         const room = [size(disk.size_bytes ?? written?.size_bytes), disk.pool && `in ${disk.pool}`].filter(Boolean).join(" ");
-        const about = [room, disk.moving_to && `moving to ${disk.moving_to}`, disk.bus === "sata" && "SATA", disk.image && `from ${disk.image}`, disk.mount && `at ${disk.mount}`].filter(Boolean).join(", ");
+        const about = [room, disk.moving_to && `moving to ${disk.moving_to}`, disk.bus === "sata" && "SATA", disk.reserve && "reserved", disk.image && `from ${disk.image}`, disk.mount && `at ${disk.mount}`].filter(Boolean).join(", ");
         return row(`disk ${disk.name}`, IconDatabase, disk.name, about, later(`disk ${disk.name}`) || (written && <Fill used={written.allocated_bytes} whole={written.size_bytes} />));
       })}
       {nics.map((nic) => {
