@@ -7,6 +7,7 @@
 //! `volumes/` complete and durable or not at all (`staged`). `qemu-img` receives file descriptors and never resolves names in the pool.
 
 mod ceph;
+mod claim;
 mod config;
 mod covered;
 mod digest;
@@ -166,7 +167,7 @@ struct Worker {
 
 impl Worker {
     fn new(config: WorkerConfig, pool: Pool, context: &Context) -> Self {
-        let pool = Arc::new(directory::Root::new(pool).noted(&context.paths.state));
+        let pool = Arc::new(directory::Root::new(pool).noted(&context.paths.state).on(context.node_file.clone()));
         let (changes, merging, readers, is_full, told, layers, reservations) = Default::default();
         let (config, context) = (Arc::new(config), context.clone());
         Self { config, context, pool, changes, merging, readers, is_full, told, layers, reservations }

@@ -16,6 +16,7 @@ use std::{
 
 use acp_base::{ByteSize, Mutex, Uid};
 use acp_core_storeplan::PoolFile;
+use acp_io_daemon::NodeFile;
 use acp_io_failpoint::point;
 use acp_wire_model::{image::DiskFormat, pool::PoolDriver};
 use rustix::{
@@ -51,6 +52,7 @@ const SHARE_MODE: Mode = Mode::RWXU.union(Mode::RWXG).union(Mode::RWXO);
 pub(super) struct Root {
     pool: Pool,
     prepared: PreparedFlag,
+    node: Option<NodeFile>,
     is_swept: AtomicBool,
     /// Free space of the file system that its thin pool has given to other volumes.
     unbacked_bytes: Arc<AtomicU64>,
@@ -79,7 +81,7 @@ impl Root {
     pub(super) fn new(pool: Pool) -> Self {
         let prepared = PreparedFlag::new(pool.is_prepared);
         let (is_swept, unbacked_bytes, mounted, own) = Default::default();
-        Self { pool, prepared, is_swept, unbacked_bytes, mounted, own }
+        Self { pool, prepared, node: None, is_swept, unbacked_bytes, mounted, own }
     }
 
     /// Stores in the worker's directory whether the pool was prepared.
@@ -87,6 +89,11 @@ impl Root {
         self.prepared = self.prepared.noted(directory, self.pool.uid);
         self.pool.is_prepared = self.prepared.is_set();
         self
+    }
+
+    /// Sets the node that mounts the pool.
+    pub(super) fn on(self, node: NodeFile) -> Self {
+        Self { node: Some(node), ..self }
     }
 
     pub(super) const fn provision_max_percent(&self) -> Option<u32> {
@@ -153,7 +160,7 @@ impl Root {
         let mut mounted = self.mounted.lock();
         let root = match &mut *mounted {
             Some(root) => root,
-            none => none.insert(mount::mount(&self.pool)?),
+            none => none.insert(mount::mount(&self.pool, self.node.as_ref().and_then(|node| node.identity().uid))?),
         };
         rustix::fs::openat(root, ".", DIRECTORY, Mode::empty())
             .map_err(|errno| self.refused(errno, "open the pool's directory"))

@@ -2,6 +2,7 @@
 
 use std::{os::fd::OwnedFd, path::Path, process::ExitCode};
 
+use acp_base::Uid;
 use acp_io_process::{Command, Output, ProcessError};
 use acp_wire_model::pool::PoolDriver;
 use rustix::{
@@ -9,7 +10,7 @@ use rustix::{
     io::Errno,
 };
 
-use super::{Pool, StorageWorker, WorkerError, ceph, directory::CONFINED, zfs};
+use super::{Pool, StorageWorker, WorkerError, ceph, claim, directory::CONFINED, zfs};
 use crate::thin_pool::ThinPool;
 
 /// Directory of the pool on a device or a dataset, because the root directory belongs to root.
@@ -28,14 +29,14 @@ pub fn main() -> ExitCode {
 }
 
 /// Mounts the pool's file system and returns its root directory. Blocks while a server does not answer.
-pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
+pub(super) fn mount(pool: &Pool, node: Option<Uid>) -> Result<OwnedFd, WorkerError> {
     let pool = pool.clone();
     let mounted = acp_io_mount::once(move || match pool.driver {
         PoolDriver::Nfs => acp_io_mount::nfs(&pool.path.to_string_lossy()).map_err(WorkerError::Mount),
         PoolDriver::Zfs => zfs::mount(&pool),
         PoolDriver::Cephfs => ceph::mount(&pool),
         PoolDriver::LvmThin => xfs(&ThinPool::of(&pool).device()),
-        PoolDriver::Btrfs | PoolDriver::Directory => btrfs(&pool),
+        PoolDriver::Btrfs | PoolDriver::Directory => btrfs(&pool, node),
     });
     mounted.ok_or_else(|| WorkerError::Defect("the thread that may mount is gone".to_owned()))?
 }
@@ -64,7 +65,8 @@ fn xfs(device: &str) -> Result<OwnedFd, WorkerError> {
 
 /// Mounts a device. Creates btrfs first if the device is empty. The UUID of the file system is the pool's uid, so it is found even if the
 /// name of the device changes.
-fn btrfs(pool: &Pool) -> Result<OwnedFd, WorkerError> {
+fn btrfs(pool: &Pool, node: Option<Uid>) -> Result<OwnedFd, WorkerError> {
+    let node = node.ok_or_else(|| WorkerError::Mount("this node does not know its ID yet".to_owned()))?;
     let (source, own) = (pool.path.to_string_lossy(), pool.uid.to_string());
     let given = source.strip_prefix("UUID=");
     let uuid = given.unwrap_or(&own);
@@ -75,24 +77,39 @@ fn btrfs(pool: &Pool) -> Result<OwnedFd, WorkerError> {
                 "no device of this node has the pool's file system, UUID={uuid}: attach it"
             )));
         }
-        None => prepare(&source, uuid).map(|()| source.to_string())?,
+        None => prepare(&source, pool.uid, node).map(|()| source.to_string())?,
     };
+    let label = probe(&["--probe", "--output=value", "--match-tag=LABEL", &device])?.unwrap_or_default();
+    claim::check_label(&device, &label, node, pool.is_prepared)?;
     let failed = |errno: Errno| WorkerError::Mount(format!("{device} cannot be mounted: {errno}"));
     let root = acp_io_mount::attach("btrfs", &[("source", &device)]).map_err(failed)?;
     without_copy_on_write(own_directory(&root, &device, failed)?).map_err(failed)
 }
 
 /// Creates btrfs on an empty device.
-fn prepare(device: &str, uuid: &str) -> Result<(), WorkerError> {
+fn prepare(device: &str, pool: Uid, node: Uid) -> Result<(), WorkerError> {
     if !Path::new(device).exists() {
         return Err(WorkerError::Mount(format!("{device} does not exist: attach it, or choose another device")));
     }
     let Some(found) = probe(&["--probe", "--output", "export", device])? else {
+        claim::claim_empty(device, pool, node)?;
         tracing::info!(device, "creating btrfs on an empty device");
-        let made = run(Command::new("mkfs.btrfs").args(["--quiet", "--uuid", uuid, device]))?;
+        let (uuid, label) = (pool.to_string(), claim::label(node));
+        // A discard would erase the claim.
+        let made = run(Command::new("mkfs.btrfs").args([
+            "--quiet",
+            "--nodiscard",
+            "--uuid",
+            &uuid,
+            "--label",
+            &label,
+            device,
+        ]))?;
         return made.success().map(drop).map_err(|source| WorkerError::Tool { doing: "making btrfs", source });
     };
     let value = |key: &str| found.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+    // The advice to erase the device would destroy the pool of another node.
+    claim::check_label(device, value("LABEL").unwrap_or_default(), node, true)?;
     let what = match (value("TYPE"), value("PTTYPE")) {
         (Some(kind), _) => kind.to_owned(),
         (None, Some(table)) => format!("partitions ({table})"),
