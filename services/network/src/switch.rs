@@ -1,10 +1,11 @@
-//! Ports of Open vSwitch (ADR 0033). Each network with the uplink `ovs:BRIDGE` has an internal port, which is the uplink
+//! Ports of Open vSwitch and VPP (ADR 0033). Each network on such a switch has an internal port, which is the uplink
 //! of its own bridge. Each vhost-user interface has a port of its own.
 //!
 //! This is a separate reconciler, because the switch may hang. The helper `acp-switch-ports` runs only while there are ports.
 
 mod ovs;
 pub(crate) mod sockets;
+mod vpp;
 
 use std::{collections::BTreeMap, fs, io, path::PathBuf, time::Duration};
 
@@ -16,8 +17,8 @@ use tokio::sync::watch;
 
 pub use ovs::switch_ports;
 
-/// Time limit of the helper, which runs up to four commands.
-const HELPER_LIMIT: Duration = ovs::COMMAND_LIMIT.saturating_mul(5);
+/// Time limit of the helper, which runs up to four commands of Open vSwitch, and gives VPP the time of one.
+const HELPER_LIMIT: Duration = ovs::COMMAND_LIMIT.saturating_mul(6);
 
 /// Desired state of a port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,9 @@ pub(crate) struct Port {
     pub(crate) vlan: u32,
     pub(crate) mtu: u32,
     pub(crate) is_vhost_user: bool,
+    /// Whether `bridge` is a bridge domain of VPP.
+    #[serde(default)]
+    pub(crate) is_vpp: bool,
 }
 
 /// Ports by their names.
@@ -66,7 +70,7 @@ impl Switch {
                     continue;
                 };
                 let result = switch.apply(&ports).await;
-                let now = result.unwrap_or_else(|failure| failed(ports, &failure));
+                let now = result.unwrap_or_else(|failure| failed(ports, &failure.message));
                 reporter.send_if_modified(|known| std::mem::replace(known, now) != *known);
                 // The networks report the problems.
                 reconciler.done(Ok::<(), Failure>(()));
@@ -107,7 +111,7 @@ impl PortReconciler {
     }
 }
 
-fn failed(ports: Ports, failure: &Failure) -> PortReports {
-    let report = |port| PortReport { port, problem: Some(failure.message.clone()), has_dpdk: false };
+fn failed(ports: Ports, problem: &str) -> PortReports {
+    let report = |port| PortReport { port, problem: Some(problem.to_owned()), has_dpdk: false };
     ports.into_iter().map(|(name, port)| (name, report(port))).collect()
 }

@@ -1,4 +1,4 @@
-//! Decides which ports Open vSwitch needs.
+//! Decides which ports Open vSwitch and VPP need.
 
 use std::{io, os::fd::OwnedFd, time::Duration};
 
@@ -7,7 +7,7 @@ use acp_core_netplan::{DesiredState, MTU, switch_link};
 use acp_io_netlink::TapError;
 use acp_wire_api::network::OpenTapReply;
 use acp_wire_model::{
-    network::{NetworkSpec, switch_bridge},
+    network::{NetworkSpec, VPP, switch_bridge},
     resource::BoundedU32,
 };
 
@@ -23,12 +23,13 @@ use crate::{
 const SOCKET_PAUSE: Duration = Duration::from_millis(100);
 
 impl Service {
-    /// Returns the internal port of a network, if its uplink on this node is a bridge of Open vSwitch.
+    /// Returns the internal port of a network, if its uplink on this node is a bridge of Open vSwitch or VPP.
     pub(super) fn switch_port(&self, network: Uid) -> Option<Port> {
         let spec = self.objects.declared::<NetworkSpec>(network)?.spec;
-        let bridge = switch_bridge(spec.uplink_on(&self.here())?)?.to_owned();
+        let uplink = spec.uplink_on(&self.here())?;
+        let bridge = switch_bridge(uplink)?.to_owned();
         let (vlan, mtu) = (spec.vlan.map_or(0, BoundedU32::get), spec.mtu.map_or(MTU, BoundedU32::get));
-        Some(Port { bridge, vlan, mtu, is_vhost_user: false })
+        Some(Port { bridge, vlan, mtu, is_vhost_user: false, is_vpp: uplink.starts_with(VPP) })
     }
 
     /// Sets the desired ports. A vhost-user interface that needs the packet filter loses its port.

@@ -1,5 +1,6 @@
 //! The program `acp-switch-ports`. It runs as root, because whoever can write to the database of Open vSwitch can run code
 //! in the switch. Its arguments are the run directory of Open vSwitch and the state directory of the network service.
+//! The run directory of VPP is `vpp` next to the former.
 //!
 //! **Invariants**: it changes only ports that have its mark. A port gets its VLAN in the transaction that creates it.
 
@@ -16,7 +17,7 @@ use acp_wire_model::network::is_switch_name;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Port, PortReport, PortReports, Ports, sockets::VhostSockets};
+use super::{Port, PortReport, PortReports, Ports, failed, sockets::VhostSockets, vpp};
 
 /// Time limit of each command.
 pub(super) const COMMAND_LIMIT: Duration = Duration::from_secs(10);
@@ -100,7 +101,7 @@ impl Database {
         let stale = self.ports.keys().filter(|name| is_switch_name(name) && self.is_marked(name) && !stays(name));
         let mut arguments: Vec<String> =
             stale.flat_map(|name| words(format!("-- --if-exists del-port {name}"))).collect();
-        for (name, port @ Port { bridge, vlan, mtu, is_vhost_user }) in wanted {
+        for (name, port @ Port { bridge, vlan, mtu, is_vhost_user, .. }) in wanted {
             if self.matches(name, port) || self.obstacle(name, port).is_some() {
                 continue;
             }
@@ -137,6 +138,19 @@ async fn apply(directory: &Path, sockets: &VhostSockets, wanted: Ports) -> Resul
     {
         return Err("the request has an invalid name".to_owned());
     }
+    let is_cleanup = wanted.is_empty();
+    let (of_vpp, of_ovs): (Ports, Ports) = wanted.into_iter().partition(|(_name, port)| port.is_vpp);
+    let vpp = vpp::apply(&directory.with_file_name("vpp"), sockets, &of_vpp).await;
+    let ovs = apply_ovs(directory, sockets, of_ovs.clone()).await;
+    if is_cleanup {
+        return vpp.and(ovs);
+    }
+    // A switch that is down does not affect the ports of the other one.
+    let results = [(vpp, of_vpp), (ovs, of_ovs)].into_iter();
+    Ok(results.flat_map(|(result, ports)| result.unwrap_or_else(|problem| failed(ports, &problem))).collect())
+}
+
+async fn apply_ovs(directory: &Path, sockets: &VhostSockets, wanted: Ports) -> Result<PortReports, String> {
     if !Path::new("/usr/bin/ovs-vsctl").exists() {
         let missing = "this node lacks Open vSwitch: apt install openvswitch-switch";
         return if wanted.is_empty() { Ok(PortReports::new()) } else { Err(missing.to_owned()) };

@@ -30,7 +30,7 @@ pub enum NicModel {
     Virtio,
     /// Intel 82574L, which guests support without additional drivers.
     E1000e,
-    /// Virtio, with packets that bypass the kernel of the host. Needs Open vSwitch with DPDK.
+    /// Virtio, with packets that bypass the kernel of the host. Needs Open vSwitch with DPDK, or VPP (untested).
     VhostUser,
 }
 

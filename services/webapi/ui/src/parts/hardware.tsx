@@ -457,7 +457,7 @@ function Nic({ system, close }: FormProps) {
   const network = picked || preferred(networks);
   const [firewall, setFirewall] = useState("");
   const [wantsVhost, setVhost] = useState(false);
-  const canVhost = !firewall && system.spec.type !== "container" && of.network?.find((one) => one.name === network)?.spec.uplink?.startsWith("ovs:");
+  const canVhost = !firewall && system.spec.type !== "container" && of.network?.find((one) => one.name === network)?.spec.uplink?.match(/^(ovs|vpp):/);
   const patch = { nics: newNic(system, network, canVhost && wantsVhost ? { model: "vhost_user", trusted: true } : { firewall: firewall || undefined }) };
   return (
     <>

@@ -68,7 +68,7 @@ export function useNetworkQuestion(network?: Thing): Question {
   const links = useFreeLinks();
   const { of: now } = useNow();
   const firewalls = (now.firewall ?? []).map((one) => one.name);
-  const trunks = (now.network ?? []).filter((one) => one.spec.uplink && !isSwitch(one.spec.uplink)).map((one) => one.name);
+  const trunks = (now.network ?? []).filter((one) => one.spec.uplink && !/^(ovs|vpp):/.test(one.spec.uplink)).map((one) => one.name);
   const spec = network?.spec ?? { dhcp: true, nat: true, address: freeAddress(now.network ?? []) };
   const yes = (value: boolean) => (value ? "yes" : "no");
   return ask({
@@ -77,7 +77,7 @@ export function useNetworkQuestion(network?: Thing): Question {
     fields: {
       ...(network ? {} : { name: { label: "Name" } }),
       sort: { label: "Connects guests of", choices: Object.values(SORTS), value: SORTS[sortOf(spec)] },
-      uplink: { label: "Uplink", hint: links.join(" or ") || "eth1, a bridge, eth1+eth2 as a bond, or ovs:br0", value: spec.uplink, ...of("wire") },
+      uplink: { label: "Uplink", hint: links.join(" or ") || "eth1, a bridge, eth1+eth2 as a bond, ovs:br0, or vpp:10 (untested)", value: spec.uplink, ...of("wire") },
       trunk: { label: "Physical network", choices: trunks, value: spec.trunk ?? trunks[0], ...of("vlan") },
       vlan: { label: "VLAN ID", hint: "40", value: spec.vlan && String(spec.vlan), only: ({ sort, uplink }: Record<string, string>) => sort === SORTS.vlan || (sort === SORTS.wire && isSwitch(uplink)) },
       vni: { label: "Overlay number (VNI)", hint: "7", value: spec.vni && String(spec.vni), ...of("overlay") },
