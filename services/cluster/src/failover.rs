@@ -253,6 +253,21 @@ fn starts(state: &State, system: Uid, now: WallTime, window: Duration) -> usize 
     elsewhere.iter().flatten().filter(|at| now.0.saturating_sub(at.0) < window).count()
 }
 
+/// Returns the explanation and the remedy if a system that should run has used up its failovers.
+pub(crate) fn describe_limit(state: &State, record: &Record, now: WallTime) -> Option<String> {
+    system(record).filter(|spec| spec.is_to_run_anywhere())?;
+    let lease = state.lease(record.uid)?;
+    let age = Duration::from_millis(now.0.saturating_sub(lease.elsewhere[STARTS_MAX - 1]?.0));
+    let (left, window) = (STARTS_WINDOW.checked_sub(age)?.as_secs() / 60 + 1, STARTS_WINDOW.as_secs() / 60);
+    let text = format!(
+        "it has used up its {STARTS_MAX} failovers in {window} minutes; the next one is possible in {left} min"
+    );
+    Some(match lease.holder {
+        Some(_) => text,
+        None => format!("{text}; to start it on another node now: acpctl system set {} --on NODE", record.name),
+    })
+}
+
 /// Returns whether a system has just come to its node, and its file server may still lock its disks. Any other node would
 /// wait too, and the moves would use up the failovers that the system needs when its next node is lost.
 fn awaits_locks(state: &State, one: UnleasedSystem, now: WallTime) -> bool {
@@ -347,6 +362,22 @@ mod tests {
         assert_eq!(
             [waits(&state, false, 100), waits(&state, true, 100), waits(&state, false, 121)],
             [true, false, false]
+        );
+        let limit = |state: &State, now_s: u64| describe_limit(state, state.get(system)?, WallTime(now_s * 1_000));
+        for (from, to) in [(uid(2), NODE), (NODE, uid(2))] {
+            assert_eq!(limit(&state, 1), None);
+            let version = state.get(system).expect("declared").version;
+            apply(
+                &mut state,
+                Action::Move { system, from, to, version, term: Some(1), replica: None, why: String::new() },
+            );
+        }
+        assert!(limit(&state, 130).is_some_and(|text| text.contains("in 8 min; to start it")));
+        assert_eq!(limit(&state, 601), None);
+        // The log accepts the remedy.
+        apply(
+            &mut state,
+            Action::Update { kind: Kind::System, uid: system, patch: json!({"node": "n1"}), if_version: None },
         );
     }
 

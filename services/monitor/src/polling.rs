@@ -14,7 +14,7 @@ use acp_io_daemon::{Context, Reconciler, boot_now};
 use acp_io_series::Sample;
 use acp_wire_api::{
     Empty,
-    cluster::{GetDomain, List, ListRequest, Outcome, Selector, WhatIf, WhatIfRequest},
+    cluster::{GetDomain, GetFailover, List, ListRequest, Outcome, Selector, WhatIf, WhatIfRequest},
     hub::{GetStatus, ListNodes, ListNodesReply, ListRoles, NodeFilter, NodePresence},
 };
 use acp_wire_model::{Kind, Object, alarm::RuleSpec};
@@ -191,6 +191,9 @@ async fn measure(
     let domain = client.service("cluster").call::<GetDomain>(Empty {}).await?;
     let clocks = domain.peers.into_iter().filter_map(|peer| Some((peer.node, peer.clock_offset_ms?)));
     measured.take_clocks(here, clocks);
+    if let Ok(failover) = client.service("cluster").call::<GetFailover>(Empty {}).await {
+        measured.take_floating(failover.systems);
+    }
     // A node that is in no cluster has no roles.
     if let Ok(reply) = client.own("hub").call::<ListRoles>(Empty {}).await {
         measured.take_roles(reply.roles);

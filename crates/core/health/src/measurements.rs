@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
-use acp_wire_api::hub::Role;
+use acp_wire_api::{cluster::FloatingSystem, hub::Role};
 use acp_wire_model::{Kind, Object, alarm::RuleSpec, object::Facet};
 
 use crate::backups::Backups;
@@ -30,6 +30,8 @@ pub struct Measurements {
     ahead_ms: i64,
     /// For each node, a sentence about the systems that would fit nowhere if the node failed.
     pub(crate) homeless: BTreeMap<Name, String>,
+    /// Explanations for the systems that are down and have used up their failovers, by name.
+    pub(crate) failover_limits: BTreeMap<String, String>,
     /// Roles with their nodes.
     pub(crate) roles: Vec<Role>,
     /// Objects that match a rule of the operators, with the name of the rule.
@@ -101,6 +103,13 @@ impl Measurements {
     /// Sets the days until pools are full.
     pub fn take_forecasts(&mut self, forecasts: BTreeMap<(Uid, Name), u32>) {
         self.forecasts = forecasts;
+    }
+
+    /// Sets the floating systems that should run.
+    pub fn take_floating(&mut self, systems: Vec<FloatingSystem>) {
+        let down = systems.into_iter().filter(|system| !system.has_lease);
+        self.failover_limits =
+            down.filter_map(|system| Some((system.name.to_string(), system.failover_limit?))).collect();
     }
 
     /// Sets the roles.

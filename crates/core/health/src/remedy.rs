@@ -115,6 +115,11 @@ pub(crate) fn move_system(system: &str) -> Step {
     Step { command: format!("acpctl system move {system}"), host: None, post: None }
 }
 
+/// Command that lists the nodes that can run a system.
+pub(crate) fn why(system: &str) -> Step {
+    Step { command: format!("acpctl why {system}"), host: None, post: None }
+}
+
 pub(crate) fn skip_upgrade(node: &Name) -> Step {
     Step { command: format!("acpctl upgrade skip {node}"), host: None, post: None }
 }
@@ -178,6 +183,7 @@ pub fn examples() -> Vec<Step> {
     let node: Name = "n3".parse().expect("a name");
     vec![
         start_system("web"),
+        why("web"),
         service(&node, "start", "storage"),
         service(&node, "restart", "storage"),
         service_log(&node, "storage"),

@@ -31,12 +31,13 @@ pub(super) async fn best_other(session: &Session, name: &Name) -> Result<Name, F
     best.map(|ranked| ranked.name).ok_or_else(none)
 }
 
-fn describe_ranking(name: &Name, RankNodesReply { node, moves, nodes }: &RankNodesReply) -> String {
+fn describe_ranking(name: &Name, RankNodesReply { node, moves, nodes, failover_limit }: &RankNodesReply) -> String {
     let mut lines = vec![format!("system {name} is on {node}")];
     let now = now_ms();
     lines.extend(moves.iter().map(|one| {
         format!("  {}, from {} to {}: {}", ago(now.saturating_sub(one.time_ms)), one.from, one.to, one.why)
     }));
+    lines.extend(failover_limit.clone());
     lines.push("nodes that can run it, the best first:".to_owned());
     lines.extend(nodes.iter().map(|ranked| {
         let mark = if ranked.fits { "can" } else { "cannot" };

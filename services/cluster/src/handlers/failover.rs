@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{Failure, Name};
 use acp_core_cdb::{Spec, State};
-use acp_io_daemon::Call;
+use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
     Empty, Method,
     cluster::{Arm, Disarm, Failover, FloatingSystem, GetFailover, UnheardNode, Vouch},
@@ -64,6 +64,7 @@ fn failover(state: &State) -> Failover {
             name: record.name.clone(),
             node: spec.node.clone(),
             has_lease: state.lease(record.uid).is_some_and(|lease| lease.holder.is_some()),
+            failover_limit: crate::failover::describe_limit(state, record, wall_now()),
         }),
         _other => None,
     });

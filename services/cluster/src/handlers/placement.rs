@@ -6,7 +6,7 @@ use acp_base::{Failure, Name, Uid, by_reason};
 use acp_core_cdb::{State, decode};
 use acp_core_place::{self as place, Change, RejectReason, what_if};
 use acp_core_system::priority::reservable_cpu;
-use acp_io_daemon::Call;
+use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::cluster::{
     Outcome, PastMove, PlannedMove, RankNodes, RankNodesReply, RankedNode, UnplaceableSystems, WhatIf, WhatIfReply,
 };
@@ -19,7 +19,7 @@ use acp_wire_model::{
 use serde_json::Value;
 
 use super::App;
-use crate::error::read_failure;
+use crate::{error::read_failure, failover::describe_limit};
 
 /// Digits of the ID that identify a removed node.
 const ID_DIGITS: usize = 8;
@@ -39,7 +39,10 @@ pub(super) async fn rank(app: Arc<App>, call: Call<RankNodes>) -> Result<RankNod
     let reasons = place::explain(&ranked);
     let ranked =
         ranked.into_iter().zip(reasons).map(|((name, share), why)| RankedNode { name, fits: share.is_ok(), why });
-    Ok(RankNodesReply { node: system.spec.node.clone(), moves: moves(&app, &name).await?, nodes: ranked.collect() })
+    let moves = moves(&app, &name).await?;
+    let limit = move |state: &State| describe_limit(state, state.find(Kind::System, name.as_str())?, wall_now());
+    let failover_limit = app.database.look(limit).await?;
+    Ok(RankNodesReply { node: system.spec.node.clone(), moves, nodes: ranked.collect(), failover_limit })
 }
 
 /// Lists the `Move` entries of a system, read from the log.

@@ -1,4 +1,4 @@
-//! Systems on nodes that do not match their field `only`.
+//! Systems on nodes that do not match their field `only`, and systems without failovers.
 
 use acp_wire_model::{Kind, node_filter};
 
@@ -7,6 +7,9 @@ use crate::remedy;
 
 /// The tags of a node or the field `only` have changed, and the system was not moved.
 const MISPLACED: Rule = rule("misplaced", 60, [1, 5]);
+
+/// A system is down and has used up its failovers. The hold time lets its last node start it.
+const FAILOVERS: Rule = rule("failovers", 20, [5, 40]);
 
 pub(super) fn misplaced(known: &RuleInput<'_>) -> Vec<Finding> {
     let systems = known.subjects.values().filter_map(|system| {
@@ -28,4 +31,24 @@ pub(super) fn misplaced(known: &RuleInput<'_>) -> Vec<Finding> {
         })
     });
     systems.collect()
+}
+
+pub(super) fn out_of_failovers(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
+    known.subjects.values().filter(|subject| subject.kind == Kind::System).filter_map(|system| {
+        let text = known.measured.failover_limits.get(&system.name)?.clone();
+        Some(Finding {
+            rule: FAILOVERS,
+            strength: Strength::Raises,
+            kind: Kind::System,
+            name: system.name.clone(),
+            uid: system.uid,
+            node: None,
+            text,
+            since_ms: None,
+            about: None,
+            // The lost node is not given as the cause, because that would hide this problem.
+            lies_on: Vec::new(),
+            remedy: vec![remedy::why(&system.name)],
+        })
+    })
 }

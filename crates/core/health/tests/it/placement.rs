@@ -28,3 +28,16 @@ fn an_upgrade_that_a_window_could_not_start_is_reported() {
     let said = world.says(10);
     assert!(said.contains("window night could not start the update of the hosts: n2: its disk is full"), "{said}");
 }
+
+#[test]
+fn a_system_without_failovers_is_reported_next_to_its_lost_node() {
+    let mut world = World::new(3);
+    world.system(50, "db", "n2", "running", "");
+    world.judged(2, acp_wire_api::hub::MemberLiveness::Down);
+    for has_lease in [true, false] {
+        let floating = json!([{"name": "db", "node": "n2", "has_lease": has_lease, "failover_limit": "used up"}]);
+        world.floating = serde_json::from_value(floating).expect("systems");
+        let said = world.says(30);
+        assert_eq!(said.contains("db; used up; ; acpctl why db"), !has_lease, "{said}");
+    }
+}

@@ -24,6 +24,7 @@ pub(crate) struct World {
     pub(crate) clocks: Vec<(Name, i64)>,
     pub(crate) homeless: BTreeMap<Name, String>,
     pub(crate) forecasts: BTreeMap<(Uid, Name), u32>,
+    pub(crate) floating: Vec<acp_wire_api::cluster::FloatingSystem>,
     pub(crate) roles: Vec<Role>,
     /// Packets per second with a foreign source address.
     pub(crate) refused: f64,
@@ -66,6 +67,7 @@ impl World {
             degraded: String::new(),
             clocks: Vec::new(),
             homeless: BTreeMap::new(),
+            floating: Vec::new(),
             forecasts: BTreeMap::new(),
             roles: Vec::new(),
             refused: 0.0,
@@ -124,6 +126,7 @@ impl World {
             measured.take_clocks(&name("n1"), self.clocks.clone());
             measured.take_homeless(self.homeless.clone());
             measured.take_forecasts(self.forecasts.clone());
+            measured.take_floating(self.floating.clone());
             measured.take_roles(self.roles.clone());
             for (name, rule, uid) in &self.declared {
                 measured.take_declared(name, rule, [*uid]);

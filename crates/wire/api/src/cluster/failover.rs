@@ -61,6 +61,9 @@ pub struct FloatingSystem {
     pub node: Name,
     /// Whether this node holds the lease. If not, the system does not run.
     pub has_lease: bool,
+    /// Explanation and remedy if the system has used up its failovers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover_limit: Option<String>,
 }
 
 /// A node without contact whose guests may still run.

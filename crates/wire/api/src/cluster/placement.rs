@@ -23,6 +23,9 @@ pub struct RankNodesReply {
     pub moves: Vec<PastMove>,
     /// All nodes: the best one first, those that cannot run the system last.
     pub nodes: Vec<RankedNode>,
+    /// Explanation and remedy if the system has used up its failovers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover_limit: Option<String>,
 }
 
 /// A move of a system to another node.

@@ -13,10 +13,11 @@ import { placementRows, verdict, type Ranked } from "../placement";
 import { reasonOf } from "../story";
 import { listed, some, span, upper } from "../words";
 import { ask, AskButton, YES_NO, type Question } from "./ask";
-import { Failed, Head, NodeLink, Waiting } from "./bits";
+import { Failed, Head, NodeLink, Said, Waiting } from "./bits";
 import { Glyph } from "./glyph";
 
 interface Ranking {
+  failover_limit?: string;
   node: string;
   /** The newest last. */
   moves: { index: number; time_ms: number; from: string; to: string; why: string }[];
@@ -59,6 +60,7 @@ export function WhyHere({ system }: { system: Thing }) {
       <p className="s2">
         {system.name} {arrival}. This is the current ranking. ACP does not move the system because of it.
       </p>
+      {data.failover_limit && <p className="warn"><Said text={upper(data.failover_limit)} /></p>}
       <ul className="lines">
         {placementRows(node, nodes).map(({ nodes: names, role, text }) => (
           <li key={names[0]}>
