@@ -150,6 +150,9 @@ pub(crate) fn all() -> Cases {
         cases.push(case("pools::machines_an_unresponsive_server_fails_only_its_pool", pools::silent_server));
         cases.push(case("pools::lvm_loses_no_write_in_a_full_thin_pool", pools::lvm));
         cases.push(case("pools::ceph_shuts_out_a_node_that_was_cut_off", pools::ceph));
+        cases.push(case("pools::block_storage_has_all_features_of_disks", pools::block));
+        cases.push(case("pools::san_fences_a_frozen_node", pools::san));
+        cases.push(case("pools::rbd_fences_a_frozen_node", pools::rbd));
         cases.push(case("passthrough::guests_use_devices_one_at_a_time", crate::passthrough::in_a_machine));
         cases.push(case("containers::machines_layered_disks_survive_their_server", containers::layered));
     }

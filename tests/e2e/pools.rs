@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::{
     cluster::{Cluster, NodeId},
+    containers,
     harness::Case,
     quick_start::{Directory, xtask},
     world::{LIMIT, World},
@@ -232,13 +233,34 @@ pub(crate) fn lvm(world: &World) -> Result<()> {
     in_a_machine(world, "lvm", "")
 }
 
-/// Runs `pools/ceph.sh` next to a machine with Debian's kernel.
 pub(crate) fn ceph(world: &World) -> Result<()> {
-    let dir = Directory::closed("ceph")?;
-    let (lab, programs) = (dir.0.join("acp"), world.bin.to_string_lossy());
-    xtask(&["lab", "up", "--vm", "--nodes", "1", "--bin-dir", &programs], &lab)?;
+    next_to_a_lab(&Directory::closed("ceph")?, "ceph", &["--vm", "--nodes", "1"], &world.bin)
+}
+
+pub(crate) fn san(world: &World) -> Result<()> {
+    next_to_a_lab(&Directory::closed("san")?, "block/san", &["--vm", "--nodes", "2"], &world.bin)
+}
+
+pub(crate) fn rbd(world: &World) -> Result<()> {
+    next_to_a_lab(&Directory::closed("rbd")?, "block/rbd", &["--vm", "--nodes", "2"], &world.bin)
+}
+
+/// Runs `pools/block/features.sh`, with loop devices in place of a SAN.
+pub(crate) fn block(world: &World) -> Result<()> {
+    let (dir, programs) = (Directory::closed("block")?, world.bin.join("with-loop-pool"));
+    fs::create_dir_all(&programs)?;
+    containers::tool(&programs, "sh", &["-c", "ln -f ../acp* . && ln -f ../examples/loop_pool acp-block-pool"])?;
+    containers::make_image(&dir.0)?;
+    containers::tool(&dir.0, "tar", &["-C", "image", "-cf", "box.tar", "."])?;
+    next_to_a_lab(&dir, "block/features", &[], &programs)
+}
+
+/// Runs `pools/NAME.sh` in the network of a new lab.
+fn next_to_a_lab(dir: &Directory, name: &str, options: &[&str], programs: &Path) -> Result<()> {
+    let lab = dir.0.join("acp");
+    xtask(&[&["lab", "up", "--bin-dir", &programs.to_string_lossy()], options].concat(), &lab)?;
     let mut script = Command::new("unshare");
-    script.args(["--mount", "sh", concat!(env!("CARGO_MANIFEST_DIR"), "/pools/ceph.sh")]);
+    script.args(["--mount", "sh", &format!("{}/pools/{name}.sh", env!("CARGO_MANIFEST_DIR"))]);
     // This test is in `deps`, below the directory of xtask.
     script.arg(std::env::current_exe()?.with_file_name("../xtask")).arg(&lab);
     let ended = acp_dev_lab::Lab::open(&lab)?.fabric()?.run(|| Ok(script.status()?))?;

@@ -13,6 +13,7 @@ pub(crate) const DAEMONS: &[(&str, Main)] = &[
     ("acp-api", daemon::<acp_api::Api>),
     ("acp-auth", daemon::<acp_auth::Auth>),
     ("acp-backup", daemon::<acp_backup::Backup>),
+    ("acp-block-pool", daemon::<acp_storage::block_pool::BlockPoolServer>),
     ("acp-cluster", daemon::<acp_cluster::Cluster>),
     ("acp-container", acp_container::main),
     ("acp-device-bind", acp_hypervisor::bind_device),

@@ -22,7 +22,7 @@ pub(crate) fn list(handle: &Handle) -> Vec<OutdatedProcess> {
 fn of_unit(handle: &Handle, unit: &Unit) -> Vec<OutdatedProcess> {
     let Some(pid) = unit.status.pid else { return Vec::new() };
     let template = unit.name.parse::<UnitName>().ok().and_then(|name| handle.site.catalog.get(&name.template));
-    let is_kept = template.is_some_and(|template| template.restart == Restart::Never);
+    let is_kept = template.is_some_and(|template| template.restart == Restart::Never || template.keeps_program);
     let main = look(&unit.name, Role::Main, pid, is_kept);
     let started = StartRecord::read(&handle.site.records(&unit.name)).filter(|started| started.pid == pid);
     let shim = started.and_then(|started| look(&unit.name, Role::Shim, started.shim_pid, is_kept));

@@ -91,6 +91,9 @@ pub struct Template {
     /// Whether it is restarted after an unexpected end. Default `always`.
     #[serde(default)]
     pub restart: Restart,
+    /// Whether it keeps running its old program after an upgrade, because a restart would disturb guests.
+    #[serde(default)]
+    pub keeps_program: bool,
     /// Time in seconds without a sign of life after which it counts as frozen and is restarted. Without it, there is no
     /// watchdog.
     #[serde(default)]

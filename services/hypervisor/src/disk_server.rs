@@ -15,7 +15,7 @@ use std::{
 use acp_base::{Code, Failure, Uid};
 use acp_core_system::{
     UnitObservation,
-    command_line::{Accelerator, Disk},
+    command_line::{Accelerator, Disk, LayerIo},
     migrate,
 };
 use acp_io_client::{Client, ServiceClient, Unit};
@@ -67,8 +67,10 @@ impl StepContext {
             self.system.spec.layered_disks && open.disk.layers.first().is_some_and(|top| top.format != DiskFormat::Oci)
         };
         let (served, mut disks): (Vec<_>, Vec<_>) = disks.into_iter().partition(is_served);
-        for file in
-            disks.iter().filter(|open| open.disk.layers.iter().any(|layer| layer.direct)).flat_map(|open| &open.fds)
+        for file in disks
+            .iter()
+            .filter(|open| open.disk.layers.iter().any(|layer| layer.io == LayerIo::Direct))
+            .flat_map(|open| &open.fds)
         {
             // With direct I/O, a loop device has the sector size of the pool, which may not suit the file system on it.
             let cached = rustix::fs::fcntl_setfl(file, rustix::fs::OFlags::empty());

@@ -83,9 +83,10 @@ impl DiskChains {
         let mut is_merged = false;
         for merge in merges.iter().filter(|merge| merge.is_committed(&has)) {
             point("hypervisor.merge.written")?;
-            let (upper, lower) = (merge.upper.to_owned(), merge.lower.to_owned());
-            let request = EndMergeRequest { pool: pool.clone(), upper, lower, until_ms: self.until_ms().await? };
-            match self.storage().call::<EndMerge>(request).await {
+            let (storage, merge::PendingMerge { upper, lower, .. }) = (self.storage(), *merge);
+            let request =
+                |until_ms| EndMergeRequest { pool: pool.clone(), upper: upper.into(), lower: lower.into(), until_ms };
+            match self.within_lease(|until_ms| storage.call::<EndMerge>(request(until_ms))).await {
                 Ok(Empty {}) => is_merged = true,
                 // Storage has replaced the layer in an earlier call.
                 Err(failure) if failure.code == Code::InvalidArgument => {}

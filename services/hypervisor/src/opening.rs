@@ -3,7 +3,7 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Failure, Name, Uid};
-use acp_core_system::command_line::{Disk, DiskLayer, Nic};
+use acp_core_system::command_line::{Disk, DiskLayer, LayerIo, Nic};
 use acp_io_client::{Client, while_passing};
 use acp_wire_api::{
     backup::{DiskSocketRequest, FindDiskSocket},
@@ -51,7 +51,7 @@ pub(crate) async fn open_disk(
     if let (None, Some(image), Some(slot)) = (disk.place(), &disk.image, disk.slot) {
         let request = ImageRequest { name: image.clone() };
         let (_empty, fds) = client.service("storage").call_fds::<OpenImage>(request, Vec::new()).await?;
-        let layers = vec![DiskLayer { format: DiskFormat::Oci, writable: false, direct: false }];
+        let layers = vec![DiskLayer { format: DiskFormat::Oci, writable: false, io: LayerIo::Cached }];
         return Ok(OpenDisk {
             disk: Disk { name: name.clone(), slot: slot.get(), volume: image.to_string(), layers, backup: None },
             bases: Vec::new(),
@@ -68,10 +68,10 @@ pub(crate) async fn open_disk(
     if reply.layers.len() != fds.len() || fds.is_empty() {
         return Err(Failure::internal("storage returned layers and descriptors that do not match"));
     }
-    let direct = rustix::fs::fcntl_getfl(&fds[0]).is_ok_and(|flags| flags.contains(rustix::fs::OFlags::DIRECT));
-    let layer =
-        |layer: &acp_wire_api::storage::Layer| DiskLayer { format: layer.format, writable: layer.writable, direct };
-    let layers = reply.layers.iter().map(layer).collect();
+    let layers = reply.layers.iter().zip(&fds);
+    let layers = layers
+        .map(|(layer, fd)| DiskLayer { format: layer.format, writable: layer.writable, io: layer_io(fd) })
+        .collect();
     let mut backup = None;
     if disk.is_restoring() {
         let request = DiskSocketRequest { system, disk: name.clone() };
@@ -79,6 +79,17 @@ pub(crate) async fn open_disk(
     }
     let disk = Disk { name: name.clone(), slot: slot.get(), volume: format!("{pool}/{volume}"), layers, backup };
     Ok(OpenDisk { disk, fds, bases: reply.bases })
+}
+
+/// Returns the kind of a descriptor. Asks no file server, which could hang.
+pub(crate) fn layer_io(fd: &OwnedFd) -> LayerIo {
+    use rustix::fs::{AtFlags, FileType, OFlags, StatxFlags, fcntl_getfl, statx};
+    if !fcntl_getfl(fd).is_ok_and(|flags| flags.contains(OFlags::DIRECT)) {
+        return LayerIo::Cached;
+    }
+    let found = statx(fd, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE);
+    let is_device = found.is_ok_and(|found| FileType::from_raw_mode(found.stx_mode.into()) == FileType::BlockDevice);
+    if is_device { LayerIo::Device } else { LayerIo::Direct }
 }
 
 /// Opens an image for the CD drive.

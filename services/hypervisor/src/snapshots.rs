@@ -281,24 +281,32 @@ impl DiskChains {
         Ok(self.until().await?.map(|until| until.as_nanos() / 1_000_000))
     }
 
-    /// Freezes a volume before the lease expires. If the storage is too slow for that, tries again: most of the work is
-    /// done already.
     async fn freeze_volume(&self, request: FreezeVolumeRequest) -> Result<Vec<OwnedFd>, Failure> {
+        let storage = if request.has_files { self.storage().deadline(PACK_MAX) } else { self.storage() };
+        let freeze = |until_ms| {
+            storage.call_fds::<FreezeVolume>(FreezeVolumeRequest { until_ms, ..request.clone() }, Vec::new())
+        };
+        self.within_lease(freeze).await.map(|(_reply, fds)| fds)
+    }
+
+    /// Changes a volume before the lease expires. If the storage is too slow for that, tries again.
+    pub(crate) async fn within_lease<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        change: impl Fn(Option<u64>) -> F,
+    ) -> Result<T, Failure> {
         let mut tries = 1;
         loop {
-            let request = FreezeVolumeRequest { until_ms: self.until_ms().await?, ..request.clone() };
-            let is_leased = request.until_ms.is_some();
-            let storage = if request.has_files { self.storage().deadline(PACK_MAX) } else { self.storage() };
-            match storage.call_fds::<FreezeVolume>(request, Vec::new()).await {
+            let until_ms = self.until_ms().await?;
+            match change(until_ms).await {
                 Err(failure)
-                    if is_leased
+                    if until_ms.is_some()
                         && failure.code == Code::DeadlineExceeded
                         && failure.changed == Change::None
                         && tries < LATE_TRIES =>
                 {
                     tries += 1;
                 }
-                frozen => return frozen.map(|(_reply, fds)| fds),
+                changed => return changed,
             }
         }
     }
@@ -426,7 +434,8 @@ impl DiskChains {
     async fn switch(&self, memory: Vec<OwnedFd>, fds: Vec<OwnedFd>) -> Result<Consistency, Failure> {
         let vmm = self.monitor().await?;
         let has = vmm.clone().deadline(FREEZE_DEADLINE).call::<Inspect>(Empty {}).await?;
-        let disks: Vec<_> = self.disks.iter().map(|(slot, pool, volume)| (*slot, format!("{pool}/{volume}"))).collect();
+        let disks = self.disks.iter().zip(fds.iter().step_by(2).map(crate::opening::layer_io));
+        let disks: Vec<_> = disks.map(|((slot, pool, volume), io)| (*slot, format!("{pool}/{volume}"), io)).collect();
         let disks = freeze::steps(&disks, &has).ok_or_else(|| {
             let text = "does not have all disks of its spec yet: try again, or restart it";
             Failure::precondition(format!("system {} {text}", self.name))

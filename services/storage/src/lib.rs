@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod api;
+pub mod block_pool;
 mod catalogue;
 mod config;
 mod devices;

@@ -6,9 +6,10 @@ use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_storeplan::{Verdict, judge, overlap};
-use acp_io_client::{Helper, Unit};
+use acp_io_client::{Helper, Unit, while_passing};
 use acp_io_daemon::Context;
 use acp_wire_api::{
+    block_pool::{Check, CheckRequest},
     framework::SpawnUnitRequest,
     worker::{Scan, ScanReply, ScanRequest},
 };
@@ -20,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Config, metrics,
+    Config, block_pool, metrics,
     persist::Records,
     thin_pool::{self, ThinSpace},
     view::{SHORT_INTERVAL, View, id},
@@ -30,7 +31,7 @@ use crate::{
 /// Returns the template of a pool's worker. Only workers that mount a file system have the capability to do so.
 pub(crate) const fn template(driver: PoolDriver) -> &'static str {
     match driver {
-        PoolDriver::Directory => "storage-worker",
+        PoolDriver::Directory | PoolDriver::Lvm | PoolDriver::Rbd => "storage-worker",
         PoolDriver::Btrfs | PoolDriver::Nfs | PoolDriver::Zfs | PoolDriver::LvmThin | PoolDriver::Cephfs => {
             "storage-mount"
         }
@@ -42,6 +43,9 @@ const REQUESTS_MAX: usize = 64;
 
 /// Time after which a pool that waits for LVM counts as failed. Creating one on a hard disk takes half of it.
 const LVM_PATIENCE: Duration = Duration::from_secs(45);
+
+/// Interval of the checks whether the server of a pool on block storage has started.
+const START_POLL: Duration = Duration::from_millis(250);
 
 /// Requests scans from a monitor.
 #[derive(Clone, Debug)]
@@ -196,6 +200,10 @@ impl PoolMonitor {
             Some(helper) => Some(self.thin_space(helper).await.map_err(ScanError::Refused)?),
             None => None,
         };
+        let warning = match &thin {
+            Some(thin) => thin.warning.clone(),
+            None => self.check_block_server().await.map_err(ScanError::Refused)?,
+        };
         if !*is_spawned {
             self.spawn_unit().await.map_err(ScanError::Unstarted)?;
             *is_spawned = true;
@@ -207,7 +215,8 @@ impl PoolMonitor {
         let failure = match scanned {
             Ok(scan) => {
                 self.records.set_prepared(self.pool.uid);
-                return Ok(Arc::new(ScanReply { warning: thin.map_or(scan.warning, |thin| thin.warning), ..scan }));
+                let warning = if warning.is_empty() { scan.warning.clone() } else { warning };
+                return Ok(Arc::new(ScanReply { warning, ..scan }));
             }
             Err(failure) => failure,
         };
@@ -232,6 +241,26 @@ impl PoolMonitor {
         reply.await
     }
 
+    /// Starts the server of a pool on block storage, and returns its warning. Guests use it, so it is never replaced.
+    async fn check_block_server(&self) -> Result<String, Failure> {
+        let Some(unit) = self.block_server() else { return Ok(String::new()) };
+        match unit.spawn(self.parameters(false)?).await {
+            Err(failure) if !matches!(failure.code, Code::AlreadyExists | Code::Conflict) => return Err(failure),
+            _running => {}
+        }
+        let server = self.context.client.instance(block_pool::TEMPLATE, &self.pool.uid.simple());
+        let may_create = !self.pool.only_joins && !self.records.is_prepared(self.pool.uid);
+        let check = || server.call::<Check>(CheckRequest { may_create });
+        Ok(while_passing(Instant::now() + LVM_PATIENCE, START_POLL, "the server of a pool", check).await?.warning)
+    }
+
+    fn block_server(&self) -> Option<Unit> {
+        self.pool
+            .driver
+            .is_block()
+            .then(|| Unit::new(&self.context.client, block_pool::TEMPLATE, self.pool.uid.simple()))
+    }
+
     fn helper(&self) -> Option<Helper> {
         let unit = Unit::new(&self.context.client, thin_pool::TEMPLATE, self.pool.uid.simple());
         (self.pool.driver == PoolDriver::LvmThin).then(|| Helper::new(unit))
@@ -239,6 +268,11 @@ impl PoolMonitor {
 
     async fn remove_units(&self) -> Result<(), Failure> {
         let removed = self.unit().remove().await;
+        // A changed pool gets a new monitor, and keeps its server.
+        let is_declared = self.view.borrow().pools.iter().any(|(_name, pool)| pool.uid == self.pool.uid);
+        if let Some(server) = self.block_server().filter(|_server| !is_declared) {
+            server.remove().await?;
+        }
         let Some(mut helper) = self.helper() else { return removed };
         helper.stop().await.and(removed)
     }
@@ -273,6 +307,10 @@ impl PoolMonitor {
                     PoolDriver::Cephfs => format!(
                         "Ceph has not answered for {limit} s: check `ceph status`; after the loss of a node, this lasts until \
                          Ceph has evicted it"
+                    ),
+                    PoolDriver::Lvm | PoolDriver::Rbd => format!(
+                        "it has not answered for {limit} s; after the loss of a node, this can last a minute; otherwise {}",
+                        block_pool::remedy(&self.pool)
                     ),
                     PoolDriver::Nfs => format!(
                         "{} has not answered for {limit} s: check that the server runs and can be reached from this \

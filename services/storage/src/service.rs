@@ -10,7 +10,7 @@ use acp_wire_model::{
     Kind, Object,
     image::ImageSpec,
     object::Facet,
-    pool::PoolSpec,
+    pool::{PoolDriver, PoolSpec},
     system::{DiskSpec, SystemSpec},
 };
 use tokio::sync::{mpsc, watch};
@@ -230,6 +230,7 @@ impl Service {
             reserve_bytes: spec.reserve_bytes,
             provision_max_percent: spec.provision_max_percent.map(|percent| percent.get()),
             is_prepared: false,
+            only_joins: spec.driver == PoolDriver::Lvm && spec.nodes.iter().flatten().min() != Some(&self.here()),
         }
     }
 

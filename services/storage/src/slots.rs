@@ -198,9 +198,12 @@ fn read_only(path: &str) -> String {
 
 /// Describes the problem of a full pool.
 pub(crate) fn full(pool: &PoolView) -> String {
-    let thin = (pool.kept.driver == PoolDriver::LvmThin).then(|| ThinPool::of(&pool.kept));
-    let storage =
-        thin.map_or("its file system".to_owned(), |thin| format!("its thin pool: lvextend --size +10G {thin}"));
+    let storage = match pool.kept.driver {
+        PoolDriver::LvmThin => format!("its thin pool: lvextend --size +10G {}", ThinPool::of(&pool.kept)),
+        PoolDriver::Lvm => "its LUN, and rescan that on each node".to_owned(),
+        PoolDriver::Rbd => "its pool in Ceph, or the quota there".to_owned(),
+        _ => "its file system".to_owned(),
+    };
     let warning = ready_scan(&pool.status).map(|scan| scan.warning.clone()).filter(|warning| !warning.is_empty());
     let remedy = warning.unwrap_or_else(|| format!("delete volumes or images, or enlarge {storage}"));
     format!("{FULL}systems whose disks grow there are paused until {} are free; {remedy}", pool.kept.reserve_bytes)

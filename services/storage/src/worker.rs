@@ -6,6 +6,7 @@
 //! **Invariants**: every path is opened below the pool's directory without following links (`directory`). A file appears in `images/` or
 //! `volumes/` complete and durable or not at all (`staged`). `qemu-img` receives file descriptors and never resolves names in the pool.
 
+mod block;
 mod ceph;
 mod claim;
 mod config;
@@ -59,6 +60,7 @@ use acp_wire_model::pool::PoolDriver;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use ceph::rbd_access;
 pub use config::WorkerConfig;
 pub(crate) use error::LACKS_FILES;
 pub use error::WorkerError;
@@ -108,6 +110,9 @@ pub struct Pool {
     pub provision_max_percent: Option<u32>,
     /// Whether the directory was marked before. In that case, a missing marker file means that the file system is not mounted.
     pub is_prepared: bool,
+    /// Whether another node creates the volume group. No lock exists on an empty LUN, so only the pool's first node does that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_joins: bool,
 }
 
 impl Pool {
@@ -125,10 +130,11 @@ impl Pool {
             reserve_bytes,
             provision_max_percent: None,
             is_prepared: false,
+            only_joins: false,
         }
     }
 
-    fn from_environment() -> Result<Self, Fatal> {
+    pub(crate) fn from_environment() -> Result<Self, Fatal> {
         let wrong = |why: &dyn std::fmt::Display| Fatal::config(format!("{}: {why}", Self::VARIABLE));
         let text = std::env::var(Self::VARIABLE).map_err(|error| wrong(&error))?;
         let pool: Self = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
@@ -206,6 +212,7 @@ impl Worker {
 
     /// Opens the pool's directory. Creates and checks it if necessary.
     async fn directory(&self) -> Result<Directory, WorkerError> {
+        self.mount_block().await?;
         let pool = Arc::clone(&self.pool);
         blocking(move || pool.open()).await
     }

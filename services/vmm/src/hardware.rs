@@ -61,12 +61,14 @@ pub(crate) async fn inspect(machine: Machine) -> Result<Hardware, Failure> {
     let devices = devices(&machine).await?;
     let has_modules = devices.iter().any(|device| device.driver == "pc-dimm");
     let direct = list(&nodes).iter().filter(|node| node["cache"]["direct"] == true);
+    let on_devices = list(&nodes).iter().filter(|node| node["drv"] == "host_device");
     Ok(Hardware {
         has_read_probe: has_read_probe(&machine, &devices).await?,
         guest_memory_bytes: if has_modules { guest_memory(&machine).await? } else { None },
         qemu: format!("{}.{}.{}", number("major"), number("minor"), number("micro")),
         devices,
         direct_nodes: direct.map(|node| text(&node["node-name"])).collect(),
+        device_nodes: on_devices.map(|node| text(&node["node-name"])).collect(),
         nodes: list(&nodes).iter().map(node).collect(),
         files: list(&sets).iter().flat_map(files).collect(),
     })

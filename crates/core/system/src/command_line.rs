@@ -124,8 +124,19 @@ pub struct DiskLayer {
     pub format: DiskFormat,
     /// Whether its descriptor is open for writing.
     pub writable: bool,
-    /// Whether its descriptor bypasses the page cache.
-    pub direct: bool,
+    /// Kind of its descriptor.
+    pub io: LayerIo,
+}
+
+/// Kind of the descriptor of a layer. QEMU's options must match it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LayerIo {
+    /// A file with the page cache.
+    Cached,
+    /// A file with direct I/O.
+    Direct,
+    /// A block device with direct I/O.
+    Device,
 }
 
 /// Disk with its layers.
@@ -210,7 +221,7 @@ pub fn disk_fd(disk: u32, layer: usize) -> String {
 pub(crate) const DRIVE: &str = "cd";
 
 /// Access to the image of a disc.
-pub(crate) const READ_ONLY: DiskLayer = DiskLayer { format: DiskFormat::Raw, writable: false, direct: false };
+pub(crate) const READ_ONLY: DiskLayer = DiskLayer { format: DiskFormat::Raw, writable: false, io: LayerIo::Cached };
 
 /// Returns the name of a disc's file in QEMU. It contains the image, so that the disc can be identified.
 pub(crate) fn disc_name(image: &Name) -> String {
@@ -341,7 +352,7 @@ impl Line {
     /// Adds the flash chips that [`Self::board`] uses for UEFI.
     fn firmware(&mut self, fdset: &mut usize) {
         for (node, writable) in FDS_FIRMWARE.into_iter().zip([false, true]) {
-            let layer = DiskLayer { format: DiskFormat::Raw, writable, direct: false };
+            let layer = DiskLayer { format: DiskFormat::Raw, writable, io: LayerIo::Cached };
             self.fd_in_set(node, *fdset);
             self.option("-blockdev", file_node(node, *fdset, layer).to_string());
             self.option("-blockdev", format_node(node, layer, None).to_string());
@@ -418,13 +429,13 @@ impl Line {
 /// Returns the block node for a layer's file, which is in this descriptor set.
 pub(crate) fn file_node(node: &str, fdset: usize, layer: DiskLayer) -> Value {
     json!({
-        "driver": "file",
+        "driver": if layer.io == LayerIo::Device { "host_device" } else { "file" },
         "node-name": format!("{node}.file"),
         "filename": format!("/dev/fdset/{fdset}"),
         "read-only": !layer.writable,
         "locking": "on",
         "discard": "unmap",
-        "cache": {"direct": layer.direct, "no-flush": false},
+        "cache": {"direct": layer.io != LayerIo::Cached, "no-flush": false},
     })
 }
 

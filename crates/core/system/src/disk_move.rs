@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::{
     change::{give_file, is_of, layer, plain, take_nodes},
-    command_line::{Disk, DiskLayer, FDS_FIRMWARE},
+    command_line::{Disk, DiskLayer, FDS_FIRMWARE, LayerIo},
     freeze, migrate,
 };
 
@@ -61,7 +61,7 @@ impl MirroredDisk {
                 &node,
                 &node,
                 set,
-                DiskLayer { format: DiskFormat::Raw, writable: true, direct: false },
+                DiskLayer { format: DiskFormat::Raw, writable: true, io: LayerIo::Cached },
                 None,
             ));
         }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     change::plain,
-    command_line::{DiskLayer, disk_fd, format_node},
+    command_line::{DiskLayer, LayerIo, disk_fd, format_node},
 };
 
 /// Time in seconds for which requests wait while the backup cannot be reached. Afterwards, they fail and pause the guest.
@@ -52,8 +52,11 @@ pub fn dismiss(slot: u32) -> Vec<Step> {
 /// because QEMU has been restarted since.
 pub fn finish(slot: u32) -> Vec<Step> {
     // QMP has no command that only flushes a node. Reopening it does, and reports errors.
-    let mut node =
-        format_node(&disk_fd(slot, 0), DiskLayer { format: DiskFormat::Qcow2, writable: true, direct: false }, None);
+    let mut node = format_node(
+        &disk_fd(slot, 0),
+        DiskLayer { format: DiskFormat::Qcow2, writable: true, io: LayerIo::Cached },
+        None,
+    );
     node.as_object_mut().and_then(|options| options.remove("backing"));
     [plain("blockdev-reopen", json!({ "options": [node] }))].into_iter().chain(dismiss(slot)).collect()
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::{
     change::{layer, plain, undone},
-    command_line::{DiskLayer, file_node, format_node},
+    command_line::{DiskLayer, LayerIo, file_node, format_node},
 };
 
 /// First descriptor set of new top layers. It is above all sets of disks at the start and of hot-plugged disks.
@@ -37,18 +37,13 @@ pub fn layers(has: &Hardware, slot: u32) -> Vec<&BlockNode> {
     layers
 }
 
-/// Returns whether the file of a layer bypasses the page cache.
-pub(crate) fn is_direct(has: &Hardware, node: &str) -> bool {
-    has.direct_nodes.contains(&format!("{node}.file"))
-}
-
-/// Returns the steps that put a new top layer on each of these disks, given by slot and volume. They take two
+/// Returns the steps that put a new top layer on each of these disks, given by slot, volume and new descriptor. They take two
 /// descriptors for each disk: the new layer, writable, and the current layer, read-only, because QEMU reopens it for
 /// reading. The old writable descriptor of the current layer is then removed: as long as QEMU has it, it holds the
 /// write lock.
-pub fn steps(disks: &[(u32, String)], has: &Hardware) -> Option<Vec<Step>> {
+pub fn steps(disks: &[(u32, String, LayerIo)], has: &Hardware) -> Option<Vec<Step>> {
     let (mut steps, mut actions, mut closed) = (Vec::new(), Vec::new(), Vec::new());
-    for ((slot, volume), set) in disks.iter().zip(free_sets(has)) {
+    for ((slot, volume, io), set) in disks.iter().zip(free_sets(has)) {
         let present = top(has, *slot).filter(|_top| !crate::fetch::is_incomplete(has, *slot))?.name.as_str();
         // The top layer at the start of the machine has the number 0, and layers above it have negative numbers.
         let number = layer(present) - 1;
@@ -60,7 +55,7 @@ pub fn steps(disks: &[(u32, String)], has: &Hardware) -> Option<Vec<Step>> {
             ..undone("add-fd", json!({ "fdset-id": set, "opaque": written }), "remove-fd", json!({ "fdset-id": set }))
         });
         steps.push(Step { takes_fd: true, ..plain("add-fd", json!({ "fdset-id": file.set, "opaque": read })) });
-        let new = DiskLayer { format: DiskFormat::Qcow2, writable: true, direct: is_direct(has, present) };
+        let new = DiskLayer { format: DiskFormat::Qcow2, writable: true, io: *io };
         for options in [file_node(&node, set, new), format_node(&node, new, None)] {
             let name = json!({ "node-name": options["node-name"] });
             steps.push(undone("blockdev-add", options, "blockdev-del", name));
@@ -88,7 +83,7 @@ mod tests {
             files: vec![file(10_200, "disk1.-100=default/web"), file(10_201, "disk2.-1.read")],
             ..Hardware::default()
         };
-        let steps = steps(&[(1, "default/web".into())], &has).expect("the disk is there");
+        let steps = steps(&[(1, "default/web".into(), LayerIo::Cached)], &has).expect("the disk is there");
         assert_eq!(steps[0].command.arguments["fdset-id"], 10_202);
     }
 
@@ -102,7 +97,7 @@ mod tests {
         };
         for (present, next) in [("disk1.0", "disk1.-1"), ("disk1.-1", "disk1.-2")] {
             assert_eq!(top(&has, 1).map(|node| node.name.as_str()), Some(present));
-            let steps = steps(&[(1, "default/web".into())], &has).expect("the disk is there");
+            let steps = steps(&[(1, "default/web".into(), LayerIo::Cached)], &has).expect("the disk is there");
             let [.., switch, close] = steps.as_slice() else { panic!("{steps:?}") };
             let switch = &switch.command.arguments["actions"][0]["data"];
             assert_eq!(*switch, json!({ "node": present, "overlay": next }));
@@ -113,6 +108,6 @@ mod tests {
             let set = steps[0].command.arguments["fdset-id"].as_u64().and_then(|set| u32::try_from(set).ok());
             has.files.push(GivenFile { set: set.expect("a number"), fd: 7, name: format!("{next}=default/web") });
         }
-        assert_eq!(steps(&[(2, "default/data".into())], &has), None);
+        assert_eq!(steps(&[(2, "default/data".into(), LayerIo::Cached)], &has), None);
     }
 }

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::{
     change::plain,
-    command_line::{DiskLayer, file_node, format_node},
+    command_line::{DiskLayer, LayerIo, file_node, format_node},
     freeze,
 };
 
@@ -32,7 +32,7 @@ const WRITTEN: &str = ".write";
 struct File<'a> {
     node: &'a str,
     set: usize,
-    is_direct: bool,
+    io: LayerIo,
     /// Node of the layer below it.
     below: Option<&'a str>,
 }
@@ -40,8 +40,16 @@ struct File<'a> {
 impl File<'_> {
     /// Returns the options that reopen the file, read-only or writable.
     fn reopened(&self, writable: bool) -> serde_json::Value {
-        let layer = DiskLayer { format: DiskFormat::Qcow2, writable, direct: self.is_direct };
+        let layer = DiskLayer { format: DiskFormat::Qcow2, writable, io: self.io };
         json!({ "options": [file_node(self.node, self.set, layer), format_node(self.node, layer, self.below)] })
+    }
+}
+
+fn io_of(node: &str, has: &Hardware) -> LayerIo {
+    match format!("{node}.file") {
+        file if has.device_nodes.contains(&file) => LayerIo::Device,
+        file if has.direct_nodes.contains(&file) => LayerIo::Direct,
+        _ => LayerIo::Cached,
     }
 }
 
@@ -60,7 +68,7 @@ fn chain(slot: u32, has: &Hardware) -> Option<Vec<File<'_>>> {
         Some(File {
             node: &node.name,
             set,
-            is_direct: freeze::is_direct(has, &node.name),
+            io: io_of(&node.name, has),
             below: nodes.get(at + 1).map(|below| below.name.as_str()),
         })
     });

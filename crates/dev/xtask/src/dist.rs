@@ -48,12 +48,13 @@ const PROGRAMS: [(&str, &str); 4] = [
 ];
 
 /// Files that are copied unchanged: path in the workspace, path on the host.
-const FILES: [(&str, &str); 14] = [
+const FILES: [(&str, &str); 15] = [
     ("deploy/defaults", "usr/lib/acp/defaults"),
     ("deploy/host", "usr/lib/acp/host"),
     ("deploy/systemd/acp.service", "usr/lib/systemd/system/acp.service"),
     ("deploy/systemd/acp-defaults.service", "usr/lib/systemd/system/acp-defaults.service"),
     ("deploy/sysusers.d/acp.conf", "usr/lib/sysusers.d/acp.conf"),
+    ("deploy/udev/59-acp.rules", "usr/lib/udev/rules.d/59-acp.rules"),
     ("deploy/tmpfiles.d/acp.conf", "usr/lib/tmpfiles.d/acp.conf"),
     ("deploy/resolved.conf.d/acp.conf", "usr/lib/systemd/resolved.conf.d/acp.conf"),
     ("deploy/needrestart.conf.d/acp.conf", "etc/needrestart/conf.d/acp.conf"),

@@ -65,6 +65,12 @@ enum SoakKind {
     Lvm,
     /// Tests a pool on CephFS in a virtual machine, once.
     Ceph,
+    /// Tests snapshots, migrations, backups and failovers on shared block storage, with loop devices, once.
+    Block,
+    /// Tests a pool on an iSCSI LUN in two virtual machines, once.
+    San,
+    /// Tests a pool on Ceph RBD in two virtual machines, once.
+    Rbd,
     /// Tests guests on Open vSwitch with DPDK, once.
     Switch,
     /// Passes emulated PCI and USB devices through to guests, in a virtual machine, once.
@@ -160,6 +166,7 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             | SoakKind::Backup
             | SoakKind::Files
             | SoakKind::Switch
+            | SoakKind::Block
             | SoakKind::Import
             | SoakKind::Tools,
             _,
@@ -234,9 +241,18 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             packages::install(&["lvm2", "thin-provisioning-tools", "xfsprogs", "udev"])?;
             command.env("ACP_MACHINES", "1").args(["--", "pools::lvm_"]);
         }
-        SoakKind::Ceph => {
-            packages::install(&["ceph-mon", "ceph-osd", "ceph-mds", "ceph-mgr", "ceph-fuse"])?;
-            command.env("ACP_MACHINES", "1").args(["--", "pools::ceph_"]);
+        SoakKind::Ceph | SoakKind::Rbd => {
+            packages::install(&["ceph-mon", "ceph-osd", "ceph-mds", "ceph-mgr", "ceph-fuse", "udev"])?;
+            let case = if matches!(options.what, SoakKind::Rbd) { "pools::rbd_" } else { "pools::ceph_" };
+            command.env("ACP_MACHINES", "1").args(["--", case]);
+        }
+        SoakKind::San => {
+            packages::install(&["lvm2", "sg3-utils", "open-iscsi", "multipath-tools", "udev"])?;
+            command.env("ACP_MACHINES", "1").args(["--", "pools::san_"]);
+        }
+        SoakKind::Block => {
+            run(cargo(&["build", "--example", "loop_pool"]).args(EVERYTHING))?;
+            command.env("ACP_MACHINES", "1").args(["--", "pools::block_"]);
         }
         SoakKind::Switch => return switch::soak(&mut command),
         SoakKind::Devices => {

@@ -12,6 +12,7 @@ mod layout;
 pub mod agent;
 pub mod auth;
 pub mod backup;
+pub mod block_pool;
 pub mod cluster;
 pub mod daemon;
 pub mod daemons;
@@ -42,6 +43,7 @@ pub fn all() -> Vec<Interface> {
         auth::interface(),
         backup::interface(),
         backup::worker::interface(),
+        block_pool::interface(),
         cluster::interface(),
         daemon::interface(),
         error::interface(),
@@ -67,6 +69,7 @@ pub fn visit(visitor: &mut impl Visitor) {
     auth::visit(visitor);
     backup::visit(visitor);
     backup::worker::visit(visitor);
+    block_pool::visit(visitor);
     cluster::visit(visitor);
     daemon::visit(visitor);
     framework::visit(visitor);

@@ -120,6 +120,9 @@ pub struct Hardware {
     /// Names of the nodes that bypass the page cache.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub direct_nodes: Vec<String>,
+    /// Names of the nodes that are block devices.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub device_nodes: Vec<String>,
     /// Whether the guest has read the disk that tests its virtio driver.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_read_probe: bool,

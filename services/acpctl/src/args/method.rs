@@ -114,7 +114,9 @@ fn describe(verb: &'static str, method: &MethodDescription) -> Command {
     let doc = method.doc.concat();
     let (about, details) = doc.trim().split_once(". ").unwrap_or((doc.trim(), ""));
     // `Revokes an API key.` becomes `Revoke an API key`.
-    let about = sentence(about).replacen("s ", " ", 1);
+    let about = sentence(about);
+    let ending = if about.split(' ').next().is_some_and(|verb| verb.ends_with("ches")) { "es " } else { "s " };
+    let about = about.replacen(ending, " ", 1);
     let (words, target) = (method.words(), method.target.fields().join("/"));
     let is_several = is_several(method, &words);
     let positional = words.iter().map(|word| {

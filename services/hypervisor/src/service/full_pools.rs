@@ -124,10 +124,10 @@ pub(super) fn reason(entry: &Entry, objects: &Mirror) -> String {
             let error = named_disk_error(entry, objects).unwrap_or_else(|| entry.said.clone());
             let mut pools =
                 entry.run().disks.0.values().filter_map(|disk| objects.get(disk.pool.as_ref()?.as_str().parse().ok()?));
-            // With NFS and CephFS, an open file never works again after its locks were lost.
+            // In a shared pool, an open file never works again after its locks were lost.
             let unless = match pools.any(|pool| pool.spec["shared"] == true) {
                 true => {
-                    "; if it stays paused while the pool is ready, the server has evicted this node: stop and start the system"
+                    "; if it stays paused while the pool is ready, the storage has evicted this node: stop and start the system"
                 }
                 false => "",
             };

@@ -13,7 +13,8 @@ use std::{
 
 use acp_base::Uid;
 use acp_core_system::command_line::{
-    self, Accelerator, DiskLayer, FD_AGENT, FD_CD, FD_CONSOLE, FD_CONSOLE_LOG, FD_QMP, FD_SEED, FDS_FIRMWARE, Machine,
+    self, Accelerator, DiskLayer, FD_AGENT, FD_CD, FD_CONSOLE, FD_CONSOLE_LOG, FD_QMP, FD_SEED, FDS_FIRMWARE, LayerIo,
+    Machine,
 };
 use acp_io_process::Command;
 use acp_wire_model::{
@@ -67,8 +68,8 @@ fn execute(qmp: &mut BufReader<UnixStream>, command: &str) -> serde_json::Value 
 async fn a_real_qemu_takes_the_command_line() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let layers = [
-        DiskLayer { format: DiskFormat::Qcow2, writable: true, direct: false },
-        DiskLayer { format: DiskFormat::Raw, writable: false, direct: false },
+        DiskLayer { format: DiskFormat::Qcow2, writable: true, io: LayerIo::Cached },
+        DiskLayer { format: DiskFormat::Raw, writable: false, io: LayerIo::Cached },
     ];
     let mut fds: Vec<(String, OwnedFd)> = Vec::new();
     for index in 1..=DISKS {

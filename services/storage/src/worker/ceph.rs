@@ -36,21 +36,9 @@ pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
     let source = pool.path.to_string_lossy();
     let (file_system, directory) = source.split_once('/').unwrap_or((&source, ""));
     let authorize = format!("ceph fs authorize {file_system} client.acp /{directory} rw");
-    let mut monitors = monitors(&setting(CONFIGURATION, "mon_host", "ceph config generate-minimal-conf")?);
-    let key = setting(KEYRING, "key", &authorize)?;
+    let (mut monitors, key) = access(&authorize)?;
     let location = |monitors: &[String]| format!("{}:/{directory}", monitors.join(","));
     while location(&monitors).len() > OPTION_BYTES_MAX && monitors.pop().is_some() {}
-    if monitors.is_empty() {
-        let text =
-            format!("mon_host in {CONFIGURATION} has no usable address: name monitors that listen on port {PORT_V2}");
-        return Err(WorkerError::Mount(text));
-    }
-    let answers =
-        |monitor: &String| monitor.parse().is_ok_and(|at| TcpStream::connect_timeout(&at, CONNECT_LIMIT).is_ok());
-    if !monitors.iter().any(answers) {
-        let text = format!("Ceph does not answer at {}: check `ceph status` and the network", monitors.join(", "));
-        return Err(WorkerError::Mount(text));
-    }
     let failed = |errno| {
         let why = match errno {
             Errno::NODEV => "this node's kernel has no Ceph client: boot the distribution's kernel".to_owned(),
@@ -67,6 +55,31 @@ pub(super) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
     let location = location(&monitors);
     let options = [("source", location.as_str()), ("mds_namespace", file_system), ("secret", &key)];
     own_directory(&acp_io_mount::attach("ceph", &[&options[..], &OPTIONS].concat()).map_err(failed)?, &source, failed)
+}
+
+/// Returns the monitors, separated by commas, and the key for a pool on RBD.
+pub(crate) fn rbd_access(source: &str) -> Result<(String, String), String> {
+    let scope = source.replacen('/', " namespace=", 1);
+    let authorize = format!("ceph auth get-or-create client.acp mon 'profile rbd' osd 'profile rbd pool={scope}'");
+    access(&authorize).map(|(monitors, key)| (monitors.join(","), key)).map_err(|error| error.to_string())
+}
+
+/// Returns the monitors and the key, which the command `authorize` prints. Fails if no monitor answers.
+fn access(authorize: &str) -> Result<(Vec<String>, String), WorkerError> {
+    let monitors = monitors(&setting(CONFIGURATION, "mon_host", "ceph config generate-minimal-conf")?);
+    let key = setting(KEYRING, "key", authorize)?;
+    if monitors.is_empty() {
+        let text =
+            format!("mon_host in {CONFIGURATION} has no usable address: name monitors that listen on port {PORT_V2}");
+        return Err(WorkerError::Mount(text));
+    }
+    let answers =
+        |monitor: &String| monitor.parse().is_ok_and(|at| TcpStream::connect_timeout(&at, CONNECT_LIMIT).is_ok());
+    if !monitors.iter().any(answers) {
+        let text = format!("Ceph does not answer at {}: check `ceph status` and the network", monitors.join(", "));
+        return Err(WorkerError::Mount(text));
+    }
+    Ok((monitors, key))
 }
 
 /// Reads a setting from a file whose content `command` prints.

@@ -96,18 +96,31 @@ impl Root {
         Self { node: Some(node), ..self }
     }
 
-    pub(super) const fn provision_max_percent(&self) -> Option<u32> {
-        self.pool.provision_max_percent
+    pub(super) const fn spec(&self) -> &Pool {
+        &self.pool
+    }
+
+    /// Returns whether the pool has a file system whose server still runs. Blocks.
+    pub(super) fn is_mounted(&self) -> bool {
+        self.mounted.lock().as_ref().is_some_and(|root| rustix::fs::fstatvfs(root).is_ok())
+    }
+
+    /// Replaces a file system that is missing or has lost its server. Blocks.
+    pub(super) fn set_mounted(&self, root: OwnedFd) {
+        let mut own = self.own.lock();
+        if !self.is_mounted() {
+            (*own, *self.mounted.lock()) = (None, Some(root));
+        }
     }
 
     pub(super) const fn is_shared(&self) -> bool {
         self.pool.shared
     }
 
-    /// Returns whether a cached write could fail after it was acknowledged: in a full thin pool, or when Ceph has evicted this
+    /// Returns whether a cached write could fail after it was acknowledged: in a full thin pool, or when the storage has evicted this
     /// node. A direct write fails at once, and QEMU pauses its guest.
     pub(super) const fn needs_direct_io(&self) -> bool {
-        matches!(self.pool.driver, PoolDriver::LvmThin | PoolDriver::Cephfs)
+        matches!(self.pool.driver, PoolDriver::LvmThin | PoolDriver::Cephfs) || self.pool.driver.is_block()
     }
 
     /// Returns whether allocated blocks guarantee space, and can be released safely.
@@ -194,6 +207,8 @@ impl Root {
     fn check_mark(&self, root: impl AsFd) -> Result<(), WorkerError> {
         match read_mark(&root) {
             Ok(Some(owner)) if owner == self.pool.uid.to_string() => Ok(()),
+            // The server of the pool has checked the owner of the storage.
+            Ok(Some(_first_owner)) if self.pool.driver.is_block() => Ok(()),
             Ok(Some(found)) if found.parse::<Uid>().is_err() => {
                 Err(WorkerError::Mark { path: self.path(), found, uid: self.pool.uid })
             }

@@ -144,7 +144,8 @@ impl Worker {
         let read = volume::open_file(&directory, &frozen, format, OFlags::RDONLY).await?;
         let layers = [(DiskFormat::Qcow2, true), (format, false)];
         let layers = layers.map(|(format, writable)| Layer { format, writable, label: None }).into();
-        let mut fds = vec![written.into(), read.into()];
+        let mut fds =
+            vec![self.device(written, DiskFormat::Qcow2).await?.into(), self.device(read, format).await?.into()];
         self.set_cache_mode(&fds)?;
         if request.memory_bytes.is_some() {
             fds.push(blocking(move || directory.begin_memory(&frozen)).await?.into());

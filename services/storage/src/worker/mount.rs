@@ -36,6 +36,7 @@ pub(super) fn mount(pool: &Pool, node: Option<Uid>) -> Result<OwnedFd, WorkerErr
         PoolDriver::Zfs => zfs::mount(&pool),
         PoolDriver::Cephfs => ceph::mount(&pool),
         PoolDriver::LvmThin => xfs(&ThinPool::of(&pool).device()),
+        PoolDriver::Lvm | PoolDriver::Rbd => Err(WorkerError::Defect("only its server mounts this pool".to_owned())),
         PoolDriver::Btrfs | PoolDriver::Directory => btrfs(&pool, node),
     });
     mounted.ok_or_else(|| WorkerError::Defect("the thread that may mount is gone".to_owned()))?
@@ -46,7 +47,9 @@ pub(super) fn how_to_remove(pool: &Pool, file: &str) -> String {
     let is_thin = pool.driver == PoolDriver::LvmThin;
     let source = if is_thin { ThinPool::of(pool).device() } else { pool.path.display().to_string() };
     match pool.driver {
-        PoolDriver::Directory | PoolDriver::Nfs => format!("remove {source}/{file}"),
+        PoolDriver::Directory | PoolDriver::Nfs | PoolDriver::Lvm | PoolDriver::Rbd => {
+            format!("remove {source}/{file}")
+        }
         PoolDriver::Btrfs | PoolDriver::LvmThin => {
             format!("run: mount {source} /mnt && rm /mnt/{DIRECTORY}/{file} && umount /mnt")
         }

@@ -40,6 +40,10 @@ impl Worker {
         let mut files = Vec::new();
         for written in std::iter::once(at).chain(above) {
             let file = volume::open_file(&directory, place(written), DiskFormat::Qcow2, OFlags::RDWR).await?;
+            if written == at {
+                self.make_room(&file, inventory.length_of(place(at - 1))).await?;
+            }
+            let file = self.device(file, DiskFormat::Qcow2).await?;
             lock::begin_writing(&file)?;
             files.push(file.into());
         }

@@ -13,7 +13,7 @@ impl Worker {
         inventory: &Inventory,
         more_bytes: u64,
     ) -> Result<(), WorkerError> {
-        let Some(max_percent) = self.pool.provision_max_percent() else { return Ok(()) };
+        let Some(max_percent) = self.pool.spec().provision_max_percent else { return Ok(()) };
         let directory = directory.clone();
         let capacity_bytes = blocking(move || directory.space()).await?.capacity_bytes;
         check_provisioning(inventory.promised().saturating_add(more_bytes), capacity_bytes, max_percent)

@@ -7,7 +7,7 @@ use std::{fs::File, io, os::unix::fs::MetadataExt as _};
 
 use acp_base::{ByteSize, Failure, Mutex, Name};
 use acp_core_storeplan::PoolFile;
-use acp_wire_model::image::DiskFormat;
+use acp_wire_model::{image::DiskFormat, pool::PoolDriver};
 use rustix::{
     fs::{FallocateFlags, Mode, OFlags, fallocate},
     io::Errno,
@@ -100,13 +100,15 @@ impl Worker {
         format: DiskFormat,
         size: ByteSize,
     ) -> Result<(), WorkerError> {
-        if !self.pool.can_reserve() {
-            return Err(WorkerError::Invalid(
-                "only directory and btrfs pools that are not shared can reserve space".into(),
-            ));
-        }
         // The tables of qcow2 take 10 bytes for each cluster of 64 KiB.
         let total = size.0 + if format == DiskFormat::Qcow2 { size.0 / 4_096 + (1 << 20) } else { 0 };
+        if self.pool.spec().driver == PoolDriver::Lvm {
+            // The pool's server returns the unused space of frozen layers by itself.
+            return with_file(file, move |file| Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, total)?)).await;
+        }
+        if !self.pool.can_reserve() {
+            return Err(WorkerError::Invalid("only lvm, btrfs and unshared directory pools can reserve space".into()));
+        }
         let missing = move |file: &File| Ok(total.saturating_sub(file.metadata()?.blocks() * BLOCK_BYTES));
         let needed = with_file(file, missing).await?;
         if needed == 0 {

@@ -1,7 +1,12 @@
 //! Calls to `qemu-img` and similar tools. They receive file descriptors, never names of files in the pool.
 
 use std::{
-    os::fd::{OwnedFd, RawFd},
+    fs::File,
+    io::Read as _,
+    os::{
+        fd::{OwnedFd, RawFd},
+        unix::fs::FileExt as _,
+    },
     time::Duration,
 };
 
@@ -21,14 +26,20 @@ pub(super) async fn create(
     size: ByteSize,
     backing: Option<&(PoolFile, DiskFormat)>,
 ) -> Result<(), WorkerError> {
+    // `qemu-img` locks and syncs the file dozens of times, which is slow on shared storage.
+    let memory = rustix::fs::memfd_create("disk", rustix::fs::MemfdFlags::CLOEXEC)
+        .map_err(WorkerError::errno("make the disk"))?;
     let mut command = Command::new(PROGRAM);
-    let target = path(command.inherit(staged.descriptor()?));
+    let target = path(command.inherit(memory.try_clone().map_err(WorkerError::io("duplicate a descriptor"))?));
     command = command.args(["create", "-q", "-u", "-f", "qcow2"]);
     if let Some((place, format)) = backing {
         command = command.arg("-b").arg(place.backing_name(*format)).arg("-F").arg(name(*format));
     }
     let run = command.arg(target).arg(size.bytes().to_string()).run_ok().await;
-    run.map(drop).map_err(|error| failed("making the disk", error))
+    run.map_err(|error| failed("making the disk", error))?;
+    let (file, mut content) = (File::from(staged.descriptor()?), Vec::new());
+    File::from(memory).read_to_end(&mut content).map_err(WorkerError::io("make the disk"))?;
+    super::blocking(move || file.write_all_at(&content, 0).map_err(WorkerError::io("write the disk"))).await
 }
 
 /// Changes the name of the backing file in the header of a qcow2 file. The backing file is not opened.
@@ -224,7 +235,7 @@ pub(super) async fn beginning(staged: &StagedFile, bytes: usize) -> Result<Vec<u
     let command = command.args(["dd", "-f", "qcow2", "-O", "raw", "bs=512"]).arg(format!("count={}", bytes / 512));
     let run = command.arg(format!("if={source}")).arg(format!("of={target}")).run_ok().await;
     run.map_err(|error| failed("looking at the image", error))?;
-    super::inventory::head(&std::fs::File::from(taken), bytes).map_err(WorkerError::io("look at the image"))
+    super::inventory::head(&File::from(taken), bytes).map_err(WorkerError::io("look at the image"))
 }
 
 fn corruptions(report: &[u8]) -> u64 {

@@ -44,6 +44,9 @@ const SIDECARS: [&str; 2] = [firmware::OF_LAYER, memory::ENDING];
 /// Maximum number of layers. With their sidecar files, they must not exceed the 253 descriptors of one message.
 const LAYERS_MAX: usize = 80;
 
+/// Space for the writes of a guest until the copy of its top layer has begun to grow by itself.
+const MIRROR_SPARE_BYTES: u64 = 128 << 20;
+
 /// Copied file that is not in place yet.
 struct CopiedLayer {
     place: PoolFile,
@@ -127,6 +130,13 @@ impl Worker {
         let below = top.backing.as_ref().map(|below| renamed.get(below).ok_or_else(incomplete)).transpose()?;
         let mut staged =
             if is_running { empty_like(&directory, &top, below).await? } else { importer.copy_next(below).await? };
+        if is_running && top.format == DiskFormat::Qcow2 {
+            // The guest has written more while the other layers were copied, and continues to.
+            let original = File::from(importer.sources.next().ok_or_else(incomplete)?);
+            let bytes =
+                blocking(move || original.metadata().map_err(WorkerError::io("read the size of a disk"))).await?.len();
+            self.make_room(staged.file(), ByteSize(bytes + MIRROR_SPARE_BYTES)).await?;
+        }
         staged.set_owner(Some(owner));
         staged.set_firmware(firmware);
         let place = PoolFile::Volume(name);

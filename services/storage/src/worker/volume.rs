@@ -219,6 +219,9 @@ impl Worker {
         if matches!(place, PoolFile::Image(_)) {
             return self.open_image(place).await;
         }
+        if request.made_for.is_none() && !request.is_coming {
+            self.claim(&place).await?;
+        }
         let _changing = self.change().await?;
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
@@ -229,6 +232,14 @@ impl Worker {
             return Ok((OpenReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()));
         }
         let (top, below) = (chain.0[0].clone(), Chain(chain.0[1..].to_vec()));
+        if self.pool.spec().driver.is_block()
+            && !request.is_coming
+            && let Some((layer @ PoolFile::Layer(..), _format)) = below.0.first()
+        {
+            // QEMU does not see the locks of a node that was lost in the middle of a freeze.
+            self.claim(layer).await?;
+            check_free(&directory, &inventory, &place, top.1).await?;
+        }
         let written = match request.is_coming {
             // For an incoming live migration, QEMU locks the file itself when the other QEMU has released its locks.
             true => open_file(&directory, &top.0, top.1, OFlags::RDWR).await?,
@@ -237,7 +248,7 @@ impl Worker {
         if !request.is_coming {
             self.release_unwanted(&place, &written).await;
         }
-        let mut files = vec![OwnedFd::from(written)];
+        let mut files = vec![OwnedFd::from(self.device(written, top.1).await?)];
         if let Some(owner) = request.owner {
             let opened = directory.clone();
             let noted = blocking(move || opened.set_owner(&place, &owner)).await;
@@ -245,7 +256,9 @@ impl Worker {
             noted.unwrap_or_else(|error| tracing::warn!(%error, "cannot record the owner of a volume"));
         }
         point("storage-worker.open.marked")?;
-        files.extend(open_layers(&directory, &below).await?.into_iter().map(|(file, _)| file));
+        for (file, format) in open_layers(&directory, &below).await? {
+            files.push(self.device(file.into(), format).await?.into());
+        }
         self.set_cache_mode(&files)?;
         let layers = chain.0.iter().enumerate();
         let layers = layers.map(|(depth, (place, format))| {

@@ -13,7 +13,7 @@ use std::{
 
 use acp_core_system::{
     change,
-    command_line::{Disk, DiskLayer},
+    command_line::{Disk, DiskLayer, LayerIo},
     migrate,
 };
 use acp_wire_api::{
@@ -120,7 +120,7 @@ async fn a_disk_is_plugged_into_a_machine_that_runs_and_what_fails_is_undone() {
     let plug = async |slot: u32, bus: &str| {
         let path = folder.path().join(format!("data-{slot}"));
         File::create(&path).and_then(|file| file.set_len(1 << 20)).expect("a disk");
-        let layers = vec![DiskLayer { format: DiskFormat::Raw, writable: true, direct: false }];
+        let layers = vec![DiskLayer { format: DiskFormat::Raw, writable: true, io: LayerIo::Cached }];
         let disk = Disk {
             backup: None,
             name: "data".parse().expect("a name"),

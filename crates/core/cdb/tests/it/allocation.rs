@@ -129,3 +129,13 @@ fn space_is_reserved_only_in_pools_that_can_allocate_it() {
     assert!(world.create(Kind::System, "thick", reserved("tank")).expect_err("ZFS").message.contains("reserve=no"));
     world.create(Kind::System, "thick", reserved("plain")).expect("a directory");
 }
+
+#[test]
+fn shared_block_storage_needs_a_safe_name() {
+    for (driver, source, advice) in
+        [("lvm", "/dev/sdb", "same on all nodes"), ("lvm", "wwn-0x6", "--nodes"), ("rbd", "vms/a,noshare", "vms/acp")]
+    {
+        let refused = World::furnished().create(Kind::Pool, "san", json!({"driver": driver, "source": source}));
+        assert!(refused.expect_err(source).message.contains(advice));
+    }
+}

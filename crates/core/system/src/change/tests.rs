@@ -6,7 +6,7 @@ use acp_wire_model::{
 };
 
 use super::*;
-use crate::command_line::DiskLayer;
+use crate::command_line::{DiskLayer, LayerIo};
 
 const MAC: &str = "52:54:00:00:00:01";
 
@@ -91,7 +91,7 @@ fn disks_are_detached_from_the_top_and_attached_from_the_bottom() {
             "remove-fd 4",
         ]
     );
-    let layer = |writable| DiskLayer { format: DiskFormat::Qcow2, writable, direct: false };
+    let layer = |writable| DiskLayer { format: DiskFormat::Qcow2, writable, io: LayerIo::Cached };
     let disk = Disk {
         backup: None,
         name: name("data"),

@@ -54,12 +54,12 @@ fn the_disc_boots_after_the_disks_and_the_cloud_init_disk_comes_last() {
     );
 }
 
-const TOP: DiskLayer = DiskLayer { format: DiskFormat::Qcow2, writable: true, direct: false };
-const RAW_BASE: DiskLayer = DiskLayer { format: DiskFormat::Raw, writable: false, direct: false };
+const TOP: DiskLayer = DiskLayer { format: DiskFormat::Qcow2, writable: true, io: LayerIo::Cached };
+const RAW_BASE: DiskLayer = DiskLayer { format: DiskFormat::Raw, writable: false, io: LayerIo::Cached };
 
 #[test]
 fn a_linked_clone_is_based_on_its_image() {
-    let base = DiskLayer { format: DiskFormat::Qcow2, writable: false, direct: false };
+    let base = DiskLayer { format: DiskFormat::Qcow2, writable: false, io: LayerIo::Cached };
     let line = line(&[vec![TOP, base]], 1, Accelerator::Tcg);
     let nodes: Vec<Value> =
         values(&line, "-blockdev").iter().map(|text| serde_json::from_str(text).expect("json")).collect();

@@ -51,7 +51,7 @@ pub struct DiskSpec {
     /// Controller: `virtio`, or `sata` for guests without virtio drivers. Default: `virtio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bus: Option<DiskBus>,
-    /// Whether to allocate all its space in advance. Needs a `directory` or `btrfs` pool that is not shared.
+    /// Whether to allocate all its space in advance. Needs an `lvm`, `btrfs` or unshared `directory` pool.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reserve: bool,
     /// Repository from which `backup restore --start` is still fetching the data. Only the restore changes it.

@@ -20,7 +20,7 @@ import { Upload, type Uploaded } from "./import";
 import { Panel } from "./page";
 import { Tags } from "./tags";
 
-const DRIVERS = { directory: "directory", btrfs: "device (btrfs)", lvm_thin: "LVM thin pool", zfs: "ZFS dataset", nfs: "NFS server", cephfs: "Ceph file system" } as const;
+const DRIVERS = { directory: "directory", btrfs: "device (btrfs)", lvm_thin: "LVM thin pool", zfs: "ZFS dataset", nfs: "NFS server", lvm: "SAN (shared LVM)", rbd: "Ceph RBD", cephfs: "Ceph file system" } as const;
 type Driver = keyof typeof DRIVERS;
 const driverOf = (words: string): Driver => (Object.keys(DRIVERS) as Driver[]).find((one) => DRIVERS[one] === words) ?? "directory";
 
@@ -29,6 +29,9 @@ function fault(driver: Driver, source: string, isShared: boolean, on: string): s
   if (driver === "nfs") return /^[^/]+:\/./.test(source) ? undefined : "Enter a server and its directory, like 10.0.0.5:/vms.";
   if (driver === "zfs") return /^[a-z][^/]*\/./i.test(source) ? undefined : "Enter a dataset in an existing zpool, like tank/acp.";
   if (driver === "cephfs") return /^[a-z]/i.test(source) ? undefined : "Enter a file system, like cephfs, or a directory in it, like cephfs/vms.";
+  if (driver === "rbd") return /^[a-z][^/]*(\/[^/]+)?$/i.test(source) ? undefined : "Enter a pool of Ceph, like vms, or a namespace in it, like vms/acp.";
+  if (driver === "lvm" && !/^(wwn-|\/dev\/(mapper|disk\/by-id)\/)./.test(source)) return "Enter the name of the LUN in /dev/disk/by-id, like wwn-0x6001405a.";
+  if (driver === "lvm") return on ? undefined : "Select the nodes that see this LUN.";
   if (driver === "lvm_thin" && !source.startsWith("/dev/")) return /^[^/]+\/[^/]+$/.test(source) ? undefined : "Enter a thin pool, like pve/data, or an empty device, like /dev/sdb.";
   if (driver === "btrfs" && !/^(\/dev\/.|UUID=)/.test(source)) return "Enter a device, like /dev/sdb or UUID=...";
   if (driver !== "directory" && !on) return "Select the nodes that have this device.";
@@ -56,7 +59,7 @@ export function poolQuestion(nodes: string[], pool?: Thing): Question {
     fields: fields as Record<"name" | "driver" | "source" | "shared" | "reserve" | "limit" | "on", Field>,
     make: ({ name, driver: words, source, shared, reserve, limit, on: chosen }) => {
       // A pool on a device must name its nodes, and a single node has no field for that.
-      const on = chosen || (nodes.length === 1 && /^(\/dev\/|UUID=)/.test(source ?? "") ? nodes[0] : undefined);
+      const on = chosen || (nodes.length === 1 && /^(\/dev\/|UUID=|wwn-)/.test(source ?? "") ? nodes[0] : undefined);
       const bytes = readSize(reserve);
       if (bytes === undefined) return "Enter a size, like 256 MiB.";
       if (limit && !/^[1-9]\d* ?%?$/.test(limit)) return "Enter the limit in percent of the capacity, like 200.";
