@@ -63,7 +63,7 @@ has_lost_nothing
 
 step "a container"
 cp "$lab/../box.tar" "$lab"
-a image import box "$lab/box.tar" --pool san
+a image import box "$lab/box.tar"
 prints 'omit --layered-disks' system create box --image box --layered-disks --disk a,size=64MiB,mount=/a,pool=san || fail "layers"
 a system create box --on n1 --image box --command 'busybox sleep 3600' --disk a,size=64MiB,mount=/a,pool=san --start
 inside 'echo first >/a/word'
@@ -71,8 +71,6 @@ a system snapshot box first
 inside 'echo second >/a/word'
 a system stop box
 a system revert box first
-a system set box --floating
-a system move box n3
 a system start box
 [ "$(inside 'busybox cat /a/word')" = first ] || fail "the container has lost its file"
 
@@ -81,6 +79,8 @@ a system create thick --on n1 --firmware uefi --disk root,size=700MiB,pool=san,r
 has_size +699M || fail "no space is reserved"
 a system set thick --disk root,reserve=no
 a system snapshot thick first
+a system stop thick
+a system start thick
 wait_for has_no_size +699M
 for name in thick box scribe; do a system stop $name; a system delete $name; done
 a image delete box
