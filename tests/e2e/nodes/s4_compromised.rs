@@ -27,7 +27,7 @@ pub(crate) const CASES: &[Case<Cluster>] = &[
 /// Name of a node as a caller in the list of a method's callers.
 const NODE: &str = "node";
 /// Names that are not in [`acp_wire_api::routing::services`]: sockets that other nodes cannot reach, and invalid names.
-const CLOSED: [&str; 5] = ["storage-worker", "backup-worker", "qemu", "../agent", ""];
+const CLOSED: [&str; 6] = ["block-pool", "storage-worker", "backup-worker", "qemu", "../agent", ""];
 
 /// Response of a service to a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +57,7 @@ fn every_method(cluster: &Cluster) -> Result<()> {
         ensure!(unexpected.is_empty(), "{} is to be {wanted:?} and was {unexpected:?}", method.name);
         let is_served = verdicts.values().any(|verdict| *verdict == wanted);
         // Workers and pipelines cannot be reached from other nodes.
-        let closed = ["acp.storage.worker.", "acp.backup.worker.", "acp.pipeline."];
+        let closed = ["acp.storage.worker.", "acp.storage.block.", "acp.backup.worker.", "acp.pipeline."];
         ensure!(
             is_served || closed.iter().any(|each| method.name.starts_with(each)),
             "no service was found that knows {}: {verdicts:?}",
