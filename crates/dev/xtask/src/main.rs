@@ -57,7 +57,7 @@ enum Action {
     BackupWorker(backup_worker::Options),
     /// Builds the Debian package target/dist/acp_VERSION_amd64.deb.
     Dist(dist::Dist),
-    /// Runs all checks and tests that every change must pass: 15 to 20 minutes on two cores, 5 less once everything is
+    /// Runs the checks and tests that every change must pass: about 25 minutes on two cores, 5 less once everything is
     /// built.
     ///
     /// Needs root and Debian, and installs missing packages. Nodes run in network namespaces, which are removed
