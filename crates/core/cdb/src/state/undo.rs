@@ -23,6 +23,10 @@ impl State {
     pub fn undo(&self, entry: &Entry, before: &Self) -> Result<Action, Refusal> {
         match &entry.action {
             Action::Create { kind, uid, .. } => self.undo_create(entry.index, *kind, *uid),
+            Action::Update { kind, patch, .. } if is_progress(*kind, patch) => Err(Refusal::precondition(format!(
+                "entry {} cannot be undone: it records the progress of an alarm, an upgrade or a maintenance",
+                entry.index
+            ))),
             Action::Update { kind, uid, .. } => self.undo_update(entry, *kind, *uid, before),
             Action::Rename { kind, uid, name } => self.undo_rename(entry.index, *kind, *uid, name, before),
             Action::Delete { kind, uid } => Err(Refusal::precondition(format!(
@@ -95,6 +99,11 @@ impl State {
         let patch = patch.ok_or_else(nothing)?;
         Ok(Action::Update { kind, uid, patch, if_version: Some(record.version) })
     }
+}
+
+/// Whether a change records something that has happened. Reversing it would make a daemon repeat a step, like a reboot.
+fn is_progress(kind: Kind, patch: &Value) -> bool {
+    matches!(kind, Kind::Alarm | Kind::Upgrade) || (kind == Kind::Node && patch.get("maintenance").is_some())
 }
 
 /// Returns the merge patch for `now` that reverts the difference between `before` and `after`, or `None` if they are
