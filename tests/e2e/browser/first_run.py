@@ -2,6 +2,7 @@
 action under a filter, and a description that wants to be a script."""
 
 import json
+import tempfile
 
 from tab import Tab, acpctl, browsers, expect
 
@@ -13,6 +14,7 @@ LISTEN = """() => {
 }"""
 NOTE = "<script>document.title='mine'</script><img src=x onerror=alert(1)>"
 BOOT_MS = 90_000
+FRAMES_MAX = 1_800
 
 
 def spec():
@@ -22,12 +24,38 @@ def spec():
 
 with browsers() as (chromium,), Tab(chromium) as page:
     dialog, search = page.locator(".mantine-Modal-content"), page.get_by_role("combobox", name="Find or do anything")
+    sidebar = page.get_by_label("Cluster", exact=True)
     page.keyboard.press("Control+k")
     expect(search).to_be_focused()
     page.keyboard.press("Escape")
     expect(search).to_have_count(0)
 
+    # The first system keeps the suggested name, and appears in the list before the answer to its creation arrives.
     page.get_by_role("link", name="Create system").click()
+    expect(page.get_by_label("Name", exact=True)).to_have_value("first")
+    held = []
+    page.route("**/v1/systems", lambda route: held.append((route, route.fetch())) if route.request.method == "POST" else route.continue_())
+    page.get_by_role("button", name="Create and start").click()
+    expect(sidebar.get_by_role("link", name="Systems")).to_contain_text("1")
+    for _frame in range(FRAMES_MAX):
+        if not held:
+            page.evaluate("new Promise(requestAnimationFrame)")
+    route, response = held.pop()
+    route.fulfill(response=response)
+    page.unroute("**/v1/systems")
+    expect(page.get_by_role("heading", name="Running")).to_be_visible()
+    sidebar.get_by_role("link", name="Overview").click()
+    acpctl("--yes", "system", "delete", "first", "--force")
+
+    # Every image is offered.
+    with tempfile.NamedTemporaryFile(suffix=".raw") as file:
+        file.truncate(MIB)
+        for number in range(1, 10):
+            acpctl("image", "import", f"more-{number}", file.name, "--format", "raw")
+    page.get_by_role("link", name="Create system").click()
+    expect(dialog.get_by_title("more-9", exact=True)).to_be_attached()
+    page.get_by_label("Search images").fill("-9")
+    expect(dialog.get_by_role("group", name="Image").locator("b")).to_have_text(["demo", "more-9", "Empty disk"])
     page.get_by_label("Name", exact=True).fill("web")
     page.evaluate(LISTEN)
     page.get_by_role("button", name="Create and start").click()
@@ -78,7 +106,6 @@ with browsers() as (chromium,), Tab(chromium) as page:
     expect(page.get_by_text("before-revert", exact=True)).to_be_visible()
     expect(page.get_by_role("heading", name="Running")).to_be_visible()
 
-    sidebar = page.get_by_label("Cluster", exact=True)
     sidebar.get_by_role("link", name="Overview").click()
     page.get_by_role("link", name="all jobs").click()
     expect(page).to_have_title("Jobs · ACP")

@@ -19,8 +19,10 @@ export interface Action {
   isJob?: boolean;
   /** The request that follows as soon as this one is done. */
   then?: Action;
-  /** It waits until this node has created the disks of this system. */
-  after?: { system: string; node: string };
+  /** It waits until this node, or without one the node of this system, has created its disks. */
+  after?: { system: string; node?: string };
+  /** Text before its error, if the request before it has changed something already. */
+  onFailure?: string;
   /** What it interrupts or destroys. Buttons, menus, bulk actions and the search ask for confirmation if it is given. */
   ask?: Consequence;
 }
@@ -82,6 +84,7 @@ export function declare(kind: Declared, name: string | undefined, asked: Json, t
   return Object.keys(patch).length ? change(thing, patch) : "No changes yet.";
 }
 export const remove = (kind: Declared, name: string): Action => ({
+  ask: kind === "mute" || kind === "system" ? undefined : { title: `Delete ${kind} ${name}?`, about: "This cannot be undone." },
   label: "Delete", command: `acpctl --yes ${kind} delete ${word(name)}`, method: "DELETE", path: `/v1/${plural(kind)}/${at(name)}`, scope: scopeOf(kind), isJob: kind === "system",
 });
 /** Powers a running system off, then deletes it. */
@@ -97,8 +100,9 @@ export const replay = (on: string, name: string, hours: number): Action => ({
   ...act("replayPipeline", "Replay", { pipeline: name, since_ms: Date.now() - hours * 3_600_000 }, on), command: `acpctl --node ${word(on)} pipeline replay ${word(name)} --since ${hours}h`,
 });
 
-export const undo = (index: number, label = "Undo"): Action => ({
-  label, command: `acpctl --yes event undo ${index}`, method: "POST", path: `/v1/events/${index}/undo`, scope: "write",
+/** `kind`: of the object that the entry has changed. */
+export const undo = (index: number, kind: string): Action => ({
+  label: "Undo", command: `acpctl --yes event undo ${index}`, method: "POST", path: `/v1/events/${index}/undo`, scope: scopeOf(kind),
 });
 
 export const snapshot = (name: string, as: string, keepDays?: number, memory?: boolean): Action =>
@@ -144,8 +148,9 @@ export const syncReplica = (target: string, system: string): Action => act("sync
 /** `isOrphan`: the system was deleted, so the node with the replica executes it. */
 export const deleteReplica = (target: string, system: string, isOrphan: boolean): Action => act("deleteReplica", "Delete", { target, system }, isOrphan ? target : undefined);
 /** Assigns a system to the node with its replica, and starts it there. */
-export const promote = (target: string, system: string, restorePoint?: string): Action => ({
-  ...act("promoteReplica", "Promote and start", { target, system, restore_point: restorePoint }), command: `acpctl --yes replica promote ${word(`${target}/${system}`)}`, then: { ...start(system), after: { system, node: target } },
+/** `poweredOff`: the nodes that the user has confirmed to be off. */
+export const promote = (target: string, system: string, restorePoint: string | undefined, poweredOff: string[]): Action => ({
+  ...act("promoteReplica", "Promote and start", { target, system, restore_point: restorePoint, powered_off: poweredOff }), command: `acpctl --yes replica promote ${word(`${target}/${system}`)}`, then: { ...start(system), after: { system, node: target } },
 });
 
 /** Gives an object another name, also where others name it. */

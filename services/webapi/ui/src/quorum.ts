@@ -2,12 +2,12 @@
 
 import type { Action } from "./actions";
 
-/** Requests that a node executes alone. */
+/** Requests that a node executes alone. The promotion of a replica restores the quorum itself. */
 const LOCAL = [
   /^\/v1\/systems\/[^/]+\/(?:start|stop|reset|pause|resume|shutdown|restart|snapshot|revert)$/,
   /^\/v1\/systems\/[^/]+\/snapshots\//,
   /^\/v1\/backups\//,
-  /^\/v1\/replicas\/[^/]+\/[^/]+(?:\/sync)?$/,
+  /^\/v1\/replicas\/[^/]+\/[^/]+(?:\/sync|\/promote)?$/,
   /^\/v1\/nodes\/[^/]+\/(?:volumes|services|jobs|pipelines)(?:\/|$)/,
 ];
 

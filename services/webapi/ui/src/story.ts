@@ -96,6 +96,24 @@ export function merged(target: Json, patch: Json): Json {
   return result;
 }
 
+const isObject = (value: Json): boolean => !!value && typeof value === "object" && !Array.isArray(value);
+/** Whether later patches, the newest first, have given one of the fields of a patch another value. */
+function isOverwritten(patch: Json, later: Json[]): boolean {
+  return Object.entries<Json>(patch).some(([field, value]) => {
+    const values = later.filter((one) => field in one).map((one) => one[field]);
+    if (!values.length) return false;
+    return isObject(value) && values.every(isObject) ? isOverwritten(value, values) : JSON.stringify(values[0]) !== JSON.stringify(value);
+  });
+}
+
+/** Whether the cluster would undo an entry. It undoes neither deletions nor the steps of daemons, and disks cannot shrink. Created objects are deleted on their own page, which tells what is lost. */
+export function canUndo({ index, action, refused }: Entry, changes: Change[] | undefined, entries: Entry[]): boolean {
+  if (refused || action?.type !== "update" || ["alarm", "upgrade", "primary"].includes(action.kind) || (action.kind === "node" && "maintenance" in action.patch)) return false;
+  if (changes?.length === 0 || changes?.some((one) => isGrowth(one) || one.field === CREATED)) return false;
+  const later = entries.filter((one) => one.index > index && !one.refused && one.action?.uid === action.uid).sort((a, b) => b.index - a.index).map((one) => one.action);
+  return !later.some((one) => one.type === "delete") && !isOverwritten(action.patch, later.filter((one) => one.type === "update").map((one) => one.patch));
+}
+
 function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Json): string {
   if (ended) return "alarm resolved";
   return seen ? `alarm acknowledged: ${seen}` : told ? `alarm sent to ${told.join(", ")}` : "alarm changed";
@@ -201,6 +219,8 @@ function membership(c: Json, called: (uid?: string) => string, told: (s: string,
       return told(called(c.node), c.type === "park" ? "parked" : "unparked", node);
     case "set_controller":
       return told(called(c.node), "can be a voter", { ...node, internal: true });
+    case "set_learner":
+      return told(called(c.node), c.is_learner ? "keeps the log without a vote" : "has a vote", { ...node, internal: true });
     case "set_voters":
       return told("The cluster", `set to ${c.wanted} voters`);
     case "set_role":

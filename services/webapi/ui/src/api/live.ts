@@ -230,7 +230,8 @@ let lastQuorum: Quorum | undefined;
 /** Only controllers know the quorum. A node that reaches none of them is told so after 30 s, and cannot change the configuration either. */
 async function readQuorum(): Promise<Quorum> {
   try {
-    return (lastQuorum = await link.get<Quorum>("/v1/quorum"));
+    const quorum = await link.get<Quorum>("/v1/quorum");
+    return (lastQuorum = { ...quorum, voters: quorum.voters.filter((one) => one.role !== "learner") });
   } catch (error) {
     if (!lastQuorum || statusOf(error) !== 503) throw error;
     return { ...lastQuorum, node: "", leader: undefined, degraded: inWords(error) };

@@ -7,6 +7,7 @@ import { nodeOf, type Member, type Quorum, type Thing } from "../api/shapes";
 import { Head } from "../parts/bits";
 import { Glyph, Ring } from "../parts/glyph";
 import { SystemMap } from "../parts/map";
+import { Replicas, useReplicas } from "../parts/replicas";
 import { memberLook, silentNodes } from "../states";
 import { listed, some, span } from "../words";
 
@@ -36,6 +37,7 @@ export function LostBanner({ quorum }: { quorum: Quorum }) {
 export function Lost({ quorum, systems, members }: { quorum: Quorum; systems: Thing[]; members: Member[] }) {
   const heard = useHeard();
   const silent = silentNodes(members);
+  const replicas = useReplicas();
   const on = Map.groupBy(systems, nodeOf);
   const list = (title: string, lines: string[], Icon: typeof IconCheck, colour: string) => (
     <section>
@@ -57,6 +59,7 @@ export function Lost({ quorum, systems, members }: { quorum: Quorum; systems: Th
           {list(`Available on ${listed(quorum.voters.filter((_, at) => heard[at]).map((voter) => voter.name)) || "this node"}`, WORKS, IconCheck, "ok")}
           {list("Not available without a quorum", WAITS, IconClock, "s3")}
         </div>
+        <Replicas replicas={replicas} systems={systems} />
         <section className="sec">
           <Head title="Systems by node" />
           <div className="maps">

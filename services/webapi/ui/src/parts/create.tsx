@@ -22,6 +22,8 @@ const SIZES = [
   { name: "L", cpus: 4, memory: 8 * GIB },
   { name: "XL", cpus: 8, memory: 32 * GIB },
 ];
+/** Images that fill two rows, with the card for an empty disk. */
+const IMAGES_WITHOUT_SEARCH = 9;
 /** Where the browser keeps the key that was given last. */
 const KEY = "acp.key";
 
@@ -97,12 +99,13 @@ export function createAction(choice: Choice): actions.Action {
     env: isContainer && Object.keys(env).length ? env : undefined,
   };
   const command = ["acpctl system create", word(name || "NAME"), ...flags].filter(Boolean).join(" ");
-  return { ...actions.create("system", name, spec), command, label: "Create and start" };
+  const then = { ...actions.start(name), after: { system: name }, onFailure: `${name} was created, but could not be started` };
+  return { ...actions.create("system", name, spec), command, label: "Create and start", then };
 }
 
 function Cards<T extends string>({ label, value, change, cards }: { label: string; value: T; change: (value: T) => void; cards: { value: T; title: string; lines: string[]; icon?: React.ReactNode }[] }) {
   return (
-    <fieldset className={cards.length === 6 ? "cards six" : "cards"}>
+    <fieldset className={cards.length === 6 ? "cards six" : cards.length > IMAGES_WITHOUT_SEARCH + 1 ? "cards scrolls" : "cards"}>
       <legend>{label}</legend>
       {cards.map((card) => (
         <label key={card.value} data-chosen={card.value === value || undefined} title={card.title}>
@@ -128,8 +131,8 @@ export function Create({ close }: { close: () => void }) {
   const nodes = members.filter((one) => memberLook(one).glyph === "runs");
 
   const [own, setName] = useState<string>();
-  const [made, setMade] = useState<string>();
-  const name = made ?? own ?? nextName(systems);
+  const [sent, setSent] = useState<string>();
+  const name = own ?? nextName(systems);
   const nameField = useRef<HTMLInputElement>(null);
   // The suggestion changes when systems arrive, which clears the selection: the next keystroke would be appended to it.
   useLayoutEffect(() => {
@@ -141,6 +144,7 @@ export function Create({ close }: { close: () => void }) {
   // A node copies an image that it lacks from another node.
   const images = (of.image ?? []).map((one) => one.name);
   const [image, setImage] = useState<string>();
+  const [search, setSearch] = useState("");
   const [picked, setSize] = useState<string>();
   const [cpus, setCpus] = useState("2");
   const [memory, setMemory] = useState("2 GiB");
@@ -183,10 +187,21 @@ export function Create({ close }: { close: () => void }) {
     isContainer,
     env: typeof env === "string" ? {} : env,
   };
-  const submit = useRun(() => created());
+  const open = () => void navigate({ to: "/systems/$name", params: { name: sent ?? name } });
+  const running = useRun(open);
+  const submit = {
+    ...running,
+    // The suggested name changes as soon as the system appears in the list, which may be before the answer arrives.
+    run: (action: actions.Action) => {
+      localStorage.setItem(KEY, key);
+      setName(name);
+      setSent(name);
+      return running.run(action);
+    },
+  };
+  const isCreated = name === sent && systems.some((one) => one.name === sent);
   const faults = {
-    // While the request is under way, the system appears in the list before the answer does.
-    name: name ? nameFault(name, made || submit.busy ? [] : systems) : undefined,
+    name: name ? nameFault(name, isCreated ? [] : systems) : undefined,
     size: fixed ? undefined : !(Number(cpus) >= 1) ? "Enter at least one CPU." : (choice.memory ?? 0) < 32 * 1024 ** 2 ? "Enter a size like 512 MiB, at least 32 MiB." : undefined,
     disk: disk && readSize(disk) === undefined ? "Enter a size like 20 GiB." : !from && !disk ? "Enter the size of the empty disk." : undefined,
   };
@@ -194,20 +209,9 @@ export function Create({ close }: { close: () => void }) {
   const fault = !name ? "Enter a name." : (faults.name ?? faults.size ?? faults.disk ?? badKey ?? (isContainer && typeof env === "string" ? env : undefined) ?? (nodes.length ? undefined : "No node is online."));
   const action = createAction(choice);
 
-  const open = () => void navigate({ to: "/systems/$name", params: { name } });
-  const started = useRun(open);
-  const created = () => {
-    localStorage.setItem(KEY, key);
-    setMade(name);
-  };
-  // It can be started as soon as its node has received its definition.
-  const isKnown = !!made && systems.some((one) => one.name === made && one.places.length > 0);
-  useEffect(() => {
-    if (isKnown) void started.run(actions.start(made));
-  }, [isKnown, made, started.run]);
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
-      if (event.ctrlKey && event.key === "Enter" && !fault && !submit.busy) void submit.run(action);
+      if (event.ctrlKey && event.key === "Enter" && !fault && !submit.busy && !isCreated) void submit.run(action);
     };
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
@@ -233,12 +237,13 @@ export function Create({ close }: { close: () => void }) {
             </Link>
           </div>
           <TextInput ref={nameField} data-autofocus autoFocus label="Name" value={name} onChange={(event) => setName(event.target.value)} error={faults.name} spellCheck={false} autoComplete="off" />
+          {images.length > IMAGES_WITHOUT_SEARCH && <TextInput type="search" label="Search images" value={search} onChange={(event) => setSearch(event.target.value)} spellCheck={false} autoComplete="off" />}
           <Cards
             label="Image"
             value={chosenImage}
             change={setImage}
             cards={[
-              ...images.slice(0, 7).map((value) => {
+              ...images.filter((one) => one === chosenImage || one.includes(search.trim().toLowerCase())).map((value) => {
                 const isOci = specOf(value)?.format === "oci";
                 const Icon = isOci ? IconPackage : IconDisc;
                 const line = isDisc(value) ? "installation CD" : isOci ? "container" : size(specOf(value)?.virtual_size_bytes);
@@ -297,17 +302,17 @@ export function Create({ close }: { close: () => void }) {
           </ul>
           <div className="grow" />
           <Cmd text={action.command} />
-          {started.refused ? (
+          {isCreated && submit.refused ? (
             <div className="stack">
               <p className="refused" role="alert">
-                {name} was created, but could not be started: {started.refused}
+                {submit.refused}
               </p>
               <button type="button" className="btn" onClick={open}>
                 Open {name}
               </button>
             </div>
-          ) : made ? (
-            <p className="busy">Created. {started.step}</p>
+          ) : isCreated ? (
+            <p className="busy">Created. {submit.step}</p>
           ) : (
             <div className="row wrap create-buttons">
               <Do action={action} look="pri big" not={fault} shared={submit} />
@@ -317,7 +322,7 @@ export function Create({ close }: { close: () => void }) {
               <kbd className="end optional">Ctrl ↵</kbd>
             </div>
           )}
-          {fault && name && !submit.busy && !made && <p className="s2 small">{fault}</p>}
+          {fault && name && !submit.busy && !isCreated && <p className="s2 small">{fault}</p>}
         </div>
       </div>
     </Modal>

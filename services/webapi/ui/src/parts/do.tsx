@@ -94,7 +94,7 @@ const [DISKS_MS, CHECK_MS] = [120_000, 500];
 async function settled({ system, node }: NonNullable<Action["after"]>): Promise<void> {
   for (const until = Date.now() + DISKS_MS; Date.now() < until; await new Promise((done) => setTimeout(done, CHECK_MS))) {
     const found = await link.get<Json>(`/v1/objects/system/${encodeURIComponent(system)}`).then(toThing, () => undefined);
-    const place = found?.node === node ? placeOn(found, node) : undefined;
+    const place = found?.node && found.node === (node ?? found.node) ? placeOn(found, found.node) : undefined;
     if (place && place.status.observed >= found!.version && (place.state !== "creating" || place.reason)) return;
   }
 }
@@ -107,7 +107,9 @@ export async function perform(action: Action, tell: (job: Json) => void = () => 
   if (answer.body?.job) await followed(answer.body.href, tell);
   // Its command does what follows as well.
   if (isNoted) noteAction(action);
-  return action.then ? perform(action.then, tell, false) : answer;
+  const { then } = action;
+  if (!then) return answer;
+  return perform(then, tell, false).catch((error) => Promise.reject(then.onFailure ? new Error(`${then.onFailure}: ${inWords(error)}`) : error));
 }
 
 /** Executes actions for a part of a page, which shows their progress and why one has failed. */

@@ -23,7 +23,7 @@ interface Plan {
   is_running: boolean;
   disk_bytes: number;
 }
-/** Nodes that are asked for a plan. */
+/** Nodes that are asked for a plan before one is chosen. */
 const ASKED_MAX = 12;
 
 const planOf = (system: string, to: string, state?: unknown) => {
@@ -96,12 +96,13 @@ const Effect = ({ plan }: { plan: Plan }) => (
 /** `to`: the node that is looked at. */
 export function MovePlan({ system, to, close }: { system: Thing; to: string | undefined; close: () => void }) {
   const { name } = system;
-  const nodes = useMembers().filter((one) => one.name !== nodeOf(system) && memberLook(one).glyph === "runs").slice(0, ASKED_MAX);
-  const plans = useQueries({ queries: nodes.map((node) => planOf(name, node.name, [system.version, system.state])) });
+  const nodes = useMembers().filter((one) => one.name !== nodeOf(system) && memberLook(one).glyph === "runs");
+  const isAsked = (at: number) => at < ASKED_MAX || nodes[at]?.name === to;
+  const plans = useQueries({ queries: nodes.map((node, at) => ({ ...planOf(name, node.name, [system.version, system.state]), enabled: isAsked(at) })) });
   const fits = (at: number) => plans[at]?.data?.obstacles.length === 0;
   const best = nodes.findIndex((_, at) => fits(at));
   // If no node fits, the first one tells why.
-  const at = to ? nodes.findIndex((one) => one.name === to) : best < 0 && plans.every((one) => !one.isPending) ? 0 : best;
+  const at = to ? nodes.findIndex((one) => one.name === to) : best < 0 && plans.every((one, at) => !one.isPending || !isAsked(at)) ? 0 : best;
   const [chosen, asked] = [nodes[at], plans[at]];
   const plan = asked?.data;
   const isAtWork = !!useMove(system);
@@ -114,7 +115,7 @@ export function MovePlan({ system, to, close }: { system: Thing; to: string | un
       <p className="s2">This is the plan; nothing has happened yet. If anything fails, {name} stays on {nodeOf(system)}.</p>
       <ul className="lines">
         {nodes.map((node, at) => (
-          <Choice key={node.uid} system={name} node={node} isChosen={node === chosen} says={plans[at]?.data ? (fits(at) ? "" : "not possible now") : plans[at]?.error ? "no answer" : "checking"} />
+          <Choice key={node.uid} system={name} node={node} isChosen={node === chosen} says={plans[at]?.data ? (fits(at) ? "" : "not possible now") : plans[at]?.error ? "no answer" : isAsked(at) ? "checking" : ""} />
         ))}
       </ul>
       {!nodes.length && <p className="warn">No other node is online.</p>}

@@ -210,7 +210,7 @@ function Volumes({ pool, node }: { pool: Thing; node: string }) {
   const owner = (volume: string) => systems.find((one) => (isShared(pool) || nodeOf(one) === node) && named(one.spec.disks).some((disk) => `${disk.pool}/${disk.volume}` === volume));
   return (
     <ul className="lines" style={{ margin: "8px 0 20px" }}>
-      {volumes.slice(0, 100).map(({ uid, name, status }) => {
+      {volumes.map(({ uid, name, status }) => {
         const system = owner(name);
         return (
           <li key={uid} className="row" style={{ minHeight: 32 }}>

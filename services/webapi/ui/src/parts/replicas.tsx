@@ -2,11 +2,11 @@
 
 import { IconCopy, IconPlayerPlay, IconRefresh } from "@tabler/icons-react";
 import * as actions from "../actions";
-import { useLink, useMembers, useOthers } from "../api/live";
-import { nodeOf, type Thing } from "../api/shapes";
+import { useLink, useMembers, useOthers, useQuorum } from "../api/live";
+import { nodeOf, type Quorum, type Thing } from "../api/shapes";
 import { canPromote, isReplicaOf, type SystemReplica, toReplica } from "../replicas";
 import { silentNodes } from "../states";
-import { count, moment, size, span, upper, when } from "../words";
+import { count, listed, moment, size, span, upper, when } from "../words";
 import { ask, AskButton, More, YES_NO, type Question } from "./ask";
 import { Age, Head, NodeLink, Said, SystemLink } from "./bits";
 import { Do } from "./do";
@@ -15,27 +15,32 @@ import { Glyph } from "./glyph";
 
 export const useReplicas = (): SystemReplica[] => useOthers("replica")?.map(toReplica) ?? [];
 
-function promotion({ node, taken = 0, restorePoint }: SystemReplica, system: Thing): Question {
+function promotion({ node, taken = 0, restorePoint }: SystemReplica, system: Thing, quorum?: Quorum): Question {
   const [{ name }, home] = [system, nodeOf(system)];
+  const voters = quorum?.degraded ? quorum.voters.map((one) => one.name).filter((one) => one !== quorum.node) : [];
+  const lost = [...new Set([home, ...voters])];
+  const areOff = `${listed(lost)} ${lost.length > 1 ? "are" : "is"} powered off`;
   return ask({
     title: "Promote replica",
     danger: true,
     about: (
       <ul className="effects">
         <Effect icon={IconPlayerPlay} title={`${name} starts on ${node}`}>from its replica, which is {span(Date.now() - taken)} old</Effect>
+        {voters.length > 0 && <Effect title={`${quorum?.node || "This node"} becomes the only voter`}>changes of the configuration that it has not received are lost</Effect>}
         <Effect title="Later changes are lost">everything written since {moment(taken)}, and the snapshots that the replica lacks</Effect>
         <Effect title={`If ${home} is still running, ${name} runs twice`}>ACP cannot tell whether {home} is off, or has only lost its connection</Effect>
         <Effect icon={IconRefresh} title={`When ${home} returns, it does not start ${name}`}>it keeps the old disks under new names, so that you can look at the lost changes</Effect>
       </ul>
     ),
-    fields: { off: { label: `I confirm that ${home} is powered off`, choices: YES_NO, value: "no" } },
-    make: ({ off }) => (off === "yes" ? actions.promote(node, name, restorePoint) : `Check that ${home} is powered off, and confirm it.`),
+    fields: { off: { label: `I confirm that ${areOff}`, choices: YES_NO, value: "no" } },
+    make: ({ off }) => (off === "yes" ? actions.promote(node, name, restorePoint, lost) : `Check that ${areOff}, and confirm it.`),
   });
 }
 
 /** `system`: absent if it was deleted. `look`: replaces the look of the buttons, on a page that has another primary button. */
 export function ReplicaActions({ replica, system, look }: { replica: SystemReplica; system?: Thing; look?: string }) {
   const silent = silentNodes(useMembers());
+  const quorum = useQuorum();
   const mayWrite = actions.may(useLink().identity?.scope, "write");
   const name = system?.name ?? replica.system;
   const down = [system && nodeOf(system), replica.node].find((node) => node && silent.has(node));
@@ -49,7 +54,7 @@ export function ReplicaActions({ replica, system, look }: { replica: SystemRepli
   return (
     <>
       {system && canPromote(replica, system, silent) ? (
-        <AskButton question={promotion(replica, system)} look={look ?? "s pri"}>Promote</AskButton>
+        <AskButton question={promotion(replica, system, quorum)} look={look ?? "s pri"}>Promote</AskButton>
       ) : (
         system && system.spec.type !== "container" && <Do action={actions.syncReplica(replica.node, name)} look={look ?? "s"} not={down && `${down} does not respond.`} />
       )}
@@ -61,6 +66,7 @@ export function ReplicaActions({ replica, system, look }: { replica: SystemRepli
 /** Says what happens to a pinned system whose node does not respond, and offers its newest replica. */
 export function NodeDown({ system }: { system: Thing }) {
   const silent = silentNodes(useMembers());
+  const quorum = useQuorum();
   const mayAdminister = actions.may(useLink().identity?.scope, "admin");
   const usable = useReplicas().filter((one) => isReplicaOf(one, system) && canPromote(one, system, silent));
   const [newest] = usable.sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0));
@@ -73,7 +79,7 @@ export function NodeDown({ system }: { system: Thing }) {
           <b>Node <NodeLink name={nodeOf(system)} /> does not respond.</b> {system.name} may still be running there, and does not start on another node by itself.
           {newest && <> It has a replica on <ReplicaAge replica={newest} />. Before you start from the replica, make sure that the node is powered off. <b>Everything written since {newest.taken ? when(newest.taken) : "then"} is lost.</b></>}
         </span>
-        {newest && mayAdminister && <AskButton question={promotion(newest, system)} look="s pri">Start from replica</AskButton>}
+        {newest && mayAdminister && <AskButton question={promotion(newest, system, quorum)} look="s pri">Start from replica</AskButton>}
       </li>
     </ul>
   );

@@ -6,7 +6,7 @@ import { undo } from "../actions";
 import { useAt } from "../at";
 import { nameOf, useDeclared, useLog, useMembers } from "../api/live";
 import type { Entry } from "../api/shapes";
-import { CREATED, isGrowth, specChanges, tell, type Change, type Told } from "../story";
+import { canUndo, specChanges, tell, type Change, type Told } from "../story";
 import { browserSince, upper } from "../words";
 import { Time } from "./bits";
 import { Do } from "./do";
@@ -42,12 +42,11 @@ export function useStory(choose: (line: Line) => boolean = () => true, most = In
   return lines;
 }
 
-/** Undoes a change or a deletion. Created objects are deleted on their own page, which tells what is lost, and disks cannot shrink. An entry without changes has nothing to undo. */
+/** The button that undoes an entry, if that is possible. */
 export function Undo({ line: { entry, changes } }: { line: Line }) {
   const isPast = useAt() !== undefined;
-  const type = entry.action?.type;
-  if (isPast || entry.refused || (type !== "update" && type !== "delete") || changes?.length === 0 || changes?.some((one) => isGrowth(one) || one.field === CREATED)) return null;
-  return <Do action={undo(entry.index, type === "delete" ? "Restore" : "Undo")} look="s" />;
+  const { entries } = useLog();
+  return !isPast && canUndo(entry, changes, entries) && <Do action={undo(entry.index, entry.action.kind)} look="s" />;
 }
 
 export function who({ actor }: Entry): string {
