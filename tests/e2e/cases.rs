@@ -136,6 +136,7 @@ pub(crate) fn all() -> Cases {
         case("browser::long_ended_sessions_are_reported_and_input_is_kept", browser::ends),
         case("browser::long_slow_and_interrupted_connections_lose_nothing", browser::slow),
         case("browser::long_twenty_thousand_systems", browser::many),
+        case("replicas::the_second_of_two_nodes_takes_over", nodes::takeover),
         case("pipelines::messages_reach_their_receivers", pipelines::messages_arrive),
         case("health::the_suggested_command_solves_the_problem", health::remedy),
     ];

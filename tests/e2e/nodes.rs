@@ -31,11 +31,13 @@ mod stacks;
 mod succession;
 mod switch;
 mod traffic;
+mod two_nodes;
 mod view;
 mod ways;
 
 pub(crate) use full_disk::CASES as FULL_DISK;
 pub(crate) use s7_moves::{last_tick, settled, volume};
+pub(crate) use two_nodes::takeover;
 
 use crate::{cluster::Cluster, harness::Case};
 

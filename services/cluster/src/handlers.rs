@@ -21,6 +21,7 @@ pub(crate) mod secrets;
 mod shares;
 mod status;
 mod switch;
+mod takeover;
 mod upgrade;
 mod watch;
 

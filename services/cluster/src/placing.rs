@@ -221,12 +221,14 @@ fn remember(recent: &mut Recent, system: &System, node: &Name) {
     }
 }
 
-/// Standing of each member, whether it is parked, and whether it is a controller.
+/// Standing of each member, whether it is parked, and whether it is a controller with a vote.
 type Members = BTreeMap<Uid, (NodeStanding, bool, bool)>;
 
 fn members(state: &State) -> Members {
     let members = state.members().members().iter();
-    members.map(|(uid, member)| (*uid, (state.verdict(*uid), member.parked, member.controller))).collect()
+    members
+        .map(|(uid, member)| (*uid, (state.verdict(*uid), member.parked, member.controller && !member.learner)))
+        .collect()
 }
 
 fn add(view: &mut View, members: &Members, object: &Object) {

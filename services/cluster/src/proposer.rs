@@ -102,6 +102,11 @@ impl Hubs {
         Self { client, peers, following }
     }
 
+    /// Returns the client with which the hubs are called.
+    pub(crate) const fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Returns all hubs. The one that the follower uses comes first, because it answers.
     fn all(&self) -> Vec<Source> {
         let mut hubs = hubs(&self.peers.borrow());

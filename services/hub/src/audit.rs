@@ -39,6 +39,9 @@ pub(crate) fn changed(actor: &str, command: &Command, before: &State) {
             let is_controller = checkpoint_key.is_some();
             tracing::info!(actor, node = name_of(before, *node), uid = %node, is_controller, "controller set");
         }
+        Command::SetLearner { node, is_learner } => {
+            tracing::info!(actor, node = name_of(before, *node), uid = %node, is_learner, "learner set");
+        }
         Command::SetVoters { wanted } => tracing::info!(actor, wanted, "number of voters set"),
         Command::SetRole { name, units, nodes, requires, bootstrap } => {
             tracing::info!(actor, role = %name, ?units, ?nodes, ?requires, ?bootstrap, "role set");

@@ -16,7 +16,7 @@ use acp_base::{Mutex, Uid, WallTime, to_hex};
 use acp_core_cdb::{Hash, checkpoint_message};
 use acp_io_daemon::wall_now;
 use acp_io_pki::CheckpointKey;
-use acp_io_raft::Status;
+use acp_io_raft::{Role, Status};
 use acp_wire_api::cluster::Checkpoint;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -64,18 +64,21 @@ struct Quorum {
     leader: Option<Uid>,
     is_led_here: bool,
     voters: BTreeSet<Uid>,
+    learners: BTreeSet<Uid>,
 }
 
 impl Quorum {
     /// Waits until the voters or the leader change. Cancel-safe.
     async fn wait_for_change(&mut self, status: &mut watch::Receiver<Status>) {
         let is_another = |now: &Status| {
-            (now.leader, now.is_leader()) != (self.leader, self.is_led_here) || now.voters != self.voters
+            (now.leader, now.is_leader()) != (self.leader, self.is_led_here)
+                || (&now.voters, &now.learners) != (&self.voters, &self.learners)
         };
         let now = status.wait_for(is_another).await.ok().map(|now| Self {
             leader: now.leader,
             is_led_here: now.is_leader(),
             voters: now.voters.clone(),
+            learners: now.learners.clone(),
         });
         match now {
             Some(now) => *self = now,
@@ -159,6 +162,12 @@ impl CommitProgress {
         let (at, snapshot) = (*self.shared.replica.position().borrow(), self.shared.replica.snapshot());
         let ours = self.shared.replica.hash_at(checkpoint.index);
         if let Err(reason) = verify_checkpoint(&checkpoint, &at, &snapshot.state, ours) {
+            // A new learner gets checkpoints before it has the entries with which it could verify them.
+            if checkpoint.index > at.index
+                && matches!(self.shared.local_voter.status().borrow().role, Role::Learner | Role::Unfounded)
+            {
+                return;
+            }
             return tracing::warn!(signer = %checkpoint.signer, index = checkpoint.index, reason, "rejected a checkpoint");
         }
         let is_newer = |held: &Option<Checkpoint>| {
@@ -214,7 +223,7 @@ impl CommitProgress {
         let Some(here) = self.shared.replica.here().filter(|_| at.cluster.is_some()) else { return false };
         self.shared.clocks.applied(at.time);
         match quorum.leader {
-            leader if quorum.is_led_here || leader == Some(here) => self.count(here, &at, &quorum.voters, is_due),
+            leader if quorum.is_led_here || leader == Some(here) => self.count(here, &at, quorum, is_due),
             Some(leader) => {
                 let watchers = self.shared.presence.watchers();
                 let (hash, silent_ms) = (at.hash.bytes(), self.shared.presence.silent_ms());
@@ -228,10 +237,10 @@ impl CommitProgress {
         }
     }
 
-    /// On the leader: signs the position that a majority has applied, and sends it to the voters. Returns whether it
-    /// did.
-    fn count(&self, here: Uid, at: &Position, voters: &BTreeSet<Uid>, is_due: bool) -> bool {
-        let Some((index, hash)) = self.majority(here, at, voters) else { return false };
+    /// On the leader: signs the position that a majority has applied, and sends it to the voters and learners.
+    /// Returns whether it did.
+    fn count(&self, here: Uid, at: &Position, quorum: &Quorum, is_due: bool) -> bool {
+        let Some((index, hash)) = self.majority(here, at, &quorum.voters) else { return false };
         let is_known = |held: &Option<Checkpoint>| {
             held.as_ref().is_some_and(|held| held.epoch == at.epoch_text() && held.index >= index)
         };
@@ -245,8 +254,8 @@ impl CommitProgress {
         }
         let Some(checkpoint) = self.shared.checkpoint.borrow().clone() else { return false };
         let body = serde_json::to_vec(&checkpoint).expect("texts and numbers can be written");
-        for voter in voters.iter().filter(|voter| **voter != here) {
-            self.shared.local_voter.peers().notify(*voter, Kind::Checkpoint, body.clone());
+        for hub in quorum.voters.union(&quorum.learners).filter(|hub| **hub != here) {
+            self.shared.local_voter.peers().notify(*hub, Kind::Checkpoint, body.clone());
         }
         true
     }

@@ -153,6 +153,16 @@ fn reason(status: &Status, replica: &Replica) -> Option<String> {
     match &status.role {
         Role::Unfounded | Role::Ended => None,
         Role::Failed(reason) => Some(format!("the log of this hub cannot be used: {reason}")),
+        Role::Learner if status.voters.len() == 1 && unheard() => {
+            let snapshot = replica.snapshot();
+            let name = |uid: Option<Uid>| Some(snapshot.state.members().get(&uid?)?.name.to_string());
+            let [voter, here] =
+                [status.voters.first().copied(), replica.here()].map(name).map(Option::unwrap_or_default);
+            Some(format!(
+                "the only voter, {voter}, does not answer (if it has failed, take over on {here}: \
+                 acpctl replica promote {here}/SYSTEM, or acpctl hub recover)"
+            ))
+        }
         _ if status.leader.is_none() => {
             Some(format!("there is no leader: a majority of the {} voters must be online", status.voters.len()))
         }

@@ -152,7 +152,7 @@ impl Reconciler {
             Step::Nothing => return Ok(false),
             Step::Dismiss(uid) if self.awaits_confirmation(*uid, &status) => return Ok(false),
             Step::Prepare(uid) | Step::AddLearner(uid) | Step::Dismiss(uid) => Some(*uid),
-            Step::SetVoters(_) => None,
+            Step::SetLearner(..) | Step::SetVoters(_) => None,
         };
         let begun = Instant::now();
         match self.take(step.clone(), &snapshot, &status).await {
@@ -205,25 +205,28 @@ impl Reconciler {
             voters: status.voters.clone(),
             lost_logs: self.lost_logs.found().union(&newcomers).copied().collect(),
             learners: learners.collect(),
+            permanent_learners: permanent_learners(snapshot).collect(),
         }
     }
 
-    /// Returns the other voters without contact for a long time although their nodes are online.
+    /// Returns the other voters and the permanent learner if they have had no contact for a long time although their
+    /// nodes are online.
     fn unheard(&self, here: Uid, status: &Status, snapshot: &Snapshot) -> BTreeMap<Uid, Name> {
         let is_unheard = |uid: &Uid| {
-            let (online, for_ms) = self.online(*uid, status);
-            *uid != here && !online && for_ms >= AWAY_MAX_MS && self.presence.of(*uid).0
+            let silence = last_heard(*uid, status).map_or_else(|| self.leading(), |heard| heard.elapsed());
+            *uid != here && millis(silence) >= AWAY_MAX_MS && self.presence.of(*uid).0
         };
         let members = snapshot.state.members();
         let named = |uid: Uid| members.get(&uid).map(|member| (uid, member.name.clone()));
-        status.voters.iter().copied().filter(is_unheard).filter_map(named).collect()
+        let learners = permanent_learners(snapshot).filter(|uid| status.learners.contains(uid));
+        status.voters.iter().copied().chain(learners).filter(is_unheard).filter_map(named).collect()
     }
 
     /// Returns whether a member is online, and for how many milliseconds it has been in that state. A voter is online
     /// if it answers Raft messages, whatever else runs on its node.
     fn online(&self, uid: Uid, status: &Status) -> (bool, u64) {
         if status.voters.contains(&uid) {
-            let heard = status.peers.get(&uid).and_then(|peer| peer.heard);
+            let heard = last_heard(uid, status);
             let silence = heard.map_or_else(|| self.leading(), |heard| heard.elapsed());
             return (heard.is_some() && silence < UNHEARD_MAX, millis(silence));
         }
@@ -258,6 +261,7 @@ impl Reconciler {
                     _left = members.wait_for(|now| !now.is_controller(uid)) => Ok(()),
                 }
             }
+            Step::SetLearner(node, is_learner) => self.order(&Command::SetLearner { node, is_learner }).await,
             Step::SetVoters(voters) => self.set_voters(voters, snapshot, status).await,
             Step::Dismiss(uid) => self.dismiss(uid, status).await,
         }
@@ -331,6 +335,15 @@ impl Reconciler {
         let draft = membership("hub", "", command)?;
         self.orders.order_one(draft, Instant::now() + PREPARE_LIMIT).await.map(drop)
     }
+}
+
+fn permanent_learners(snapshot: &Snapshot) -> impl Iterator<Item = Uid> {
+    snapshot.state.controllers().filter(|(_, member)| member.learner).map(|(uid, _)| uid)
+}
+
+/// Returns when another hub last answered a Raft message.
+fn last_heard(uid: Uid, status: &Status) -> Option<Instant> {
+    status.peers.get(&uid)?.heard
 }
 
 fn millis(time: Duration) -> u64 {

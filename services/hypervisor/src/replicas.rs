@@ -8,7 +8,9 @@ use acp_base::{Code, Failure, Name, Uid};
 use acp_client::conditions;
 use acp_io_client::{Client, while_passing};
 use acp_wire_api::{
-    cluster::{Get, GetRequest, ListRequest},
+    Empty,
+    cluster::{Get, GetRequest, GetStatus, ListRequest},
+    hub::GetQuorum,
     storage::{FrozenLayer, LeaveReplica, LeaveReplicaRequest, VolumeRequest},
 };
 use acp_wire_model::{
@@ -34,20 +36,39 @@ const SCHEDULES_MAX: Duration = Duration::from_secs(2);
 pub(crate) async fn check_not_promoted(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<(), Failure> {
     let name = &system.name;
     let confirmed = async {
-        match !system.spec.floating && may_have_replica(client, system, disks).await? {
-            true => disks::are_others(client, system.uid).await,
-            false => Ok(false),
+        if system.spec.floating {
+            // The lease says where it runs, if the log that has granted the lease is still the cluster's.
+            return check_no_takeover(client).await.map(|()| false);
         }
+        if !may_have_replica(client, system, disks).await? {
+            return Ok(false);
+        }
+        check_no_takeover(client).await?;
+        disks::are_others(client, system.uid).await
     };
     match confirmed.await {
         Ok(false) => Ok(()),
         Ok(true) => Err(Failure::unavailable(format!("system {name} is on another node by now"))),
         Err(failure) => Err(Failure::unavailable(format!(
-            "it may be running from its replica on another node, and the cluster cannot be asked ({}); if it is not: \
+            "it may be running {}on another node, and the cluster cannot be asked ({}); if it is not: \
              acpctl system start {name}",
+            if system.spec.floating { "" } else { "from its replica " },
             failure.message
         ))),
     }
+}
+
+/// Checks that the learner of a cluster with one voter has not taken over. The voter is a quorum by itself, so after its
+/// boot it would confirm an obsolete log. A learner answers the voter only in the same epoch.
+async fn check_no_takeover(client: &Client) -> Result<(), Failure> {
+    let database = client.service("cluster").call::<GetStatus>(Empty {}).await?;
+    let Some(learner) = database.learner else { return Ok(()) };
+    let quorum = client.own("hub").call::<GetQuorum>(Empty {}).await?;
+    let has_answered = quorum.voters.iter().any(|voter| voter.name == learner.as_str() && voter.heard_ms.is_some());
+    if has_answered && quorum.epoch == database.epoch {
+        return Ok(());
+    }
+    Err(Failure::unavailable(format!("{learner} may have taken over, and has not answered since this node started")))
 }
 
 /// Lists the nodes that may have a replica after a migration. If the target has one, the source keeps one in its place.

@@ -26,7 +26,7 @@ pub(crate) const CASES: &[Case<Cluster>] = &[
 const INCREMENT_BYTES_MAX: u64 = 4 << 20;
 
 /// Failpoint that every start of a guest passes.
-const SPAWNED: &str = "hypervisor.start.qemu-spawned";
+pub(super) const SPAWNED: &str = "hypervisor.start.qemu-spawned";
 
 fn fails_over(cluster: &Cluster) -> Result<()> {
     let (name, data) = ("twin", "twin-data");

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use acp_dev_testkit::wait_for;
 use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
 
 use super::members::{join, leave};
 use crate::{
@@ -25,6 +26,11 @@ fn succeeded(cluster: &Cluster) -> Result<()> {
         several => Err(format!("{several:?}")),
     })?;
     let (at, other) = if first == "n1" { (NodeId::N1, NodeId::N2) } else { (NodeId::N2, NodeId::N1) };
+    wait_for("the other node to be recorded as the learner", ALONE_LIMIT, || {
+        let status =
+            cluster.call(at, "cluster", "acp.cluster.GetStatus", json!({})).map_err(|error| format!("{error:#}"))?;
+        (status["learner"] == other.name()).then_some(()).ok_or(status.to_string())
+    })?;
     let refused = cluster.acpctl(at, &["--yes", "node", "leave"])?;
     ensure!(refused.stderr.contains("first, and another node takes its place"), "{refused:?}");
 
@@ -37,9 +43,9 @@ fn succeeded(cluster: &Cluster) -> Result<()> {
     join(cluster, NodeId::N3)
 }
 
-/// Lists the controllers according to a node; empty if it has no connection to the control plane.
+/// Lists the controllers that have a vote according to a node; empty if it has no connection to the control plane.
 fn controllers(cluster: &Cluster, at: NodeId) -> Vec<String> {
-    let listed = cluster.json(at, &["node", "list", "--controller"]).context("no list").unwrap_or_default();
-    let names = listed.as_array().into_iter().flatten().filter_map(|node| node["name"].as_str());
-    names.map(str::to_owned).collect()
+    let status = cluster.json(at, &["hub", "status"]).context("no list").unwrap_or_default();
+    let voters = status["voters"].as_array().into_iter().flatten().filter(|voter| voter["role"] != "learner");
+    voters.filter_map(|voter| voter["name"].as_str()).map(str::to_owned).collect()
 }

@@ -25,6 +25,8 @@ pub fn in_words(command: &Value) -> String {
         "remove" => format!("removed node {}", at("/name")),
         "set_controller" if command["checkpoint_key"].is_null() => format!("removed the control plane from {}", node()),
         "set_controller" => format!("made {} a controller", node()),
+        "set_learner" if command["is_learner"] == true => format!("let {} keep the log without a vote", node()),
+        "set_learner" => format!("gave {} a vote", node()),
         "set_voters" => format!("set the number of voters to {}", at("/wanted")),
         "set_role" => role(command, &at("/name")),
         "create_token" => format!("created token {}", at("/uid")),

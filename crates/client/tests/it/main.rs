@@ -89,6 +89,7 @@ fn database(node: &str) -> Status {
         degraded: String::new(),
         feature_level: 1,
         anchor: 1,
+        learner: None,
     }
 }
 

@@ -188,6 +188,7 @@ impl State {
             controller: false,
             joined_ms: now_ms,
             token,
+            learner: false,
             checkpoint_key: String::new(),
             parked: false,
             domain: None,

@@ -41,6 +41,7 @@ impl State {
             Command::Park { node } => self.park(node, true),
             Command::Unpark { node } => self.park(node, false),
             Command::SetController { node, checkpoint_key } => self.set_controller(node, checkpoint_key),
+            Command::SetLearner { node, is_learner } => self.set_learner(node, is_learner),
             Command::SetVoters { wanted } => self.set_voters(wanted),
             Command::SetRole { name, units, nodes, requires, bootstrap } => {
                 self.set_role(name, nodes, [units, requires, bootstrap])

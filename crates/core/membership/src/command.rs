@@ -103,6 +103,13 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         checkpoint_key: Option<String>,
     },
+    /// Records whether a controller keeps the log without a vote. Does nothing for other members.
+    SetLearner {
+        /// ID of the member.
+        node: Uid,
+        /// Whether it has no vote.
+        is_learner: bool,
+    },
     /// Sets the desired number of voters.
     SetVoters {
         /// 1, 3 or 5.

@@ -54,17 +54,25 @@ impl State {
         match checkpoint_key {
             Some(key) if !is_key(&key) => Err(Rejection::CheckpointKey),
             Some(key) => self.change(node, |member| {
-                member.controller = true;
+                (member.controller, member.learner) = (true, false);
                 member.checkpoint_key = key;
             }),
             None => {
                 self.spare(node)?;
                 self.change(node, |member| {
-                    member.controller = false;
+                    (member.controller, member.learner) = (false, false);
                     member.checkpoint_key.clear();
                 })
             }
         }
+    }
+
+    pub(crate) fn set_learner(&mut self, node: Uid, is_learner: bool) -> Result<Outcome, Rejection> {
+        self.member(node)?;
+        if is_learner {
+            self.spare(node)?;
+        }
+        self.change(node, |member| member.learner = is_learner && member.controller)
     }
 
     pub(crate) fn set_voters(&mut self, wanted: u32) -> Result<Outcome, Rejection> {
@@ -76,9 +84,9 @@ impl State {
         Ok(if same { Outcome::Unchanged } else { Outcome::Changed })
     }
 
-    /// Refuses to remove the last controller.
+    /// Refuses to remove the last controller that has a vote.
     pub(crate) fn spare(&self, node: Uid) -> Result<(), Rejection> {
-        if self.controllers().all(|(uid, _)| uid == node) {
+        if self.controllers().all(|(uid, member)| uid == node || member.learner) {
             return Err(Rejection::LastController { name: self.member(node)?.name.clone() });
         }
         Ok(())

@@ -179,7 +179,7 @@ pub enum Rejection {
     },
     /// The last controller cannot be removed, because it signs certificates and decides on membership.
     #[error(
-        "{name} is the only controller: without a controller, nodes cannot join, leave or renew certificates; park \
+        "{name} is the only controller with a vote: without it, nothing in the cluster can be changed; park \
          {name} first, and another node takes its place"
     )]
     LastController {

@@ -85,6 +85,9 @@ pub struct Member {
     pub key: Digest,
     /// Whether it runs the control plane.
     pub controller: bool,
+    /// Whether it is a controller that keeps the log without a vote, so that it can take over from the only voter.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub learner: bool,
     /// Time of joining, in milliseconds since the Unix epoch.
     pub joined_ms: u64,
     /// Digest of the token that it joined with, to recognise a repeated request. `None` for the first node and for

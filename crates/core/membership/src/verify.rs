@@ -20,7 +20,10 @@ impl State {
         let members = || self.members.values();
         let checks = [
             (self.founded.is_some() || self.has_only_keys(), "there is no cluster, but there is data other than keys"),
-            (self.founded.is_none() || self.controllers().next().is_some(), "no member is a controller"),
+            (
+                self.founded.is_none() || self.controllers().any(|(_, member)| !member.learner),
+                "no member is a controller",
+            ),
             (unique(members().map(|member| &member.name)), "two members have the same name"),
             (unique(members().map(|member| member.address)), "two members have the same address"),
             (unique(members().map(|member| member.key)), "two members have the same public key"),

@@ -9,6 +9,7 @@
 //!   online.
 //! - A change either replaces one voter, or only adds voters, or only removes voters.
 //! - The number of voters is odd, unless members are missing, or a voter has lost its log and is being restored.
+//! - Beside a single voter, one other member keeps the log as a learner, so that it can take over.
 //! - If no member changes its state, the sequence of steps ends.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,8 @@ pub enum Step {
     Prepare(Uid),
     /// Start to replicate the log to this controller.
     AddLearner(Uid),
+    /// Record in the membership whether this controller is the permanent learner.
+    SetLearner(Uid, bool),
     /// Make these controllers the voters.
     SetVoters(BTreeSet<Uid>),
     /// End the role of this controller. It no longer receives the log.
@@ -64,11 +67,13 @@ pub struct View {
     pub members: BTreeMap<Uid, Candidate>,
     /// The current voters, including removed members.
     pub voters: BTreeSet<Uid>,
-    /// Voters that are running but have lost their log. Such a voter no longer knows its votes and acknowledged
-    /// entries. It is removed from the voters, and can return like any other member.
+    /// Voters and permanent learners that are running but have lost their log. Such a voter no longer knows its votes
+    /// and acknowledged entries. They lose their role, and can return like any other member.
     pub lost_logs: BTreeSet<Uid>,
     /// Learners, with the number of log entries by which each lags behind.
     pub learners: BTreeMap<Uid, u64>,
+    /// Controllers that the membership records as permanent learners.
+    pub permanent_learners: BTreeSet<Uid>,
 }
 
 /// Returns the next step.
@@ -78,8 +83,12 @@ pub fn plan(view: &View) -> Step {
     }
     let next = view.next();
     if next == view.voters {
-        let without = view.without_lost_logs().map(Step::SetVoters);
-        return without.or_else(|| view.superfluous().map(Step::Dismiss)).unwrap_or(Step::Nothing);
+        let promoted = || view.permanent_learners.intersection(&view.voters).next().copied();
+        return (view.without_lost_logs().map(Step::SetVoters))
+            .or_else(|| promoted().map(|uid| Step::SetLearner(uid, false)))
+            .or_else(|| view.superfluous().map(Step::Dismiss))
+            .or_else(|| view.towards_standby())
+            .unwrap_or(Step::Nothing);
     }
     for uid in next.difference(&view.voters).copied() {
         if !view.members.get(&uid).is_some_and(|member| member.prepared) {
@@ -187,7 +196,35 @@ impl View {
     fn superfluous(&self) -> Option<Uid> {
         let prepared = self.members.iter().filter(|(_, member)| member.prepared).map(|(uid, _)| *uid);
         let mut kept = prepared.chain(self.learners.keys().copied());
-        kept.find(|uid| !self.voters.contains(uid))
+        let standby = self.standby();
+        kept.find(|uid| !self.voters.contains(uid) && Some(*uid) != standby)
+    }
+
+    /// Returns the member that should keep the log beside a single voter. It keeps this role while it is offline,
+    /// unless another member is online. A larger cluster that asks for one voter gets no learner.
+    fn standby(&self) -> Option<Uid> {
+        if self.voters.len() != 1 || (self.wanted == 1 && self.members.len() > 2) {
+            return None;
+        }
+        let is_suitable = |(uid, member): &(&Uid, &Candidate)| {
+            let has_log = member.prepared && self.learners.contains_key(uid);
+            !self.voters.contains(uid) && !member.parked && !self.lost_logs.contains(uid) && (member.online || has_log)
+        };
+        let best = self.members.iter().filter(is_suitable).min_by_key(|(_, member)| (!member.online, !member.prepared));
+        best.map(|(uid, _)| *uid)
+    }
+
+    /// Returns the next step that makes [`Self::standby`] a learner. The membership records its role before it has the
+    /// log, so the voter always knows who may have taken over.
+    fn towards_standby(&self) -> Option<Step> {
+        let uid = self.standby()?;
+        if !self.members.get(&uid)?.prepared {
+            Some(Step::Prepare(uid))
+        } else if !self.permanent_learners.contains(&uid) {
+            Some(Step::SetLearner(uid, true))
+        } else {
+            (!self.learners.contains_key(&uid)).then_some(Step::AddLearner(uid))
+        }
     }
 }
 

@@ -67,9 +67,11 @@ impl Lab {
     /// Waits until there is the desired number of voters, and returns the leader's view.
     pub fn wait_voters(&self) -> Result<Quorum> {
         let wanted = usize::from(self.planned().voters());
+        // The second of two nodes keeps the log as a learner.
+        let with_log = if self.planned().nodes == 2 { 2 } else { wanted };
         wait_for(&format!("{wanted} voters"), GROWTH_LIMIT, || {
             let quorum = self.quorum().map_err(|error| format!("{error:#}"))?;
-            if quorum.names().len() == wanted && quorum.voters.len() == wanted {
+            if quorum.names().len() == wanted && quorum.voters.len() == with_log {
                 Ok(quorum)
             } else {
                 Err(format!("{:?}", quorum.voters))

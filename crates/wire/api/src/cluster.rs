@@ -165,6 +165,7 @@ interface! {
     Once Vouch(VouchRequest) -> Empty, Admin, [], node node => POST vouchNode "/nodes/{node}/vouch" "--yes ha vouch";
     /// Assigns a system whose node has failed to a node with a replica of it. Changes since the time of the replica are
     /// lost. The caller confirms that the failed node is off; otherwise the system runs twice. Start the system afterwards.
+    /// Without a quorum, the node that is called first becomes the only voter, if `powered_off` names all other voters.
     Once PromoteReplica(PromoteReplicaRequest) -> Empty, Admin, [], cluster
         => POST promoteReplica "/replicas/{target}/{system}/promote";
     /// Returns the identity of the node, its log position and statistics.
@@ -460,4 +461,8 @@ pub struct Status {
     /// Oldest index at which earlier specs are available.
     #[serde(default)]
     pub anchor: u64,
+    /// Another node that keeps the log without a vote, and so may have taken over while this node was off. Absent if
+    /// there is none, or if ACP has shut it down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub learner: Option<Name>,
 }

@@ -73,7 +73,7 @@ interface! {
     Once Upgrade(Empty) -> UpgradePlan, Admin, [], cluster;
     /// Starts a new epoch with this node as the only voter, after the majority was lost for good. Changes that only the
     /// lost voters had are lost.
-    Once Recover(RecoverRequest) -> QuorumStatus, Admin, [], cluster;
+    Once Recover(RecoverRequest) -> QuorumStatus, Admin, ["cluster"], cluster;
     /// Returns a backup with which this cluster can be restored elsewhere, including the authority's private key.
     Once Backup(BackupRequest) -> BackupReply, Admin, [], cluster;
     /// Restores a backup in a new epoch, on a node without a cluster, or on the only voter of the backup's cluster.

@@ -41,6 +41,8 @@ pub enum BackupVerb {
 #[derive(Clone, Debug, Subcommand)]
 pub enum ReplicaVerb {
     /// Start a system from its replica after its node has failed; changes since the time of the replica are lost
+    ///
+    /// If the quorum was lost with that node, as in a cluster of two, this node first takes over as the only voter.
     Promote {
         /// The replica
         #[arg(value_name = "NODE/SYSTEM", value_parser = replica_name)]

@@ -1,8 +1,8 @@
 //! `acpctl replica promote`, and clones of replicas.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use acp_base::{Failure, Name};
+use acp_base::{Failure, Name, listed};
 use acp_wire_api::{
     cluster::{PromoteReplica, PromoteReplicaRequest},
     hypervisor::StartSystem,
@@ -21,6 +21,9 @@ use crate::{
 
 /// Time limit for creating the disks above the replica.
 const DISKS_LIMIT: Duration = Duration::from_secs(120);
+
+/// Maximum number of nodes in the question: all other voters, and the system's node.
+const NAMES_MAX: usize = 5;
 
 /// Creates a system from a replica, on the node that stores it.
 pub(super) async fn clone(session: &mut Session, name: &Name, to: Name, node: Name) -> Result<u8, Failure> {
@@ -48,11 +51,13 @@ pub(super) async fn promote(
     if let Some(newer) = all.iter().filter_map(Object::status_as).find(is_newer) {
         say(&format!("replica {}/{name} is newer than this one", newer.node));
     }
+    let powered_off = lost_nodes(session, source).await;
+    let (lost, verb) = (listed(&powered_off, NAMES_MAX), if powered_off.len() > 1 { "are" } else { "is" });
     session.confirm(&format!(
-        "confirm that {source} is powered off, and reset {name} to its replica from {taken}, losing all later changes and the snapshots that it lacks"
+        "confirm that {lost} {verb} powered off, and reset {name} to its replica from {taken}, losing all later changes and the snapshots that it lacks"
     ))?;
-    let request =
-        PromoteReplicaRequest { target: target.clone(), system: name.clone(), restore_point: Some(restore_point) };
+    let restore_point = Some(restore_point);
+    let request = PromoteReplicaRequest { target: target.clone(), system: name.clone(), restore_point, powered_off };
     session.call_patiently::<PromoteReplica>("cluster", request).await?;
     session.go_to(&target).await?;
     let acp = session.patient();
@@ -66,4 +71,17 @@ pub(super) async fn promote(
     let started = acp.systems().act::<StartSystem>(&name).await?;
     let done = format!("system {name} is running on {target}, from its replica of {taken}");
     wait::conclude_there(session, &acp, "hypervisor", started, Wait::default(), &done).await
+}
+
+/// Lists the nodes that must be off: that of the system, and without a quorum all other voters. Says what a takeover does.
+async fn lost_nodes(session: &Session, source: &str) -> Vec<Name> {
+    let mut lost = BTreeSet::from([source.to_owned()]);
+    // The plan fails if there is a quorum.
+    if let Ok(plan) = session.acp().quorum().recover(true).await {
+        say(&format!("{} takes over as the only voter of the cluster: {}", plan.node, plan.degraded));
+        let others =
+            plan.voters.into_iter().filter(|voter| voter.role != "learner" && voter.name != plan.node.as_str());
+        lost.extend(others.map(|voter| voter.name));
+    }
+    lost.iter().filter_map(|name| name.parse().ok()).collect()
 }

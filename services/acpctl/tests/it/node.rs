@@ -193,6 +193,7 @@ pub(crate) fn database(node: &str) -> Status {
         degraded: String::new(),
         feature_level: 0,
         anchor: 1,
+        learner: None,
     }
 }
 

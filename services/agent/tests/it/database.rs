@@ -93,6 +93,7 @@ impl Database {
             degraded: String::new(),
             feature_level: 1,
             anchor: 1,
+            learner: None,
         }
     }
 

@@ -15,11 +15,25 @@ use acp_wire_model::{
     system::{DiskSpec, SystemSpec},
 };
 
-use super::{App, objects::key};
+use super::{App, objects::key, takeover::take_over};
 
 pub(super) async fn promote(app: Arc<App>, call: Call<PromoteReplica>) -> Result<Empty, Failure> {
-    let PromoteReplicaRequest { target, system: name, restore_point: expected } = call.request.clone();
-    app.reach(Some(app.hubs.read_index().await?)).await?;
+    let request = &call.request;
+    match app.hubs.read_index().await {
+        Ok(index) => app.reach(Some(index)).await?,
+        Err(no_quorum) => {
+            // A promotion that would be refused must not replace the voters.
+            let (source, _action) = prepare(&app, request).await?;
+            take_over(&app, (&source, &request.target), &request.powered_off, no_quorum).await?;
+        }
+    }
+    let (_source, action) = prepare(&app, request).await?;
+    app.propose(&call, &action).await.map(|_written| Empty {})
+}
+
+/// Checks the request against this node's state. Returns the system's present node, and the log entry.
+async fn prepare(app: &App, request: &PromoteReplicaRequest) -> Result<(Name, Action), Failure> {
+    let PromoteReplicaRequest { target, system: name, restore_point: expected, .. } = request.clone();
     let found = app.database.get_as(Kind::System, key(Some(name.to_string()), None, None)?, true).await?;
     let system = found.view.to_object(boot_now());
     let spec: SystemSpec = system.spec_as().map_err(|error| Failure::internal(format!("system {name}: {error}")))?;
@@ -40,7 +54,7 @@ pub(super) async fn promote(app: Arc<App>, call: Call<PromoteReplica>) -> Result
             )));
         }
     }
-    check_volumes(&app, &name, &target).await?;
+    check_volumes(app, &name, &target).await?;
     let node = target.clone();
     let to = app.database.look(move |state| {
         let node = state.find(Kind::Node, node.as_str())?.uid;
@@ -50,8 +64,7 @@ pub(super) async fn promote(app: Arc<App>, call: Call<PromoteReplica>) -> Result
     let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;
     let why = format!("its node has failed; it continues from the replica of {}", WallTime(taken_ms));
     let (version, replica) = (system.version, Some(restore_point));
-    let action = Action::Move { system: system.uid, from, to, version, term: None, replica, why };
-    app.propose(&call, &action).await.map(|_written| Empty {})
+    Ok((spec.node, Action::Move { system: system.uid, from, to, version, term: None, replica, why }))
 }
 
 /// Checks that the target has no other volumes with the names of the system's disks.

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use acp_base::Failure;
+use acp_base::{Failure, Name, Uid};
+use acp_core_cdb::{Spec, State};
 use acp_io_daemon::Call;
 use acp_wire_api::cluster::{GetStatus, Status};
 
@@ -38,7 +39,17 @@ pub(super) async fn status(app: Arc<App>, _call: Call<GetStatus>) -> Result<Stat
         degraded: told.degraded,
         feature_level: standing.feature_level,
         anchor: app.store.anchor().await.map_err(|error| read_failure(&error))?.index,
+        learner: app.database.look(move |state| learner(state, node_uid)).await?,
     })
+}
+
+/// Returns the other node that could take over from this one.
+fn learner(state: &State, here: Uid) -> Option<Name> {
+    let mut others = state.members().controllers().filter(|(uid, _)| *uid != here && state.is_controller(here));
+    let (uid, member) = others.find(|(_, member)| member.learner)?;
+    let is_shut_down =
+        state.get(uid).is_some_and(|node| matches!(&node.spec, Spec::Node(spec) if spec.is_going_down()));
+    (!is_shut_down).then(|| member.name.clone())
 }
 
 fn wide(count: usize) -> u64 {

@@ -96,7 +96,7 @@ pub(super) async fn plan_remove(app: Arc<App>, call: Call<api::PlanRemove>) -> R
         own.iter()
             .map(|(kind, name)| format!("{kind} {name} is removed from the cluster too; running guests continue")),
     );
-    if snapshot.is_controller(uid) {
+    if snapshot.state.members().get(&uid).is_some_and(|member| member.controller && !member.learner) {
         effects.push("another member becomes a voter instead, if there is one".to_owned());
     }
     let mut after = snapshot.state.clone();

@@ -96,6 +96,7 @@ fn newer() -> impl Strategy<Value = Command> {
         1 => member().prop_map(|node| Command::Unpark { node }),
         2 => member().prop_map(|node| Command::SetController { node, checkpoint_key: Some("ab".repeat(32)) }),
         2 => member().prop_map(|node| Command::SetController { node, checkpoint_key: None }),
+        1 => (member(), any::<bool>()).prop_map(|(node, is_learner)| Command::SetLearner { node, is_learner }),
         1 => (0u32..7).prop_map(|wanted| Command::SetVoters { wanted }),
         2 => (role(), few_names("u"), few_names("n"))
             .prop_map(|(name, units, nodes)| Command::SetRole {

@@ -46,7 +46,7 @@ fn view(conditions: &[Condition], voters: &BTreeSet<Uid>, wanted: u32) -> Option
     let leader = voters.iter().rfind(|voter| members.get(voter).is_some_and(|member| member.online));
     let leader = *leader?;
     let (voters, lost_logs, learners) = (voters.clone(), BTreeSet::new(), BTreeMap::new());
-    Some(View { wanted, leader, members, voters, lost_logs, learners })
+    Some(View { wanted, leader, members, voters, lost_logs, learners, permanent_learners: BTreeSet::new() })
 }
 
 fn online(view: &View, voters: &BTreeSet<Uid>) -> usize {
@@ -68,6 +68,11 @@ fn take(view: &mut View, step: Step) {
             assert_eq!(plan(view), Step::Nothing, "it is too far behind to vote");
             view.learners.insert(uid, LAG_MAX);
         }
+        Step::SetLearner(uid, true) => {
+            assert!(view.members[&uid].prepared && !view.voters.contains(&uid), "{uid} is recorded as a learner");
+            assert!(view.permanent_learners.insert(uid), "once");
+        }
+        Step::SetLearner(uid, false) => assert!(view.permanent_learners.remove(&uid), "once"),
         Step::SetVoters(next) => {
             assert!(online(view, &view.voters) * 2 > view.voters.len(), "{view:?}: nobody can decide it");
             assert!(online(view, &next) * 2 > next.len(), "{view:?}: {next:?} have no majority");
@@ -85,6 +90,7 @@ fn take(view: &mut View, step: Step) {
         Step::Dismiss(uid) => {
             assert!(!view.voters.contains(&uid), "{view:?}: {uid} is dismissed and votes");
             view.members.entry(uid).and_modify(|member| member.prepared = false);
+            view.permanent_learners.remove(&uid);
             assert!(view.learners.remove(&uid).is_some() || view.members.contains_key(&uid), "{uid} was nothing");
         }
     }
@@ -135,8 +141,12 @@ fn settled(begun: &View, view: &View) {
     let spare = expected.iter().any(|uid| is_spare(&uid));
     let lost = view.voters.iter().any(|uid| !is_online(uid) && view.members[uid].for_ms >= AWAY_MAX_MS);
     assert!(!(spare && lost), "{begun:?} ends in {view:?}: a lost voter is not replaced");
-    assert!(view.learners.is_empty());
-    assert!(view.members.iter().all(|(uid, member)| member.prepared <= view.voters.contains(uid)), "{view:?}");
+    let may_have_learner = view.voters.len() == 1 && (view.wanted > 1 || view.members.len() == 2);
+    let learners = usize::from(may_have_learner && spare)..=usize::from(may_have_learner);
+    assert!(learners.contains(&view.learners.len()), "{begun:?} ends in {view:?}");
+    assert!(view.learners.keys().eq(&view.permanent_learners), "{begun:?} ends in {view:?}");
+    let has_log = |uid| view.voters.contains(uid) || view.learners.contains_key(uid);
+    assert!(view.members.iter().all(|(uid, member)| member.prepared <= has_log(uid)), "{view:?}");
 }
 
 fn subsets(count: u32) -> impl Iterator<Item = BTreeSet<Uid>> {
@@ -180,6 +190,25 @@ fn the_control_plane_grows_with_the_cluster() {
     assert_eq!(grown(&[Online; 7], 3), [1, 2, 3]);
     assert_eq!(grown(&[Online, Lost, Online, Online, Online], 5), [1, 3, 4], "who is away does not begin to vote");
     assert_eq!(grown(&[Online, Parked, Online], 5), [1], "who is set aside does not count");
+}
+
+#[test]
+fn the_second_of_two_nodes_keeps_the_log() {
+    let mut view = rest(view(&[Condition::Online; 2], &BTreeSet::from([uid(1)]), 5).expect("a leader"));
+    assert_eq!(view.permanent_learners, [uid(2)].into());
+    assert!(view.learners.contains_key(&uid(2)) && view.voters == [uid(1)].into(), "{view:?}");
+
+    let mut away = view.clone();
+    away.members.insert(uid(2), Candidate { prepared: true, ..member(Condition::Lost) });
+    assert_eq!(plan(&away), Step::Nothing, "it may have taken over");
+
+    let mut emptied = view.clone();
+    emptied.lost_logs.insert(uid(2));
+    assert_eq!(plan(&emptied), Step::Dismiss(uid(2)), "it receives the log again afterwards");
+
+    view.members.insert(uid(3), member(Condition::Online));
+    let grown = rest(view);
+    assert!(grown.voters.len() == 3 && grown.permanent_learners.is_empty(), "{grown:?}");
 }
 
 #[test]

@@ -120,6 +120,7 @@ impl ClusterStandIn {
             degraded: String::new(),
             feature_level: FEATURE_LEVEL,
             anchor: 0,
+            learner: None,
         }
     }
 

@@ -35,6 +35,10 @@ pub struct PromoteReplicaRequest {
     /// The expected restore point of the replica; absent: any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_point: Option<Uid>,
+    /// Nodes that the caller confirms to be powered off. Needed if there is no quorum: then it must name the system's
+    /// node and all voters except the node that is called.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub powered_off: Vec<Name>,
 }
 
 /// See [`GetFailover`](super::GetFailover).

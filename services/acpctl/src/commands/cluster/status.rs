@@ -275,6 +275,7 @@ mod tests {
             degraded: String::new(),
             feature_level: 1,
             anchor: 1,
+            learner: None,
         }
     }
 

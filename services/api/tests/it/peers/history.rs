@@ -43,6 +43,7 @@ fn status(entries: u64) -> Status {
         degraded: String::new(),
         feature_level: 1,
         anchor: 1,
+        learner: None,
     }
 }
 

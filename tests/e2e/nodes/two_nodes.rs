@@ -1,0 +1,91 @@
+//! A cluster of two nodes: the second keeps the log, and takes over with one command.
+
+use std::{path::PathBuf, process::Command};
+
+use acp_dev_testkit::wait_for;
+use anyhow::{Result, ensure};
+
+use super::replicas::{SPAWNED, contents, file};
+use crate::{
+    cluster::{Cluster, NodeId, plan},
+    failpoints::{Failpoints, Mode},
+    harness::Stage as _,
+    world::{BOOT_LIMIT, LIMIT, World},
+};
+
+/// Runs the case in a lab of its own.
+pub(crate) fn takeover(_world: &World) -> Result<()> {
+    let dir = PathBuf::from(format!("/tmp/acp-two-{}", std::process::id()));
+    let cluster = Cluster::start_in(dir.clone(), plan(&dir, 2)?)?;
+    let result = after_a_failure(&cluster).and_then(|()| by_mistake(&cluster));
+    let result = result.map_err(|error| error.context(cluster.evidence("two_nodes")));
+    result.and(cluster.end())
+}
+
+/// The only voter dies. It returns while it cannot reach the other node, and is a quorum by itself then.
+fn after_a_failure(cluster: &Cluster) -> Result<()> {
+    let (n1, n2) = (NodeId::N1, NodeId::N2);
+    cluster.run(n1, &["system", "create", "db", "--on", "n1", "--disk", "root,size=16MiB", "--autostart"])?;
+    let written =
+        Command::new("qemu-io").args(["-c", "write -P 7 1M 1M"]).arg(file(cluster, n1, "db-root")?).output()?;
+    ensure!(written.status.success(), "{written:?}");
+    let data = contents(cluster, [file(cluster, n1, "db-root")?])?;
+    cluster.run(n1, &["system", "start", "db"])?;
+    cluster.run(n1, &["replica", "sync", "n2/db"])?;
+    let refused = cluster.acpctl(n1, &["--yes", "node", "leave"])?;
+    ensure!(refused.stderr.contains("is the only controller with a vote"), "the voter has left: {refused:?}");
+
+    cluster.kill(n1)?;
+    wait_for("health to name the command", LIMIT, || {
+        let said = cluster.acpctl(n2, &["health"]).map_err(|error| format!("{error:#}"))?;
+        said.stdout.contains("promote").then_some(()).ok_or(format!("{said:?}"))
+    })?;
+    let unconfirmed = cluster.acpctl(n2, &["replica", "promote", "n2/db"])?;
+    ensure!(unconfirmed.status != 0 && unconfirmed.stderr.contains("n1 is powered off"), "{unconfirmed:?}");
+    cluster.run(n2, &["--yes", "replica", "promote", "n2/db", "--no-start"])?;
+    ensure!(contents(cluster, [file(cluster, n2, "db-root")?])? == data, "the disk differs from that on n1");
+    cluster.run(n2, &["system", "start", "db"])?;
+
+    let points = Failpoints::open(cluster.layout(n1))?;
+    points.arm(SPAWNED, Mode::Error, 1)?;
+    cluster.cut("n1|n2")?;
+    cluster.turn_on(n1)?;
+    wait_for("the old voter to wait for the learner", BOOT_LIMIT, || {
+        let log = cluster.log(n1, "hypervisor").map_err(|error| format!("{error:#}"))?;
+        (log.contains("n2 may have taken over") || points.has_fired(SPAWNED)).then_some(()).ok_or(log)
+    })?;
+    cluster.heal()?;
+    wait_for_return(cluster, n1)?;
+    ensure!(!points.has_fired(SPAWNED), "the old voter has started a second guest");
+    Ok(())
+}
+
+/// The operator takes over although the voter is only cut off. It stops its guest when the connection is back.
+fn by_mistake(cluster: &Cluster) -> Result<()> {
+    let (n1, n2) = (NodeId::N1, NodeId::N2);
+    cluster.run(n2, &["replica", "sync", "n1/db"])?;
+    let system = cluster.json(n2, &["system", "show", "db"])?;
+    let qemu = cluster.unit(n2, &format!("qemu@{}", system["uid"].as_str().unwrap_or_default().replace('-', "")))?;
+    cluster.cut("n1|n2")?;
+    cluster.run(n1, &["--yes", "replica", "promote", "n1/db"])?;
+    cluster.heal()?;
+    wait_for_return(cluster, n2)?;
+    ensure!(!qemu.is_alive(), "the system runs twice");
+    let system = cluster.json(n2, &["system", "show", "db"])?;
+    ensure!(system["spec"]["node"] == "n1", "{system}");
+    Ok(())
+}
+
+/// Waits until the old voter is the learner, and has put its disk aside.
+fn wait_for_return(cluster: &Cluster, old: NodeId) -> Result<()> {
+    wait_for("the old voter to become the learner", BOOT_LIMIT, || {
+        let status = cluster.json(old, &["hub", "status"]).map_err(|error| format!("{error:#}"))?;
+        let mut voters = status["voters"].as_array().into_iter().flatten();
+        voters.any(|one| one["name"] == old.name() && one["role"] == "learner").then_some(()).ok_or(status.to_string())
+    })?;
+    wait_for("the old voter to keep its disk aside", LIMIT, || {
+        let listed =
+            cluster.run(old, &["--node", old.name(), "volume", "list"]).map_err(|error| format!("{error:#}"))?;
+        listed.contains("db-root-superseded").then_some(()).ok_or(listed)
+    })
+}
