@@ -24,6 +24,7 @@ pub(crate) const CASES: &[Case] = &[
         run: |world| run(world, "terraform"),
     },
     Case { name: "tools::ansible_changes_nothing_in_a_second_run", run: |world| run(world, "playbooks") },
+    Case { name: "tools::no_ansible_runs_a_text_of_another_user", run: |world| run(world, "inventory") },
     Case {
         name: "tools::a_generated_client_creates_changes_and_deletes_each_kind",
         run: |world| run(world, "generated"),

@@ -1,3 +1,3 @@
-requires_ansible: ">=2.19"
+requires_ansible: ">=2.14"
 action_groups:
   acp: [object, power]

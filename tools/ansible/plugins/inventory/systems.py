@@ -7,7 +7,8 @@ description:
   - The name of the inventory file must end with C(acp.yml) or C(acp.yaml).
   - Each system is in the groups C(node_NODE), C(state_STATE), C(tag_TAG) and C(tag_TAG_VALUE).
   - Its variables are C(ansible_host), the address of its first interface that has one, and C(acp_uid), C(acp_node),
-    C(acp_state), C(acp_tags) and C(acp_nics).
+    C(acp_state), C(acp_tags) and C(acp_nics). Templates in their values are never evaluated.
+  - A system named C(localhost) is left out.
 extends_documentation_fragment: [acp.cluster.connection, constructed]
 options:
   plugin:
@@ -26,8 +27,10 @@ where: state=running tag=prod
 
 import re
 
+from ansible.constants import LOCALHOST
 from ansible.errors import AnsibleParserError
 from ansible.plugins.inventory import BaseInventoryPlugin, Constructable
+from ansible.utils.unsafe_proxy import wrap_var
 
 from ..module_utils.api import OPTIONS, Api, ApiError
 
@@ -56,6 +59,10 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
             raise AnsibleParserError(f"cannot list the systems: {error}") from error
 
     def add_system(self, system):
+        # Tasks for the local machine would run in this system, with their keys and passwords.
+        if system["name"] in LOCALHOST:
+            self.display.warning(f"system {system['name']} is left out, because this name means the local machine")
+            return
         host, spec = self.inventory.add_host(system["name"]), system["spec"]
         tags, state = spec.get("notes", {}).get("tags", {}), (system["status"] or {}).get("state", "unknown")
         variables = {
@@ -68,6 +75,8 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
         addresses = sorted((nic["slot"], nic["address"]) for nic in spec["nics"].values() if "address" in nic)
         if addresses:
             variables["ansible_host"] = addresses[0][1]
+        # Other users write these values. Before 2.19, Ansible evaluates templates in all texts that are not marked.
+        variables = {name: wrap_var(value) for name, value in variables.items()}
         for name, value in variables.items():
             self.inventory.set_variable(host, name, value)
         groups = [f"node_{spec['node']}", f"state_{state}", *(f"tag_{tag}" for tag in tags)]

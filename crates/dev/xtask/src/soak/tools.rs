@@ -12,6 +12,10 @@ use crate::{
 /// Packages from PyPI.
 const PACKAGES: [&str; 2] = ["ansible-core==2.19.15", "openapi-python-client==0.29.1"];
 
+/// The oldest Ansible that the collection supports and that runs with the installed Python.
+const OLDEST_ANSIBLE: [&str; 2] =
+    ["ansible-core==2.14.18; python_version < '3.12'", "ansible-core==2.18.6; python_version >= '3.12'"];
+
 /// Returns the directory of the provider, which is a Cargo workspace of its own.
 pub(crate) fn provider_directory() -> PathBuf {
     workspace().join("tools/terraform")
@@ -25,11 +29,17 @@ pub(super) fn prepare() -> Result<PathBuf> {
         "Terraform provider",
         |_note| run(cargo(&["build", "--locked"]).current_dir(provider_directory())),
     )?;
-    let venv = workspace().join("target/venv-tools");
+    install("the oldest supported Ansible", "venv-ansible-oldest", &OLDEST_ANSIBLE)?;
+    install("Ansible and openapi-python-client", "venv-tools", &PACKAGES)
+}
+
+/// Installs packages in a virtual environment below `target`. Returns its Python interpreter.
+fn install(title: &str, directory: &str, packages: &[&str]) -> Result<PathBuf> {
+    let venv = workspace().join("target").join(directory);
     let python = venv.join("bin/python3");
-    out::step("Ansible and openapi-python-client", |_note| {
+    out::step(title, |_note| {
         output(command("python3", &["-m", "venv"]).arg(&venv))?;
-        output(Command::new(&python).args(["-m", "pip", "install", "--quiet"]).args(PACKAGES))
+        output(Command::new(&python).args(["-m", "pip", "install", "--quiet"]).args(packages))
             .context("cannot install them from PyPI")
     })?;
     Ok(python)
