@@ -71,6 +71,8 @@ pub(crate) fn whole_life(world: &World) -> Result<()> {
     files.write(&world.node.run(&["-o", "yaml", "system", "show", "applied"])?)?;
     files.apply(YES, 0, &["no changes", "network applied is not in the files"])?;
 
+    only_named_files_are_read(&files)?;
+
     // Another object with the name of a deleted one is not pruned.
     world.node.run(&["system", "set", "applied", "--unset", "nic.lan"])?;
     world.node.run(&["--yes", "network", "delete", "applied"])?;
@@ -82,4 +84,24 @@ pub(crate) fn whole_life(world: &World) -> Result<()> {
     ensure!(manifest["spec"]["objects"] == json!({}), "{manifest}");
     world.node.run(&["--yes", "network", "delete", "applied"])?;
     world.node.run(&["--yes", "manifest", "delete", "shop"]).map(drop)
+}
+
+/// A secret that somebody else has set to `@FILE` stays that text when root applies the output of `show`.
+fn only_named_files_are_read(Files { world, directory }: &Files<'_>) -> Result<()> {
+    let (secret, shown) = (directory.with_file_name("secret"), directory.with_file_name("shown.yaml"));
+    fs::write(&secret, "hush\n")?;
+    let at = format!("@{}", secret.display());
+    let spec = json!({"host": "applied.test", "user": "ci", "password": at});
+    world.call("cluster", "acp.cluster.Create", json!({"kind": "registry", "name": "applied", "spec": spec}))?;
+    let text = world.node.run(&["-o", "yaml", "registry", "show", "applied"])?;
+    let applied = |text: &str| -> Result<_> {
+        fs::write(&shown, text)?;
+        let said = world.node.acpctl(&["--yes", "apply", "-f", &shown.display().to_string()])?;
+        ensure!(said.status == 0, "{}", said.stderr);
+        Ok((world.node.json(&["registry", "show", "applied"])?["spec"]["password"].take(), said.stderr))
+    };
+    ensure!(applied(&text)?.0 == at, "apply has sent a file that a stored spec names");
+    let (password, notes) = applied(&text.replace(&json!(at).to_string(), "{file: secret}"))?;
+    ensure!(password == "hush" && notes.contains(&format!("password is read from {}", secret.display())), "{notes}");
+    world.node.run(&["--yes", "registry", "delete", "applied"]).map(drop)
 }

@@ -44,7 +44,7 @@ pub struct Container {
 pub struct FileSpec {
     /// Path in the container. A relative path is below `/run/secrets`.
     pub path: String,
-    /// The text. `acpctl` reads `@FILE` from that file.
+    /// The text. On the command line, `@FILE` reads it from a file.
     pub content: String,
     /// Permissions as octal digits. Default: `644`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

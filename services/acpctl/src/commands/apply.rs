@@ -41,7 +41,8 @@ pub(super) async fn run(session: &mut Session, mut args: ApplyArgs) -> Result<u8
     if args.data || !args.profile.is_empty() {
         return Err(Failure::invalid("--data and --profile are only for compose files"));
     }
-    let desired = files::read(&args.files)?;
+    let (desired, included) = files::read(&args.files)?;
+    included.iter().for_each(|note| error::say(note));
     args.manifest = manifest_name(&args, &session.list(Kind::Manifest, Vec::new()).await?)?;
     let changes = converge(session, &args, &desired, &[]).await?;
     if changes > 0 && session.out.is_for_people() {

@@ -10,13 +10,12 @@ use acp_base::{ByteSize, Failure, Name};
 use acp_wire_model::{
     Kind,
     notes::{NOTES, Notes},
-    resource::KindInfo,
+    resource::{KindInfo, secret_pointers},
 };
 use serde_json::{Map, Value, json};
 use zlink::{idl::Type, introspect::Type as _};
 
 use super::yaml;
-use crate::commands::declare::with_secrets;
 
 /// Maximum depth of directories. It also ends a loop of symbolic links.
 const DEPTH_MAX: usize = 8;
@@ -27,21 +26,65 @@ const IGNORED_KEYS: [&str; 7] = ["uid", "version", "status", "stats", "reporter"
 /// The specs in the files, by kind and name.
 pub(super) type DesiredObjects = BTreeMap<(Kind, Name), Value>;
 
-/// Reads these files and directories.
-pub(super) fn read(paths: &[PathBuf]) -> Result<DesiredObjects, Failure> {
-    let (mut objects, mut origins) = (DesiredObjects::new(), BTreeMap::new());
+/// Reads these files and directories. Also returns a line for the plan about each field that comes from another file.
+pub(super) fn read(paths: &[PathBuf]) -> Result<(DesiredObjects, Vec<String>), Failure> {
+    let (mut objects, mut origins, mut notes) = (DesiredObjects::new(), BTreeMap::new(), Vec::new());
     for file in paths.iter().map(|path| files(path)).collect::<Result<Vec<_>, _>>()?.concat() {
         let text = fs::read_to_string(&file).map_err(|error| unreadable(&file, &error))?;
         let found = objects_in(&text).map_err(|failure| failure.context(file.display().to_string()))?;
-        for (kind, name, spec) in found {
+        for (kind, name, mut spec) in found {
             if let Some(first) = origins.insert((kind, name.clone()), file.clone()) {
                 let (first, second) = (first.display(), file.display());
                 return Err(Failure::invalid(format!("{kind} {name} is in {first} and again in {second}: remove one")));
             }
-            objects.insert((kind, name), with_secrets(kind, spec)?);
+            let included = include_files(kind, &mut spec, file.parent().unwrap_or(&file));
+            let included = included.map_err(|failure| failure.context(format!("{kind} {name}")))?;
+            notes.extend(included.into_iter().map(|note| format!("{kind} {name}: {note}")));
+            objects.insert((kind, name), spec);
         }
     }
-    Ok(objects)
+    Ok((objects, notes))
+}
+
+/// Replaces each `{file: PATH}` in place of a text with the content of that file, and describes what it has read.
+///
+/// No stored spec has this form, so the output of `show` cannot make its reader send a file to the cluster.
+fn include_files(kind: Kind, spec: &mut Value, directory: &Path) -> Result<Vec<String>, Failure> {
+    let (mut found, mut notes) = (Vec::new(), Vec::new());
+    KindInfo::of(kind).into_iter().for_each(|about| find_files("", about.spec, spec, &mut found));
+    let secrets = secret_pointers(kind, spec);
+    for (pointer, path) in found {
+        let path = directory.join(path);
+        let text = fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
+        // Editors end a password with a line break. The file of a container stays as it is.
+        let is_password = secrets.contains(&format!("{pointer}/file")) && !pointer.starts_with("/files/");
+        if let Some(value) = spec.pointer_mut(&pointer) {
+            *value = json!(if is_password { text.trim_end_matches('\n') } else { &text });
+        }
+        notes.push(format!("{} is read from {}", pointer[1..].replace('/', "."), path.display()));
+    }
+    Ok(notes)
+}
+
+/// Lists the JSON pointers of the fields that are `{file: PATH}`, with their paths. The type decides, because a variable
+/// can have the name `file` too.
+fn find_files(pointer: &str, ty: &Type<'_>, value: &Value, found: &mut Vec<(String, String)>) {
+    let Some(fields) = value.as_object() else { return };
+    let below = |key: &str| format!("{pointer}/{}", key.replace('~', "~0").replace('/', "~1"));
+    match ty {
+        Type::Optional(inner) => find_files(pointer, inner.inner(), value, found),
+        Type::Map(part) => fields.iter().for_each(|(key, value)| find_files(&below(key), part.inner(), value, found)),
+        Type::Object(known) => {
+            for field in known.iter() {
+                let key: &str = field.name();
+                find_files(&below(key), field.ty(), &value[key], found);
+            }
+        }
+        Type::String if fields.len() == 1 => {
+            found.extend(value["file"].as_str().map(|path| (pointer.to_owned(), path.to_owned())));
+        }
+        _ => {}
+    }
 }
 
 pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
@@ -161,6 +204,27 @@ mod tests {
         assert_eq!(objects_in(text), Ok(vec![(Kind::System, "7".parse().expect("a name"), spec)]));
         assert_eq!(objects_in("[]"), Ok(vec![]));
         objects_in("{kind: pool, name: a, spec: {}, nodes: [{node: n1}]}").expect("as `pool show` prints it");
+    }
+
+    #[test]
+    fn only_an_explicit_reference_reads_a_file() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (secret, file) = (directory.path().join("secret"), directory.path().join("c.yaml"));
+        fs::write(&secret, "hush\n").expect("written");
+        let applied = |spec: &Value| {
+            fs::write(&file, json!({"kind": "system", "name": "c", "spec": spec}).to_string()).expect("written");
+            let (objects, notes) = read(std::slice::from_ref(&file)).expect("valid");
+            (objects.into_values().next().expect("one object"), notes)
+        };
+        let at = format!("@{}", secret.display());
+        for env in [json!({"LOGO": at, "ROOM": "@channel", "TWO": "@@x"}), json!({"file": secret})] {
+            let stored = json!({"env": env, "files": {"file": {"path": "a", "content": at}}});
+            assert_eq!(applied(&stored), (stored, vec![]));
+        }
+        let from = json!({"file": "secret"});
+        let (spec, notes) = applied(&json!({"env": {"KEY": from}, "files": {"a": {"path": "a", "content": from}}}));
+        assert_eq!(spec, json!({"env": {"KEY": "hush"}, "files": {"a": {"path": "a", "content": "hush\n"}}}));
+        assert_eq!(notes[0], format!("system c: env.KEY is read from {}", secret.display()));
     }
 
     #[test]
