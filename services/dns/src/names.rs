@@ -1,7 +1,7 @@
 //! Creates the hosts file for dnsmasq.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt::{self, Write as _},
     net::IpAddr,
 };
@@ -18,7 +18,7 @@ use acp_wire_model::{
     zone::{DEFAULT, NETWORKS, PROBE, RESOLVER, ZoneSpec},
 };
 
-use crate::public::Public;
+use crate::public::{Public, name_server};
 
 /// A declared object that has names.
 #[derive(Clone, Debug, PartialEq)]
@@ -124,11 +124,23 @@ pub(crate) fn names(
             names.servers = format!("server=/{}/\n", spec.domain);
             writeln!(names.hosts, "{RESOLVER} {PROBE}.{}", spec.domain).expect("a text takes whatever is written");
             nodes.members.iter().for_each(|(name, address)| zone.put(address, &[format!("{}.node", name.host_name())]));
+            let (reserved, mut hidden) = (reserved_names(spec, all, nodes), BTreeSet::new());
+            let mut put = |address: &IpAddr, mut labels: Vec<String>| {
+                hidden.extend(labels.extract_if(.., |label| reserved.contains(&format!("{label}.{}", spec.domain))));
+                if !labels.is_empty() {
+                    zone.put(address, &labels);
+                }
+            };
             for (system, addresses) in &systems {
                 let label = |nic: &Name| format!("{}.{system}", nic.host_name());
-                addresses.iter().for_each(|(nic, address)| zone.put(address, &[system.clone(), label(nic)]));
+                addresses.iter().for_each(|(nic, address)| put(address, vec![system.clone(), label(nic)]));
             }
-            aliases.iter().for_each(|(label, address)| zone.put(address, std::slice::from_ref(label)));
+            aliases.iter().for_each(|(label, address)| put(address, vec![label.clone()]));
+            reasons.extend(hidden.first().map(|label| {
+                format!(
+                    "a system does not get the name {label}: a node, a record or an ingress has it; rename the system"
+                )
+            }));
             for (host, at) in nodes.ways_in {
                 let addresses = nodes.members.iter().filter(|(name, _)| at.contains(name));
                 addresses.for_each(|(_, address)| zone.add_line(address, host.as_str()));
@@ -153,6 +165,19 @@ pub(crate) fn names(
         names.zones.insert(*uid, (zone.count, reasons));
     }
     names
+}
+
+/// Returns the names that admins have chosen. Systems cannot take them, because the scope `write` is enough to name a
+/// system, and the nodes send passwords and disks to their servers.
+fn reserved_names(default: &ZoneSpec, all: &BTreeMap<Uid, (u64, NamedObject)>, nodes: &Nodes<'_>) -> BTreeSet<String> {
+    let members = nodes.members.iter().map(|(name, _address)| format!("{}.node.{}", name.host_name(), default.domain));
+    let mut reserved: BTreeSet<String> = members.chain(nodes.ways_in.keys().map(HostName::to_string)).collect();
+    for (_version, named) in all.values() {
+        let NamedObject::Zone(_name, zone) = named else { continue };
+        reserved.extend(zone.records.0.keys().map(|label| format!("{}.{}", label.host_name(), zone.domain)));
+        reserved.extend(zone.public.then(|| name_server(&zone.domain)));
+    }
+    reserved
 }
 
 struct Zone<'a> {
@@ -231,5 +256,27 @@ mod tests {
         assert_eq!(names.servers, "server=/acp.internal/\n");
         let zones: Vec<_> = names.zones.into_values().collect();
         assert_eq!(zones, [(7, vec![]), (3, vec!["record x: there is no system gone".to_owned()])]);
+    }
+
+    #[test]
+    fn a_system_cannot_take_a_name_that_an_admin_has_chosen() {
+        let system = |nic: &str| json!({"node": "n1", "nics": {nic: {"address": "10.77.0.6"}}});
+        let all = declared(&[
+            (Kind::Zone, "default", json!({"public": true})),
+            (Kind::Zone, "corp", json!({"domain": "corp.acp.internal", "records": {"id": {"to": "10.0.0.1"}}})),
+            (Kind::System, "node", system("n1")),
+            (Kind::System, "corp", system("id")),
+            (Kind::System, "shop", system("lan")),
+            (Kind::System, "ns", system("lan")),
+        ]);
+        let members = [(name("n1"), [192, 0, 2, 1].into())];
+        let ways_in = BTreeMap::from([("shop.acp.internal".parse().expect("a host name"), vec![name("n1")])]);
+        let names = names(&name("n1"), &all, &Nodes { members: &members, ways_in: &ways_in }, true);
+        let of_systems: Vec<_> = names.hosts.lines().filter_map(|line| line.strip_prefix("10.77.0.6 ")).collect();
+        assert_eq!(
+            of_systems,
+            ["corp.acp.internal", "node.acp.internal", "lan.ns.acp.internal", "lan.shop.acp.internal"]
+        );
+        assert!(names.zones[&Uid::from_u128(1)].1[0].contains("does not get the name id.corp"));
     }
 }

@@ -51,7 +51,8 @@ impl Public {
     }
 }
 
-fn name_server(domain: &HostName) -> String {
+/// Returns the name of a public zone's name server.
+pub(crate) fn name_server(domain: &HostName) -> String {
     format!("ns.{domain}")
 }
 
