@@ -8,7 +8,7 @@ use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, new_uid};
 use acp_io_failpoint::point;
 use acp_wire_api::{
-    Empty,
+    Access, Empty, Scope,
     cluster::{Delete, DeleteRequest, ListRequest},
     jobs::StartedJob,
     storage::{
@@ -44,6 +44,10 @@ const SOURCE_CHARS_MAX: usize = 512;
 
 /// Starts the import of an image.
 pub(crate) async fn import(api: Api, call: Call<ImportImage>) -> Result<StartedJob, Failure> {
+    if call.request.allow_local {
+        // Programs of the node trust requests from loopback, and clouds serve credentials at link-local addresses.
+        call.caller.check("for an import with --allow-local", Access { scope: Scope::Admin, callers: &[] })?;
+    }
     let detail = detail(&api, call.request, call.fds.len()).await?;
     jobs::start_import(&api, detail, call.fds)
 }

@@ -57,7 +57,8 @@ impl<'a> Shop<'a> {
     }
 
     fn log_in(&self) -> Result<()> {
-        self.run(&format!("registry create own --host {REGISTRY} --user ci --password @DIR/login"), 0, &[]).map(drop)
+        self.run(&format!("registry create own --host {REGISTRY} --insecure --user ci --password @DIR/login"), 0, &[])
+            .map(drop)
     }
 
     fn delete(&self) -> Result<()> {

@@ -2,6 +2,8 @@
 
 use std::{fmt, net::IpAddr};
 
+use acp_wire_model::registry::RegistrySpec;
+
 /// Maximum length of a URL.
 pub const URL_BYTES_MAX: usize = 4096;
 
@@ -99,6 +101,17 @@ impl Source {
     /// Returns whether the source is a container image in a registry.
     pub fn is_in_registry(&self) -> bool {
         self.url.starts_with("docker://")
+    }
+
+    /// Returns whether the registry of this image must use TLS with a trusted certificate. Without `insecure`, only one
+    /// at a loopback address that gets no password is exempt. A name never is, because others may decide where it leads.
+    pub fn needs_verified_tls(&self, registry: Option<&RegistrySpec>) -> bool {
+        let is_loopback = self.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        match registry {
+            Some(registry) if registry.insecure => false,
+            Some(registry) if registry.password.is_some() || registry.ca.is_some() => true,
+            Some(_) | None => !is_loopback,
+        }
     }
 
     fn credentials(&self) -> Option<&str> {
@@ -221,6 +234,22 @@ mod tests {
         assert_eq!(source.file(), "b-*.iso");
         assert_eq!(source.beside("b-1.iso").expect("a URL").secret(), "https://me:x@host/a/b-1.iso");
         assert_eq!(Source::parse("https://host").expect("a URL").file(), "");
+    }
+
+    #[test]
+    fn a_password_or_a_name_needs_tls() {
+        let open = RegistrySpec { host: String::new(), user: None, password: None, insecure: false, ca: None };
+        let private = RegistrySpec { password: Some("hush".to_owned().into()), ..open.clone() };
+        let insecure = RegistrySpec { insecure: true, ..private.clone() };
+        let needs = |host: &str| {
+            let source = Source::parse(&format!("docker://{host}/x:1")).expect(host);
+            [None, Some(&open), Some(&private), Some(&insecure)].map(|registry| source.needs_verified_tls(registry))
+        };
+        assert_eq!([needs("127.0.0.1:5000"), needs("[::1]:5000")], [[false, false, true, false]; 2]);
+        assert_eq!(
+            [needs("localhost"), needs("registry.corp.test"), needs("10.0.0.9")],
+            [[true, true, true, false]; 3]
+        );
     }
 
     #[test]

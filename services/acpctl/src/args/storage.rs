@@ -32,7 +32,7 @@ pub enum ImageVerb {
         /// file with another checksum is rejected
         #[arg(long)]
         checksum: Option<String>,
-        /// Allow URLs that lead to the node itself: its own, loopback and link-local addresses
+        /// Allow URLs that lead to the node itself: its own, loopback and link-local addresses (admins only)
         #[arg(long)]
         allow_local: bool,
         /// Whether to wait.

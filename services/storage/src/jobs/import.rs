@@ -256,8 +256,7 @@ async fn receive(
         format: None,
         url: detail.url.clone(),
         layer: detail.layer.clone(),
-        // Only admins declare registries.
-        allow_local: detail.allow_local || registry.is_some(),
+        allow_local: detail.allow_local,
         registry,
         sha256: detail.sha256.clone(),
         checksum: detail.checksum.clone(),

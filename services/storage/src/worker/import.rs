@@ -129,6 +129,8 @@ impl Worker {
                 (staged, taken)
             }
             Origin::Url { url, allow_local } if url.is_in_registry() => {
+                // Only admins declare registries. That allows the registry itself, but no list of checksums.
+                let allow_local = allow_local || request.registry.is_some();
                 let layout = self.fetch_container(&url, allow_local, request.registry.as_ref(), &directory).await?;
                 self.pack_container(&layout, staged, &retrieval).await?
             }

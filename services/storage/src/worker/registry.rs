@@ -5,7 +5,6 @@
 use std::{
     fs::{self, File},
     io::{self, Write as _},
-    net::IpAddr,
     os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
     time::Duration,
 };
@@ -38,7 +37,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// Downloads the image for this host's architecture. `allow_local` also allows registries on this node, which need no certificate.
+    /// Downloads the image for this host's architecture. `allow_local` also allows registries on this node.
     pub(super) async fn fetch(
         source: &Source,
         allow_local: bool,
@@ -46,7 +45,7 @@ impl Layout {
         config: &WorkerConfig,
         directory: &Directory,
     ) -> Result<Self, WorkerError> {
-        let is_here = addresses(source, allow_local, config).await?.iter().all(IpAddr::is_loopback);
+        addresses(source, allow_local, config).await?;
         let layout = Self { directory: directory.clone(), name: acp_io_daemon::new_uid().simple() };
         let mut command = Command::new("skopeo").time_limit(config.download_limit());
         let staging = layout.staging(&mut command)?;
@@ -56,8 +55,7 @@ impl Layout {
             registry.and_then(|registry| registry.ca.as_deref()).map(|ca| Self::of_authority(directory, ca));
         let authority = authority.transpose().map_err(WorkerError::io("write the certificate of the registry"))?;
         let trusted = authority.as_ref().map(|authority| format!("--src-cert-dir={staging}/{}", authority.name));
-        let is_verified = trusted.is_some() || !is_here;
-        let is_verified = is_verified && !registry.is_some_and(|registry| registry.insecure);
+        let is_verified = source.needs_verified_tls(registry);
         let command = command.args(["--insecure-policy", "--tmpdir"]).arg(&staging).args(["copy", "--quiet"]);
         let command =
             command.args(login).args(trusted).arg(format!("--src-tls-verify={is_verified}")).arg(source.secret());

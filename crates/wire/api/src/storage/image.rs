@@ -30,7 +30,7 @@ pub struct ImportImageRequest {
     /// for any characters, for example a version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<String>,
-    /// Whether to allow downloads from loopback, link-local and this node's own addresses.
+    /// Whether to allow downloads from loopback, link-local and this node's own addresses. Needs the scope `admin`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_local: bool,
 }
