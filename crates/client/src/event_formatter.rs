@@ -59,6 +59,8 @@ fn account_in_words(change: &AccountChange) -> String {
             format!("confirmed by the provider, with the groups {}", acp_base::listed(&identity.groups, FIELDS_MAX))
         }
         AccountChange::Closed { .. } => "refused by the provider: sessions ended, keys suspended".to_owned(),
+        AccountChange::Linked { keeps_subject: true } => "linked to the same subject at the provider".to_owned(),
+        AccountChange::Linked { keeps_subject: false } => "linked to a login at the provider".to_owned(),
     }
 }
 

@@ -40,6 +40,9 @@ fn explanation(user: &UserAccount, grants: &[DeclaredObject<GrantSpec>]) -> Acce
             .filter(|(permission, _)| permission.scope == scope)
             .map(|(_, source)| source.to_string())
             .collect(),
+        Err(_denial) if user.account.is_unlinked => {
+            vec![format!("the user is unlinked; to link the user: acpctl user link {} --login LOGIN", user.access.name)]
+        }
         Err(denial) => [denial.to_string()]
             .into_iter()
             .chain(ended.iter().map(|(_, source)| format!("{source} has ended")))

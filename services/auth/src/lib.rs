@@ -52,6 +52,7 @@ fn router(app: &Arc<App>) -> Router {
     routes.once::<api::SignIn, _>(password_sign_in::sign_in);
     routes.once::<api::SetUp, _>(password_sign_in::set_up);
     routes.once::<api::ResetUser, _>(password_sign_in::reset);
+    routes.once::<api::LinkUser, _>(provider_sign_in::link);
     routes.once::<api::ApproveProgram, _>(sessions::approve);
     routes.once::<api::ListSessions, _>(sessions::list);
     routes.once::<api::EndSession, _>(sessions::end);

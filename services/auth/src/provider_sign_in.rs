@@ -5,10 +5,12 @@ use std::sync::Arc;
 use acp_base::{Code, Failure, Name, Uid, listed, to_hex};
 use acp_io_daemon::{Call, new_uid, wall_now};
 use acp_wire_api::{
+    Empty,
     auth::{
-        BeginProviderSignIn, BeginReply, FinishProviderSignIn, GetSignInOptions, Origin, SignInOptions, SignInReply,
+        BeginProviderSignIn, BeginReply, FinishProviderSignIn, GetSignInOptions, LinkUser, LinkUserRequest, Origin,
+        SignInOptions, SignInReply,
     },
-    cluster::{Create, CreateRequest},
+    cluster::{Create, CreateRequest, Update, UpdateRequest},
     hub::UserAccount,
 };
 use acp_wire_model::{
@@ -56,22 +58,29 @@ pub(crate) async fn begin(app: Arc<App>, call: Call<BeginProviderSignIn>) -> Res
     let attempt =
         Attempt { redirect_uri: call.request.redirect_uri, state: secret()?, nonce: secret()?, verifier: secret()? };
     let client = app.discover(&provider).await?;
-    let ticket = app.vault().await?.ticket(TICKET, &(provider.uid, &attempt))?;
+    let ticket = app.vault().await?.ticket(TICKET, &(provider.uid, &provider.spec.issuer, &attempt))?;
     Ok(BeginReply { url: client.authorization_url(&attempt), state: attempt.state, ticket })
 }
 
 pub(crate) async fn finish(app: Arc<App>, call: Call<FinishProviderSignIn>) -> Result<SignInReply, Failure> {
     let (request, vault) = (call.request, app.vault().await?);
     check_address(&request.from)?;
-    let (uid, attempt): (Uid, Attempt) = vault.redeem(TICKET, &request.ticket)?;
+    let (uid, issuer, attempt): (Uid, Option<String>, Attempt) = vault.redeem(TICKET, &request.ticket)?;
     if attempt.state != request.state {
         return Err(denied("the answer of the provider belongs to another sign-in: start again"));
     }
-    let provider = find(&app, |provider| provider.uid == uid).await?;
+    // The code of one issuer must not reach another one, and neither must its subject.
+    let unchanged = async || match find(&app, |provider| provider.uid == uid).await? {
+        provider if provider.spec.issuer == issuer => Ok(provider),
+        _changed => Err(denied("the provider has got another issuer during the sign-in: start again")),
+    };
+    let provider = unchanged().await?;
     let redeemed = app.discover(&provider).await?.redeem(&attempt, &request.authorization).await;
     let (tokens, claims) = redeemed.map_err(|failure| failure.context(format!("provider {}", provider.name)))?;
+    unchanged().await?;
     let (groups, is_granted) = kept_groups(&app, &provider.name, &claims).await?;
     let user = match known_user(&app.users().await?, &provider.name, &claims) {
+        Some(user) if user.account.is_unlinked => return Err(unlinked(&provider.name, &claims)),
         Some(user) => user.clone(),
         None if is_granted => create_user(&app, &provider.name, &claims).await?,
         None => return Err(no_grant(&provider.name, &claims, &groups)),
@@ -83,6 +92,38 @@ pub(crate) async fn finish(app: Arc<App>, call: Call<FinishProviderSignIn>) -> R
     let (origin, method) = (Origin { from: request.from, program: None }, format!("provider {}", provider.name));
     let new = NewSession { origin: &origin, method: &method, code_step: 0, authenticated_ms: wall_now().0 };
     sessions::start(&app, &app.user(uid).await?, new).await
+}
+
+/// Links a user to a login at the provider, or confirms that the user's subject is still right.
+pub(crate) async fn link(app: Arc<App>, call: Call<LinkUser>) -> Result<Empty, Failure> {
+    let (LinkUserRequest { name, login, same_subjects }, by) = (call.request, call.caller.actor());
+    if login.is_some() == same_subjects || login.as_deref() == Some("") {
+        return Err(Failure::invalid("give either --login with the user's login at the provider, or --same-subjects"));
+    }
+    let user = app.user(&name).await?;
+    if user.spec.provider.is_none() {
+        let remedy = format!("acpctl user set {name} --provider PROVIDER --login LOGIN");
+        return Err(Failure::precondition(format!("user {name} has no provider; to set one: {remedy}")));
+    }
+    let uid = user.access.uid;
+    if same_subjects && !user.account.is_unlinked {
+        return Ok(Empty {});
+    }
+    if let Some(login) = login {
+        let has_it = |other: &UserAccount| {
+            let is_same = other.spec.login.as_ref().is_some_and(|known| known.eq_ignore_ascii_case(&login));
+            is_same
+                && other.spec.provider == user.spec.provider
+                && other.access.uid != uid
+                && !other.account.is_unlinked
+        };
+        if let Some(other) = app.users().await?.into_iter().find(has_it) {
+            return Err(Failure::precondition(format!("user {} already has the login {login}", other.access.name)));
+        }
+        let request = UpdateRequest { kind: Kind::User, uid, patch: json!({ "login": login }), if_version: None };
+        app.context.client.own("cluster").by(&by).call::<Update>(request).await?;
+    }
+    app.change(uid, &by, &AccountChange::Linked { keeps_subject: same_subjects }).await.map(|()| Empty {})
 }
 
 impl App {
@@ -114,9 +155,13 @@ pub(crate) async fn kept_groups(app: &App, provider: &Name, claims: &Claims) -> 
 /// Returns the user with this subject, or else the one whose `login` waits for a first sign-in.
 fn known_user<'a>(users: &'a [UserAccount], provider: &Name, claims: &Claims) -> Option<&'a UserAccount> {
     let its = || users.iter().filter(|user| user.spec.provider.as_ref() == Some(provider));
-    let bound = its().find(|user| user.account.identity.as_ref().is_some_and(|known| known.subject == claims.subject));
+    let bound =
+        its().filter(|user| user.account.identity.as_ref().is_some_and(|known| known.subject == claims.subject));
     let is_expected = |user: &&UserAccount| user.spec.login.as_deref().is_some_and(|login| has_login(claims, login));
-    bound.or_else(|| its().filter(|user| user.account.identity.is_none()).find(is_expected))
+    let is_waiting = |user: &&UserAccount| user.account.identity.is_none() || user.account.is_unlinked;
+    // An unlinked user is returned only to refuse the sign-in, so an admin's explicit link comes first.
+    let found = bound.chain(its().filter(is_waiting).filter(is_expected));
+    found.min_by_key(|user| user.account.is_unlinked)
 }
 
 /// Whether the claims prove a login. An e-mail address counts only if the provider has verified it. Entra ID verifies
@@ -132,6 +177,14 @@ fn called(claims: &Claims) -> String {
     printable(
         ["preferred_username", "email"].iter().find_map(|claim| claims.all[claim].as_str()).unwrap_or(&claims.subject),
     )
+}
+
+fn unlinked(provider: &Name, claims: &Claims) -> Failure {
+    denied(format!(
+        "you are signed in to {provider} as {}, but this account matches a user of an earlier issuer; ask an admin to link \
+         the unlinked users: acpctl user link --help",
+        called(claims)
+    ))
 }
 
 fn no_grant(provider: &Name, claims: &Claims, groups: &[String]) -> Failure {

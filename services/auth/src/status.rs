@@ -60,6 +60,7 @@ fn status(user: &UserAccount) -> UserStatus {
     let (account, scope) = (&user.account, user_scope(&user.access, wall_now().0));
     let state = match scope {
         Err(Denial::Disabled) => UserState::Disabled,
+        _ if account.is_unlinked => UserState::Unlinked,
         _ if !account.credentials.has_password && account.identity.is_none() => UserState::Invited,
         Err(Denial::Unconfirmed) => UserState::Suspended,
         Ok(_) | Err(_) => UserState::Active,

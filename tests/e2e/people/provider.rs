@@ -22,6 +22,8 @@ use super::{laptop, laptop::Laptop, open};
 use crate::world::{LIMIT, World};
 
 const ISSUER: &str = "http://127.0.0.1:7390/realm/";
+/// Another issuer on the same server.
+const OTHER_ISSUER: &str = "http://127.0.0.1:7390/other/";
 const CLIENT_SECRET: &str = "a+b c";
 
 /// State of the provider, which has one account.
@@ -56,13 +58,14 @@ impl State {
         let challenge = BASE64URL_NOPAD.encode(digest(&SHA256, field("code_verifier").as_bytes()).as_ref());
         let is_granted = self.request.get("code_challenge") == Some(&challenge)
             || field("refresh_token") == self.refresh.to_string();
-        match path.trim_start_matches("/realm/") {
+        let issuer = if path.starts_with("/other/") { OTHER_ISSUER } else { ISSUER };
+        match path.rsplit_once("/realm/").or(path.rsplit_once("/other/")).map_or(path, |(_start, rest)| rest) {
             _ if self.is_silent => (502, Value::Null),
             ".well-known/openid-configuration" => (
                 200,
                 json!({
-                    "issuer": ISSUER, "authorization_endpoint": format!("{ISSUER}auth"), "token_endpoint": format!("{ISSUER}token"),
-                    "jwks_uri": format!("{ISSUER}keys"), "userinfo_endpoint": format!("{ISSUER}me"), "scopes_supported": ["openid", "email"],
+                    "issuer": issuer, "authorization_endpoint": format!("{issuer}auth"), "token_endpoint": format!("{issuer}token"),
+                    "jwks_uri": format!("{issuer}keys"), "userinfo_endpoint": format!("{issuer}me"), "scopes_supported": ["openid", "email"],
                 }),
             ),
             "keys" => {
@@ -78,16 +81,16 @@ impl State {
                 self.refresh += 1;
                 (
                     200,
-                    json!({ "id_token": self.id_token(), "access_token": "a", "refresh_token": self.refresh.to_string() }),
+                    json!({ "id_token": self.id_token(issuer), "access_token": "a", "refresh_token": self.refresh.to_string() }),
                 )
             }
             _ => (400, json!({ "error": "invalid_grant" })),
         }
     }
 
-    fn id_token(&self) -> String {
+    fn id_token(&self, issuer: &str) -> String {
         let exp = acp_io_daemon::wall_now().0 / 1_000 + 60;
-        let mut claims = json!({ "iss": ISSUER, "aud": "acp", "sub": "4711", "exp": exp, "nonce": self.request["nonce"], "email": "anna@example.org" });
+        let mut claims = json!({ "iss": issuer, "aud": "acp", "sub": "4711", "exp": exp, "nonce": self.request["nonce"], "email": "anna@example.org" });
         if self.claims.is_object() {
             acp_wire_model::merge(&mut claims, &self.claims);
         }
@@ -206,8 +209,42 @@ fn scenario(world: &World, state: &Mutex<State>) -> Result<()> {
     sign_in(&anna, state, 204)?;
     ensure!(open(world, "cluster", key.trim())?.is_some(), "the key has not returned");
     anna.refused(&["system", "list"], "sign in again")?;
+    other_issuer(world, state, &anna, key.trim())?;
     ensure!(!run(&["event", "list"])?.contains(CLIENT_SECRET), "the events show the client secret");
     run(&["--yes", "grant", "delete", "devs", "staff"])?;
     run(&["--yes", "user", "delete", "anna", "anna-2"])?;
     run(&["--yes", "provider", "delete", "corp"]).map(drop)
+}
+
+/// At another issuer, the subject of the user `anna-2` belongs to a stranger.
+fn other_issuer(world: &World, state: &Mutex<State>, browser: &Laptop<'_>, key: &str) -> Result<()> {
+    let run = |line: &str| world.node.run(&line.split(' ').collect::<Vec<_>>());
+    let is_anna = || -> Result<()> {
+        sign_in(browser, state, 204)?;
+        let me = browser.expect(200, "GET", "/session", &Value::Null)?;
+        ensure!(me["name"] == "anna-2" && open(world, "cluster", key)?.is_some(), "{me}");
+        Ok(())
+    };
+    let asked = world.node.acpctl(&["provider", "set", "corp", "--issuer", OTHER_ISSUER])?;
+    run(&format!("--yes provider set corp --issuer {OTHER_ISSUER}"))?;
+    ensure!(sign_in(browser, state, 401)?.contains("acpctl user link"), "the reason is missing");
+    ensure!(asked.status == 64 && asked.stderr.contains("its users anna-2"), "no question: {}", asked.stderr);
+    ensure!(open(world, "cluster", key)?.is_none(), "the key of an unlinked user works");
+    wait_for("the state of the user", LIMIT, || {
+        run("user list").ok().filter(|list| list.contains("unlinked")).ok_or_else(|| format!("{:?}", run("user list")))
+    })?;
+    run("user link anna-2 --login anna@example.org")?;
+    // The stranger has neither that address nor a grant.
+    state.lock().groups = Vec::new();
+    ensure!(sign_in(browser, state, 401)?.contains("you are in no group"), "the old subject still counts");
+    state.lock().groups = vec!["staff"];
+    state.lock().claims = json!({"sub": "2", "email_verified": true});
+    is_anna()?;
+
+    // The server has only moved.
+    run(&format!("--yes provider set corp --issuer {ISSUER}"))?;
+    state.lock().claims = json!({"sub": "2"});
+    sign_in(browser, state, 401)?;
+    run("user link anna-2 --same-subjects")?;
+    is_anna()
 }

@@ -26,6 +26,9 @@ interface! {
     /// Removes the password of a user, and returns a link that sets a new one. The link works once, within a day. All
     /// sessions of the user end.
     Once ResetUser(ResetUserRequest) -> ResetUserReply, Admin, [], user name => POST resetUser "/users/{name}/reset";
+    /// Links a user to an account at the provider, for example after a change of its issuer. All sessions end. The API keys
+    /// work again after the next sign-in.
+    Once LinkUser(LinkUserRequest) -> Empty, Admin, [], user name => POST linkUser "/users/{name}/link" "user link";
     /// Returns the scope of a user, and where it comes from.
     Once ExplainAccess(UserRequest) -> AccessExplanation, Send, [], user name => GET explainAccess "/users/{name}/access";
     /// Lists all users and API keys, with their current scope.
@@ -177,6 +180,21 @@ pub struct ResetUserRequest {
 pub struct ResetUserReply {
     /// Secret of the link `https://NODE:9943/#setup=SECRET`; empty if the password was kept.
     pub secret: Secret,
+}
+
+/// See [`LinkUser`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct LinkUserRequest {
+    /// The user.
+    pub name: Name,
+    /// E-mail address or user name at the provider. The next person who signs in with it becomes this user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<String>,
+    /// Keep the subject of the user, because the same server has only moved to another address.
+    #[serde(default)]
+    pub same_subjects: bool,
 }
 
 /// See [`ExplainAccess`].

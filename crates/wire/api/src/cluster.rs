@@ -53,7 +53,7 @@ interface! {
     /// Creates an object. The reply contains generated values such as MAC and IP addresses.
     Once Create(CreateRequest) -> WriteReply, Write, ["auth", "backup", "ingress", "monitor", "storage"], object name;
     /// Changes fields of an object's spec with a JSON merge patch.
-    Once Update(UpdateRequest) -> WriteReply, Write, ["backup", "hypervisor", "ingress", "monitor", "storage"], object uid;
+    Once Update(UpdateRequest) -> WriteReply, Write, ["auth", "backup", "hypervisor", "ingress", "monitor", "storage"], object uid;
     /// Replaces an object's spec. Omitted fields return to their defaults, except for those that the cluster has set.
     Once Replace(ReplaceRequest) -> WriteReply, Write, [], object uid;
     /// Returns the results that changes would have, or the error of the first one that would fail. Changes nothing.

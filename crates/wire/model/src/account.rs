@@ -28,6 +28,9 @@ pub struct Account {
     /// When the provider last confirmed the identity, in milliseconds since 1970; absent: the account is closed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmed_ms: Option<u64>,
+    /// Whether the identity and the login belong to an earlier issuer. At the new one they may mean somebody else.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unlinked: bool,
 }
 
 /// Credentials, encrypted with a key that only controllers have.
@@ -115,5 +118,10 @@ pub enum AccountChange {
     Closed {
         /// ID of the sign-in.
         sign_in: Uid,
+    },
+    /// An admin has linked the user to the current issuer of the provider. All sessions end.
+    Linked {
+        /// Whether the subject stays. Otherwise the next sign-in with the user's `login` sets it.
+        keeps_subject: bool,
     },
 }

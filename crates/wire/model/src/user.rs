@@ -69,7 +69,6 @@ impl Resource for UserSpec {
     ];
     const LEAVES: &'static str = "its sessions end, and its API keys are revoked";
     const LOSES: &'static str = "the password, the second factor and the API keys";
-    const IS_ADMINS: bool = true;
 
     fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {
         self.provider.iter_mut().for_each(|provider| each(Kind::Provider, provider));
@@ -91,6 +90,8 @@ pub enum UserState {
     Disabled,
     /// The provider no longer confirms the account. A new sign-in there restores the access.
     Suspended,
+    /// The user's provider has another issuer now. The user has no access until an admin runs `acpctl user link`.
+    Unlinked,
 }
 
 /// Status of a user.
@@ -140,7 +141,6 @@ impl Resource for GrantSpec {
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =
         &[("MAY", "/spec/may"), ("USERS", "/spec/users"), ("GROUPS", "/spec/groups"), ("UNTIL", "/spec/until_ms")];
-    const IS_ADMINS: bool = true;
 
     // A group refers to its provider. Otherwise a later provider with the same name would inherit the grant.
     fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {

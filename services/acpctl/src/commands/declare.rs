@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{AppliedObject, JOB_LIMIT, in_words};
-use acp_wire_api::cluster::WriteReply;
+use acp_wire_api::cluster::{PlanAction, PlanStep, WriteReply};
 use acp_wire_model::{
     Kind,
     provider::LOCAL,
@@ -67,8 +67,8 @@ pub(super) async fn declare(
 }
 
 /// Replaces secrets of the form `@FILE` with the content of the file. This keeps them out of the process list and the
-/// shell history.
-pub(super) fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure> {
+/// shell history. Only for values from the command line: others may come from a spec that somebody else has written.
+fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure> {
     for pointer in secret_pointers(kind, &spec) {
         let Some(value) = spec.pointer_mut(&pointer) else { continue };
         let Some(file) = value.as_str().and_then(|text| text.strip_prefix('@')) else { continue };
@@ -102,6 +102,12 @@ pub(super) async fn change(
         }
         found => found?,
     };
+    if kind == Kind::Provider && patch.get("issuer").is_some() {
+        let step = PlanStep { spec: Some(patch.clone()), ..PlanStep::new(PlanAction::Update, kind, name.clone()) };
+        for loss in session.acp().objects().plan(vec![step]).await?.iter().flat_map(|plan| &plan.loses) {
+            session.confirm(&format!("change the issuer of provider {name}, which loses {loss}"))?;
+        }
+    }
     let written = session.acp().objects().change(kind, object.uid, patch, None).await?;
     // An unchanged spec creates no new version to wait for.
     let (version, done) = match written.spec == object.spec {

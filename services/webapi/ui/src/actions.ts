@@ -66,7 +66,7 @@ export const rebalance = (name: string, to: string, why: string): Action => ({ .
 type Declared = "system" | "network" | "pool" | "firewall" | "pipeline" | "zone" | "ingress" | "mute" | "rule" | "element" | "window" | "schedule" | "share" | "mapping" | "repository" | "user" | "grant" | "provider";
 const PLURALS: Partial<Record<Declared, string>> = { ingress: "ingresses", repository: "repositories" };
 const plural = (kind: Declared): string => PLURALS[kind] ?? `${kind}s`;
-const scopeOf = (kind: string) => (["pipeline", "repository", "user", "grant", "provider", "window", "mapping"].includes(kind) ? "admin" : "write");
+const scopeOf = (kind: string) => (["system", "image", "share", "network", "firewall", "ingress", "schedule", "manifest"].includes(kind) ? "write" : "admin");
 /** Declares an object. */
 export const create = (kind: Declared, name: string, spec: Json): Action => ({
   label: "Create", command: ["acpctl", kind, "create", word(name || "NAME"), ...flagsOf(spec)].join(" "), method: "POST", path: `/v1/${plural(kind)}`, body: { name, spec }, scope: scopeOf(kind),
@@ -209,6 +209,10 @@ export const revokeKey = (name: string): Action => ({
 /** Returns the secret of a new setup link. `isSecondFactor`: only removes the second factor instead. */
 export const resetUser = (name: string, isSecondFactor = false): Action => ({
   label: "Reset", command: `acpctl user reset ${word(name)}${isSecondFactor ? " --second-factor" : ""}`, method: "POST", path: `/v1/users/${at(name)}/reset`, body: isSecondFactor ? { second_factor: true } : {}, scope: "admin",
+});
+/** Links a user to a login at the provider. */
+export const linkUser = (name: string, login: string): Action => ({
+  label: "Link", command: `acpctl user link ${word(name)} --login ${word(login)}`, method: "POST", path: `/v1/users/${at(name)}/link`, body: { login }, scope: "admin",
 });
 export const endSession = (uid: string): Action => ({ label: "End session", command: `acpctl session end ${uid}`, method: "DELETE", path: `/v1/sessions/${at(uid)}`, scope: "read" });
 export const revokeToken = (uid: string): Action => act("revokeToken", "Revoke", { uid });

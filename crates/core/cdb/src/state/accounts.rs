@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use acp_base::{Code, Uid};
+use acp_base::{Code, Name, Uid};
 use acp_wire_api::hub::{UserAccess, UserAccount, Users};
 use acp_wire_model::{
     Kind,
@@ -68,19 +68,42 @@ impl State {
         }
     }
 
+    /// Returns the users that this change of a provider unlinks: all its users if the issuer changes. A subject or a login
+    /// identifies a person only together with the issuer.
+    pub fn unlinked_by(&self, old: &Record, new: &Record) -> Vec<(Uid, Name)> {
+        let issuer = |record: &Record| match &record.spec {
+            // The sign-in also accepts an issuer with or without this slash.
+            Spec::Provider(spec) => spec.issuer.as_deref().map(|issuer| issuer.trim_end_matches('/').to_owned()),
+            _ => None,
+        };
+        if issuer(old) == issuer(new) {
+            return Vec::new();
+        }
+        let is_its =
+            |user: &&Arc<Record>| matches!(&user.spec, Spec::User(spec) if spec.provider.as_ref() == Some(&new.name));
+        self.objects(Kind::User).filter(is_its).map(|user| (user.uid, user.name.clone())).collect()
+    }
+
     /// Applies an action that [`concerns_users`], with its effects on accounts, keys and the directory.
     pub(super) fn with_accounts(
         &mut self,
         apply: impl FnOnce(&mut Self) -> Result<EntryEffects, Refusal>,
     ) -> Result<EntryEffects, Refusal> {
-        let (before, records): (_, Vec<Arc<Record>>) = (self.users(), self.objects(Kind::User).cloned().collect());
+        let before = self.users();
+        let records: Vec<Arc<Record>> = self.objects(Kind::User).chain(self.objects(Kind::Provider)).cloned().collect();
         let effects = apply(self)?;
         // Other users in the list have only changed because their provider was renamed.
-        if let Some((effect, user)) = effects.changes.first()
-            && let Some(old) = records.iter().find(|old| old.uid == user.uid)
-            && let (Spec::User(old), Spec::User(new)) = (&old.spec, &user.spec)
+        if let Some((effect, changed)) = effects.changes.first()
+            && let Some(old) = records.iter().find(|old| old.uid == changed.uid)
         {
-            self.follow_user(user.uid, old, Some(new).filter(|_new| *effect != Effect::Delete));
+            if let (Spec::User(old), Spec::User(new)) = (&old.spec, &changed.spec) {
+                self.follow_user(changed.uid, old, Some(new).filter(|_new| *effect != Effect::Delete));
+            }
+            for (user, _name) in self.unlinked_by(old, changed) {
+                let account = self.standing.accounts.entry(user).or_default();
+                (account.is_unlinked, account.confirmed_ms) = (true, None);
+                sign_out(account, self.standing.time.0);
+            }
         }
         if self.users() != before {
             self.standing.members.users_changed();
@@ -95,7 +118,9 @@ impl State {
         };
         let account = self.standing.accounts.entry(user).or_default();
         if old.provider != new.provider {
-            *account = Account { generation: account.generation, ..Account::default() };
+            // The login was meant for the old provider. After a first sign-in, it is the subject there.
+            let is_unlinked = new.provider.is_some() && new.login.is_some() && old.login == new.login;
+            *account = Account { generation: account.generation, is_unlinked, ..Account::default() };
         }
         // The sessions must not return when the user is enabled again.
         if old.provider != new.provider || (new.disabled && !old.disabled) {
@@ -142,6 +167,12 @@ impl State {
             AccountChange::Confirmed { .. } | AccountChange::Closed { .. } => {
                 return outdated("the user has signed in");
             }
+            AccountChange::Linked { keeps_subject } => {
+                account.identity.take_if(|_identity| !keeps_subject);
+                (account.is_unlinked, account.confirmed_ms) = (false, None);
+                account.identity.iter().try_for_each(|identity| self.may_bind(user, &account, identity))?;
+                sign_out(&mut account, now_ms);
+            }
         }
         self.standing.accounts.insert(user, account);
         Ok(EntryEffects::none())
@@ -154,10 +185,11 @@ impl State {
             _ => None,
         };
         let is_same = |other: &ProviderIdentity| other.subject == identity.subject;
-        let is_taken = self.standing.accounts.iter().any(|(uid, other)| {
+        let is_taken = self.standing.accounts.iter().filter(|(_uid, other)| !other.is_unlinked).any(|(uid, other)| {
             *uid != user && other.identity.as_ref().is_some_and(is_same) && provider(*uid) == provider(user)
         });
-        if is_taken || provider(user).is_none() || !account.identity.as_ref().is_none_or(is_same) {
+        if is_taken || account.is_unlinked || provider(user).is_none() || !account.identity.as_ref().is_none_or(is_same)
+        {
             let text = format!("{} does not belong to this account of the provider", self.describe(user));
             return Err(Refusal::new(Code::Conflict, text));
         }

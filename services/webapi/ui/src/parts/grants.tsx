@@ -76,7 +76,7 @@ export function Grants({ again }: { again: () => void }) {
 const providerQuestion = (provider?: Declared): Question =>
   ask<string>({
     title: provider ? "Edit provider" : "Add provider",
-    about: <>An identity provider with OpenID Connect. Register this redirect URI there: <code className="mono wrapped">{redirectUri()}</code></>,
+    about: <>An identity provider with OpenID Connect. Register this redirect URI there: <code className="mono wrapped">{redirectUri()}</code>{provider && " With another issuer, all its users lose their access until you link each one again."}</>,
     fields: {
       ...nameField("corp", provider),
       issuer: { label: "Issuer", hint: "https://id.example.org/realms/main", value: provider?.spec.issuer },

@@ -3,7 +3,7 @@
 import { Modal } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
-import { declare, endSession, may, remove, resetUser, SCOPES } from "../actions";
+import { declare, endSession, linkUser, may, remove, resetUser, SCOPES } from "../actions";
 import type { Answer } from "../api/link";
 import { useAsked, useDeclared, useLink, useLacksAccount } from "../api/live";
 import { setupUrl } from "../api/session";
@@ -59,6 +59,13 @@ function questionsOf(user: Declared, keys: Key[], isMe: boolean): (Question | fa
   const isLocal = !providerOf(user);
   return [
     ask<string>({ title: "Edit user", about: <b>{name}</b>, fields: fieldsOf(spec), make: (values) => set(specOf(values)) }),
+    user.status?.state === "unlinked" &&
+      ask<string>({
+        title: "Link user",
+        about: `The provider of ${name} has another issuer now. The next person who signs in there with this login becomes ${name}, and gets the API keys.`,
+        fields: { login: { label: "Login at the provider", hint: "anna@example.org" } },
+        make: ({ login }) => (login?.trim() ? linkUser(name, login.trim()) : "Enter the login."),
+      }),
     isLocal && { title: "Reset password", about: `${own}Removes the password of ${name}, ends all sessions, and creates a link that sets a new password.`, make: () => resetUser(name) },
     isLocal && !!user.status?.second_factor && { title: "Reset second factor", about: `Removes the second factor and the recovery codes of ${name}. The password stays.`, make: () => resetUser(name, true) },
     spec.disabled
@@ -111,7 +118,7 @@ export function Users({ shown, again }: { shown: string | undefined; again: () =
                     </td>
                     <ScopeBars scope={scope} />
                     <td className="optional">{providerOf(user) ? <span className="s3">by {providerOf(user)}</span> : hasCode ? "app" : <span className={state === "active" ? "warn" : "s3"}>none</span>}</td>
-                    <td>{state && state !== "active" ? <span className={state === "suspended" ? "warn" : "s3"}>{state}</span> : last ? <Time ms={last} /> : <span className="s3">never</span>}</td>
+                    <td>{state && state !== "active" ? <span className={state === "suspended" || state === "unlinked" ? "warn" : "s3"}>{state}</span> : last ? <Time ms={last} /> : <span className="s3">never</span>}</td>
                     <td className="r">{isAdmin && <More questions={questionsOf(user, keys, user.uid === identity?.user)} look="s quiet" done={done} />}</td>
                   </tr>
                 );
