@@ -3,6 +3,7 @@
 pub(crate) mod certified;
 pub(crate) mod laptop;
 mod provider;
+mod writer;
 
 use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
 
@@ -22,6 +23,10 @@ use crate::{
 pub(crate) const CASES: &[Case<World>] = &[
     Case { name: "people::every_method_allows_only_its_scope_to_keys_and_users", run: every_method },
     Case { name: "people::a_closed_account_loses_its_sessions_and_keys", run: provider::closed_account },
+    Case { name: "people::a_writer_gets_no_password_of_a_registry", run: writer::registry },
+    Case { name: "people::a_writer_gets_no_host_name_or_directory_of_the_node", run: writer::hosts },
+    Case { name: "people::a_writer_cannot_make_an_admin_prune_a_provider", run: writer::manifest },
+    Case { name: "people::a_writer_cannot_replace_the_node", run: writer::node },
     Case { name: "people::long_passwords_and_codes_work_once_and_resist_guessing", run: passwords },
     Case { name: "people::long_commands_work_from_another_machine", run: remote },
 ];
@@ -164,7 +169,7 @@ fn passwords(world: &World) -> Result<()> {
     run(&["grant", "create", "all", "--groups", "staff", "--may", "operate"])?;
     let why = run(&["access", "why", "tom", "pool/default"])?;
     ensure!(
-        why.contains("operate on pool default: grant all, through group staff. Changing it needs the scope write"),
+        why.contains("operate on pool default: grant all, through group staff. Changing it needs the scope admin"),
         "{why}"
     );
 

@@ -60,7 +60,6 @@ impl Resource for PrimarySpec {
     type Status = PrimaryStatus;
     type Stats = PrimaryStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[("NODE", "/spec/node"), ("SCORE", "/stats/score")];
-    const IS_ADMINS: bool = true;
 }
 
 /// A problem that people are notified about. Monitors create alarms.
@@ -135,7 +134,6 @@ impl Resource for AlarmSpec {
         ("SEEN TO", "/spec/acknowledged"),
         ("TEXT", "/spec/text"),
     ];
-    const IS_ADMINS: bool = true;
 }
 
 /// Suppresses notifications for some alarms, for example during maintenance. Alarms that still exist afterwards are

@@ -38,7 +38,6 @@ impl Resource for IssuerSpec {
     type Status = NoStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[("URL", "/spec/url")];
-    const IS_ADMINS: bool = true;
     const SECRETS: &'static [&'static str] = &["key"];
     const SERVER_SET: &'static [&'static str] = &["key"];
 }
@@ -70,6 +69,5 @@ impl Resource for CertificateSpec {
     const COLUMNS: &'static [(&'static str, &'static str)] =
         &[("EXPIRES", "/spec/expires_ms"), ("ISSUER", "/spec/issued_by")];
     const LEAVES: &'static str = "a new one is ordered if an ingress needs it";
-    const IS_ADMINS: bool = true;
     const SECRETS: &'static [&'static str] = &["key"];
 }

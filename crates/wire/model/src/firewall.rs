@@ -148,6 +148,7 @@ pub enum Reach {
 impl Resource for FirewallSpec {
     const KIND: Kind = Kind::Firewall;
     const OWNER: &'static str = "network";
+    const IS_ADMINS: bool = false;
     type Status = FirewallStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[

@@ -18,7 +18,7 @@ pub struct IngressSpec {
     /// The nodes that accept requests. Default: every node whose roles allow it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<Name>>,
-    /// Host name of the requests, for example `shop.example.org`.
+    /// Host name of the requests, for example `shop.example.org`. A host that has no ingress yet needs the scope `admin`.
     pub host: HostName,
     /// Beginning of the URL path. Default: `/`.
     #[serde(default = "root")]
@@ -29,7 +29,8 @@ pub struct IngressSpec {
     #[serde(default = "http")]
     pub port: BoundedU32<1, 65535>,
     /// Use HTTPS. `acme` orders and renews the certificate automatically. Otherwise this is a directory of the nodes with
-    /// `fullchain.pem` and `privkey.pem`, which the user `acp-nginx` can read. Default: HTTP only.
+    /// `fullchain.pem` and `privkey.pem`, which the user `acp-nginx` can read. A directory needs the scope `admin`.
+    /// Default: HTTP only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<String>,
     /// For `acme`: the issuer of the certificate. Default: `default`, which is Let's Encrypt unless you change it.
@@ -76,6 +77,7 @@ pub struct IngressStatus {
 impl Resource for IngressSpec {
     const KIND: Kind = Kind::Ingress;
     const OWNER: &'static str = "ingress";
+    const IS_ADMINS: bool = false;
     type Status = IngressStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[

@@ -65,7 +65,6 @@ impl Resource for MappingSpec {
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[("NODES", "/spec/nodes"), ("REASON", "/status/reason")];
     const LEAVES: &'static str = "its devices return to their hosts";
-    const IS_ADMINS: bool = true;
     const SERVER_SET: &'static [&'static str] = &["nodes"];
 
     fn home(&mut self) -> Home<'_> {

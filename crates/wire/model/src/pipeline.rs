@@ -37,8 +37,8 @@ pub struct PipelineSpec {
     /// Filter for these messages, for example `severity=error`. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub only: Option<Filter>,
-    /// Receiver of the messages: `https://...`, `smtp://SERVER:PORT/ADDRESS`, or `dashboard`. `@FILE` reads it from a
-    /// file.
+    /// Receiver of the messages: `https://...`, `smtp://SERVER:PORT/ADDRESS`, or `dashboard`. On the command line,
+    /// `@FILE` reads it from a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Secret>,
     /// Format of the messages for the receiver.
@@ -68,7 +68,7 @@ pub struct PipelineSpec {
     /// Interval of heartbeats to an external monitoring service, which alerts you when they stop. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alive_s: Option<BoundedU32<10, 604_800>>,
-    /// Environment variables of the program. `@FILE` reads a value from a file.
+    /// Environment variables of the program. On the command line, `@FILE` reads a value from a file.
     #[serde(default)]
     pub environment: Named<Secret>,
     /// Memory limit. Default: 256 MiB.
@@ -217,7 +217,6 @@ impl Resource for PipelineSpec {
         ("NODES", "/spec/nodes"),
         ("REASON", "/status/reason"),
     ];
-    const IS_ADMINS: bool = true;
     const SECRETS: &'static [&'static str] = &["to", "environment"];
     const SERVER_SET: &'static [&'static str] = &["started_ms"];
 

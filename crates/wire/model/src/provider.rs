@@ -86,7 +86,6 @@ impl Resource for ProviderSpec {
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =
         &[("ISSUER", "/spec/issuer"), ("2FA", "/spec/second_factor"), ("REASON", "/status/reason")];
-    const IS_ADMINS: bool = true;
     const SECRETS: &'static [&'static str] = &["client_secret"];
 }
 

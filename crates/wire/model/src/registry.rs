@@ -19,7 +19,7 @@ pub struct RegistrySpec {
     /// User name for the login. Default: no login.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Password or token of this user. `acpctl` reads `@FILE` from that file.
+    /// Password or token of this user. On the command line, `@FILE` reads it from a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
     /// Whether to accept any certificate, and plain HTTP.
@@ -37,7 +37,6 @@ impl Resource for RegistrySpec {
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =
         &[("HOST", "/spec/host"), ("USER", "/spec/user"), ("INSECURE", "/spec/insecure")];
-    const IS_ADMINS: bool = true;
     const SECRETS: &'static [&'static str] = &["password"];
 
     fn claims(&self, _name: &Name) -> Vec<Claim> {

@@ -50,8 +50,6 @@ impl Resource for RepositorySpec {
         ("REASON", "/status/reason"),
     ];
     const LEAVES: &'static str = "its backups stay, and can be read with its key";
-    // Whoever chooses the server and the key can read all disks that are backed up there.
-    const IS_ADMINS: bool = true;
     const SECRETS: &'static [&'static str] = &["key", "login"];
     const SERVER_SET: &'static [&'static str] = &["key"];
     const LOSES: &'static str = "its key, without which nobody can read its backups";

@@ -90,6 +90,7 @@ pub struct ScheduleStatus {
 impl Resource for ScheduleSpec {
     const KIND: Kind = Kind::Schedule;
     const OWNER: &'static str = "hypervisor";
+    const IS_ADMINS: bool = false;
     type Status = ScheduleStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[

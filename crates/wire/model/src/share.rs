@@ -47,6 +47,7 @@ pub struct ShareStatus {
 impl Resource for ShareSpec {
     const KIND: Kind = Kind::Share;
     const OWNER: &'static str = "storage";
+    const IS_ADMINS: bool = false;
     type Status = ShareStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =

@@ -203,5 +203,4 @@ impl Resource for UpgradeSpec {
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =
         &[("PROGRESS", "/spec/state"), ("PACKAGE", "/spec/work/version"), ("BY", "/spec/by")];
-    const IS_ADMINS: bool = true;
 }

@@ -108,7 +108,6 @@ impl Resource for WindowSpec {
         ("NODES", "/spec/nodes"),
         ("PAUSED", "/spec/paused"),
     ];
-    const IS_ADMINS: bool = true;
 }
 
 #[cfg(test)]

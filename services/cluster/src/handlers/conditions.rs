@@ -21,7 +21,16 @@ pub(super) fn check_conditions(kind: Kind, spec: &Value) -> Result<(), Failure> 
     if conditions.is_empty() {
         return Err(Failure::invalid(format!("{field}: the condition is empty; to select every {of}, write '*'")));
     }
+    if conditions.iter().any(|condition| is_password(&condition.path)) {
+        return Err(Failure::invalid(format!("{field}: a condition cannot test cloud.password; use a tag instead")));
+    }
     Ok(())
+}
+
+/// Whether a path leads to the password hash of a system. The services that evaluate a condition see that hash, so the
+/// selected systems would reveal it letter by letter.
+fn is_password(path: &str) -> bool {
+    matches!(path.split('.').collect::<Vec<_>>()[..], ["spec", "cloud" | "*", "password" | "*"])
 }
 
 #[cfg(test)]
@@ -36,6 +45,9 @@ mod tests {
         let said = refused(Kind::Rule, json!({"of": "system", "when": "memry>=1GiB"}));
         assert!(said.starts_with("when: a system has no \"memry\"; it has name"), "{said}");
         assert!(refused(Kind::Schedule, json!({"systems": " "})).contains("write '*'"));
+        for path in ["spec.cloud.password", "spec.*.password", "spec.*.*"] {
+            assert!(refused(Kind::Schedule, json!({"systems": format!("{path}=$6$a*")})).contains("cannot test"));
+        }
         for (kind, spec) in [
             (Kind::Rule, json!({"of": "node", "when": "cpu>=90"})),
             (Kind::Schedule, json!({"systems": "*"})),

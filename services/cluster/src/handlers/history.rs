@@ -8,13 +8,13 @@ use acp_io_daemon::{Call, Sink};
 use acp_wire_api::cluster::{
     GetAt, GetAtReply, GetAtRequest, ListAt, ListAtReply, ListAtRequest, PastObject, Undo, WriteReply,
 };
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, entry::Action};
 use serde_json::Value;
 
 use super::{
     App,
     list::{Batches, selectors},
-    objects::{key, write_reply},
+    objects::{key, reply_for, write_reply},
     secrets::Viewer,
 };
 
@@ -102,5 +102,13 @@ pub(super) async fn undo(app: Arc<App>, call: Call<Undo>) -> Result<WriteReply, 
     let entry = decode(&row.bytes, index).map_err(|stall| Failure::new(Code::Unimplemented, stall.to_string()))?;
     let before = app.history.at(index - 1).await?;
     let action = app.database.look(move |state| state.undo(&entry, &before)).await??;
-    app.propose(&call, &action).await.map(write_reply)
+    // An undo must not do more than the same change would.
+    if let Action::Update { kind, uid, patch, .. } = &action {
+        app.check_patch(&call.caller, *kind, *uid, patch).await?;
+    }
+    let written = app.propose(&call, &action).await?;
+    Ok(match action {
+        Action::Update { kind, .. } | Action::Rename { kind, .. } => reply_for(&call.caller, kind, written),
+        _ => write_reply(written),
+    })
 }

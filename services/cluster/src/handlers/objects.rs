@@ -39,7 +39,7 @@ use super::{
     App,
     conditions::check_conditions,
     maintenance::keeps_maintenance,
-    secrets::{Viewer, check_declares},
+    secrets::{Viewer, check_declares, is_writer, keeps_nodes},
 };
 use crate::{
     proposer::{PendingProposal, ProposalOutcome},
@@ -128,7 +128,7 @@ pub(super) async fn replace(app: Arc<App>, call: Call<Replace>) -> Result<WriteR
 }
 
 /// Returns the reply to a change, without the secrets that the caller may not see.
-fn reply_for(caller: &Caller, kind: Kind, mut written: WriteOutcome) -> WriteReply {
+pub(super) fn reply_for(caller: &Caller, kind: Kind, mut written: WriteOutcome) -> WriteReply {
     if caller.daemon().is_none() && !Viewer::new(caller).sees_secrets(kind) {
         conceal(kind, &mut written.spec);
     }
@@ -182,7 +182,7 @@ fn check_disk_progress(caller: &Caller, patch: &Value) -> Result<(), Failure> {
 
 pub(super) async fn rename(app: Arc<App>, call: Call<Rename>) -> Result<WriteReply, Failure> {
     let RenameRequest { kind, uid, name } = call.request.clone();
-    app.propose(&call, &Action::Rename { kind, uid, name }).await.map(write_reply)
+    app.propose(&call, &Action::Rename { kind, uid, name }).await.map(|written| reply_for(&call.caller, kind, written))
 }
 
 pub(super) async fn delete(app: Arc<App>, call: Call<Delete>) -> Result<DeleteReply, Failure> {
@@ -267,6 +267,13 @@ impl App {
             _ => return Err(Failure::internal("this method accepts changes of declared objects only")),
         };
         check_declares(&call.caller, kind)?;
+        keeps_nodes(action)?;
+        if is_writer(&call.caller) {
+            // An admin may have changed the object on another node a moment ago.
+            self.reach(Some(self.hubs.read_index().await?)).await?;
+            let asked = action.clone();
+            self.database.look(move |state| state.check_writer(&asked)).await??;
+        }
         if let Some(unchanged) = self.unchanged_by(action).await? {
             return Ok(unchanged);
         }

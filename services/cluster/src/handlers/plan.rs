@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use acp_base::Failure;
+use acp_base::{Failure, listed};
 use acp_client::{FieldChange, diff};
-use acp_core_cdb::{Key, Preview, Record, Spec, check_spec_keys};
+use acp_core_cdb::{Key, Preview, Record, Spec, State, check_spec_keys};
 use acp_io_daemon::{Call, Caller};
 use acp_wire_api::cluster::{ObjectPlan, Plan, PlanAction, PlanReply, PlanStep, PlannedChange};
 use acp_wire_model::{
@@ -19,11 +19,14 @@ use super::{
     App,
     conditions::check_conditions,
     objects::{check_first_boot, check_size, check_time_zone, is_running, random_key},
-    secrets::check_declares,
+    secrets::{check_declares, is_writer, keeps_nodes},
 };
 
 /// Maximum number of steps. All other callers wait for the database while it plans them.
 const STEPS_MAX: usize = 1_000;
+
+/// Maximum number of users that a plan names.
+const USERS_SHOWN_MAX: usize = 20;
 
 pub(super) async fn plan(app: Arc<App>, call: Call<Plan>) -> Result<PlanReply, Failure> {
     let mut steps = call.request.steps.clone();
@@ -63,6 +66,11 @@ fn prepare(caller: &Caller, step: &mut PlanStep) -> Result<(), Failure> {
 impl App {
     /// Makes the checks that need more than the log, and describes the result of a step.
     async fn describe_plan(&self, caller: &Caller, step: &PlanStep, preview: Preview) -> Result<ObjectPlan, Failure> {
+        keeps_nodes(&preview.action)?;
+        if is_writer(caller) {
+            let asked = preview.clone();
+            self.database.look(move |state| state.check_writer_preview(&asked)).await??;
+        }
         let (kind, Preview { action, before, after }) = (step.kind, preview);
         let runs = match &before {
             Some(old) if kind == Kind::System => {
@@ -97,7 +105,10 @@ impl App {
         }
         let systems = before.as_deref().and_then(system).zip(after.as_deref().and_then(system));
         let restart = systems.filter(|_| runs).map(|(old, new)| new.restart_reasons(old)).unwrap_or_default();
-        let loses = systems.map(|(old, new)| detached(old, new)).unwrap_or_default();
+        let mut loses = systems.map(|(old, new)| detached(old, new)).unwrap_or_default();
+        if let (Kind::Provider, Some(old), Some(new)) = (kind, before, after) {
+            loses.extend(self.database.look(move |state| unlinked(state, &old, &new)).await?);
+        }
         conceal(kind, &mut spec);
         Ok(ObjectPlan { after: Some(spec), changes, restart, loses })
     }
@@ -139,4 +150,16 @@ fn detached(old: &SystemSpec, new: &SystemSpec) -> Vec<String> {
     let places = old.disks.0.iter().filter_map(|(name, disk)| Some((name, disk.place()?)));
     let gone = places.filter(|(_name, place)| new.disks.0.values().all(|disk| disk.place() != Some(*place)));
     gone.map(|(name, (pool, volume))| format!("disk {name}, whose data stays in volume {pool}/{volume}")).collect()
+}
+
+/// Describes the users who lose their access because their provider gets another issuer.
+fn unlinked(state: &State, old: &Record, new: &Record) -> Option<String> {
+    let users: Vec<_> = state.unlinked_by(old, new).into_iter().map(|(_uid, name)| name).collect();
+    (!users.is_empty()).then(|| {
+        format!(
+            "the link to its users {}: they have no access until you link each one with acpctl user link, and grants to \
+             its groups apply to the groups of the new issuer",
+            listed(&users, USERS_SHOWN_MAX)
+        )
+    })
 }

@@ -1,4 +1,4 @@
-//! Hides secrets in specs from callers who may not see them.
+//! Hides secrets in specs from callers who may not see them, and decides who may change which kind of object.
 
 use std::sync::Arc;
 
@@ -56,11 +56,30 @@ pub(crate) fn check_declares(caller: &Caller, kind: Kind) -> Result<(), Failure>
     if kind == Kind::Upgrade {
         return Err(Failure::invalid("an upgrade cannot be changed directly; see: acpctl upgrade --help"));
     }
-    if caller.daemon() == Some("ingress") && !matches!(kind, Kind::Issuer | Kind::Certificate) {
-        return Err(Failure::new(Code::PermissionDenied, format!("the ingress service cannot change {kind} objects")));
-    }
-    if !kind.is_admins() || (kind.owner().is_some() && caller.daemon() == kind.owner()) {
+    let Some(daemon) = caller.daemon() else {
+        let access = Access { scope: if kind.is_admins() { Scope::Admin } else { Scope::Write }, callers: &[] };
+        return caller.check(&format!("for a change of {kind} objects"), access);
+    };
+    // The backup service restores and imports systems. An ingress changes how all nodes resolve its host.
+    if (kind.owner() == Some(daemon) && kind != Kind::Ingress) || (daemon, kind) == ("backup", Kind::System) {
         return Ok(());
     }
-    caller.check(&format!("for a change of {kind} objects"), Access { scope: Scope::Admin, callers: &[] })
+    Err(Failure::new(Code::PermissionDenied, format!("the {daemon} service cannot change {kind} objects")))
+}
+
+/// Rejects creating and deleting the object of a node, also without a cluster. The node would lose its systems.
+pub(super) fn keeps_nodes(action: &Action) -> Result<(), Failure> {
+    match action {
+        Action::Create { kind: Kind::Node, .. } | Action::Delete { kind: Kind::Node, .. } => {
+            Err(Failure::precondition(
+                "nodes cannot be created or deleted directly: a node joins or leaves a cluster; see: acpctl node --help",
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the caller's changes must pass `State::check_writer`.
+pub(super) fn is_writer(caller: &Caller) -> bool {
+    caller.daemon().is_none() && !is_admin(caller)
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::node::{Node, all, directory, valid};
 
 /// Opens a connection with the permissions of an API key.
-async fn acting(node: &Node, scope: Scope) -> Conversation {
+pub(crate) async fn acting(node: &Node, scope: Scope) -> Conversation {
     let mut conversation = node.service().conversation().await.expect("it listens");
     let principal = Principal {
         kind: PrincipalKind::Key,
@@ -33,7 +33,7 @@ async fn acting(node: &Node, scope: Scope) -> Conversation {
 }
 
 /// Returns the answer or the error as text.
-async fn said<M: Method>(conversation: &mut Conversation, request: M::Request) -> String {
+pub(crate) async fn said<M: Method>(conversation: &mut Conversation, request: M::Request) -> String {
     match conversation.call::<M>(&request, CallContext::default()).await {
         Ok(reply) => serde_json::to_string(&reply).expect("JSON"),
         Err(failure) => failure.to_string(),
@@ -102,6 +102,13 @@ async fn changes_and_plans_keep_a_secret_without_showing_it() {
     for answer in [said::<api::Update>(&mut writer, update).await, said::<api::Replace>(&mut writer, replace).await] {
         let reply: api::WriteReply = serde_json::from_str(&answer).expect(&answer);
         assert_eq!((reply.index, &reply.spec["cloud"]["password"]), (written.index, &json!("***")));
+    }
+    let more = api::UpdateRequest { kind, uid, patch: json!({"cpus": 2}), if_version: None };
+    let index = writer.call::<api::Update>(&more, CallContext::default()).await.expect("valid").index;
+    let rename = api::RenameRequest { kind, uid, name: valid("web") };
+    let undone = said::<api::Undo>(&mut writer, api::UndoRequest { index }).await;
+    for answer in [undone, said::<api::Rename>(&mut writer, rename).await] {
+        assert!(answer.contains(r#""password":"***""#), "{answer}");
     }
     let step = api::PlanStep::new(api::PlanAction::Replace, kind, valid("web"));
     let steps = vec![api::PlanStep { spec: Some(cloud("$6$other$hush")), ..step }];

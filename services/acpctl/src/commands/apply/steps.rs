@@ -55,7 +55,7 @@ pub(super) fn find(
         let is_named = |object: &&Object| object.kind == kind && object.name == name.as_str();
         let was_named = |object: &&Object| {
             let is_in_files = || object.name.parse().is_ok_and(|name| desired.contains_key(&(kind, name)));
-            recorded.objects.0.get(&key(object.uid)) == Some(&entry) && !is_in_files()
+            object.kind == kind && recorded.objects.0.get(&key(object.uid)) == Some(&entry) && !is_in_files()
         };
         let object = existing.iter().find(is_named).or_else(|| existing.iter().find(was_named));
         if let Some(renamed) = object.filter(|object| !is_named(object)) {
@@ -89,7 +89,9 @@ impl Run {
         for object in existing {
             let (Object { kind, name, uid, .. }, key) = (object, key(object.uid));
             let is_in_files = self.manifest.objects.0.contains_key(&key);
-            let Some(entry) = recorded.objects.0.get(&key).filter(|_| !is_in_files) else { continue };
+            // The kind of an entry decides who may write it.
+            let entry = recorded.objects.0.get(&key).filter(|entry| entry.kind == *kind && !is_in_files);
+            let Some(entry) = entry else { continue };
             self.manifest.objects.0.insert(key, entry.clone());
             let has_data = KindInfo::of(*kind).is_some_and(|about| !about.loses.is_empty());
             match prune {

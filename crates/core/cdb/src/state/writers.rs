@@ -1,0 +1,125 @@
+//! Objects that only admins may change, although their kind is open to the scope `write`.
+//!
+//! This check is only for proposals, because an entry does not contain the scope of its actor.
+//!
+//! **Invariant**: a writer can neither create such an object, nor turn another one into it, nor change or delete it.
+
+use acp_base::{Code, Name};
+use acp_wire_model::{
+    Kind,
+    entry::Action,
+    host_name::HostName,
+    ingress::IngressSpec,
+    manifest::{ManifestEntry, ManifestSpec},
+    merge,
+    pool::PoolDriver,
+    resource::Secret,
+};
+use serde_json::Value;
+
+use super::{Preview, State};
+use crate::{refusal::Refusal, spec::Spec};
+
+/// Kinds whose objects name a server that the nodes trust; see [`server`].
+const KINDS_WITH_SERVERS: [Kind; 6] =
+    [Kind::Provider, Kind::Registry, Kind::Issuer, Kind::Repository, Kind::Pool, Kind::Pipeline];
+
+impl State {
+    /// Checks an action of a caller who is no admin.
+    ///
+    /// # Errors
+    /// `PermissionDenied` with the reason, or the refusal of an action that cannot be checked.
+    pub fn check_writer(&self, action: &Action) -> Result<(), Refusal> {
+        match action {
+            Action::Create { kind, name, spec, .. } => self.check_open(name, &self.read(*kind, spec)?),
+            Action::Update { kind, uid, patch, .. } => {
+                let record = self.living(*kind, *uid)?;
+                self.check_open(&record.name, &record.spec)?;
+                let mut after = Value::clone(&record.value);
+                merge(&mut after, patch);
+                self.check_open(&record.name, &self.read(*kind, &after)?)
+            }
+            Action::Rename { kind, uid, .. } | Action::Delete { kind, uid } => {
+                self.living(*kind, *uid).and_then(|record| self.check_open(&record.name, &record.spec))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a step of a plan like [`Self::check_writer`]. Its object may come from an earlier step.
+    ///
+    /// # Errors
+    /// `PermissionDenied` with the reason.
+    pub fn check_writer_preview(&self, preview: &Preview) -> Result<(), Refusal> {
+        preview.before.iter().chain(&preview.after).try_for_each(|record| self.check_open(&record.name, &record.spec))
+    }
+
+    fn check_open(&self, name: &Name, spec: &Spec) -> Result<(), Refusal> {
+        self.admin_reason(spec).map_or(Ok(()), |why| {
+            let text = format!("{} {name} needs the scope admin: {why}", spec.kind());
+            Err(Refusal::new(Code::PermissionDenied, text))
+        })
+    }
+
+    /// Returns why only admins may change an object with this spec, and what to do.
+    fn admin_reason(&self, spec: &Spec) -> Option<String> {
+        match spec {
+            Spec::Ingress(ingress) => self.ingress_reason(ingress),
+            Spec::Manifest(manifest) => self.manifest_reason(manifest),
+            _ => None,
+        }
+    }
+
+    /// The nodes resolve the host of an ingress to themselves. So an admin has to introduce each host.
+    fn ingress_reason(&self, ingress: &IngressSpec) -> Option<String> {
+        let host = &ingress.host;
+        if ingress.tls.is_some() && !ingress.uses_acme() {
+            return Some("tls is a directory of the nodes; ask an admin, or use --tls acme".to_owned());
+        }
+        if !self.objects(Kind::Ingress).any(|other| matches!(&other.spec, Spec::Ingress(other) if other.host == *host))
+        {
+            return Some(format!(
+                "the host {host} has no ingress yet; ask an admin to create the first one: acpctl ingress create NAME \
+                 --host {host} --systems SYSTEM"
+            ));
+        }
+        let mut others = KINDS_WITH_SERVERS.into_iter().flat_map(|kind| self.objects(kind));
+        let user = others.find(|other| server(&other.spec).is_some_and(|address| is_at(address, host)))?;
+        Some(format!("{host} is the server of {}; ask an admin", self.describe(user.uid)))
+    }
+
+    /// The next `apply --prune` of an admin deletes the objects of a manifest, whatever kind their entries claim.
+    fn manifest_reason(&self, manifest: &ManifestSpec) -> Option<String> {
+        // Manifests could list each other without an end.
+        let is_closed = |kind: Kind| kind.is_admins() || kind == Kind::Manifest;
+        let closed =
+            |(uid, entry): (&Name, &ManifestEntry)| match uid.as_str().parse().ok().and_then(|uid| self.get(uid)) {
+                Some(found) if is_closed(found.kind) || self.admin_reason(&found.spec).is_some() => {
+                    Some(self.describe(found.uid))
+                }
+                _ => is_closed(entry.kind).then(|| format!("{} {:?}", entry.kind, entry.name.as_str())),
+            };
+        let object = manifest.objects.0.iter().find_map(closed)?;
+        Some(format!("it lists {object}, which only admins may change; ask an admin, or use another --manifest"))
+    }
+}
+
+/// Returns the address of the server that an object names.
+fn server(spec: &Spec) -> Option<&str> {
+    match spec {
+        Spec::Provider(provider) => provider.issuer.as_deref(),
+        Spec::Registry(registry) => Some(&registry.host),
+        Spec::Issuer(issuer) => Some(&issuer.url),
+        Spec::Repository(repository) => Some(&repository.location),
+        Spec::Pool(pool) if pool.driver == PoolDriver::Nfs => pool.source.as_deref(),
+        Spec::Pipeline(pipeline) => pipeline.to.as_ref().map(Secret::reveal),
+        _ => None,
+    }
+}
+
+/// Whether an address like `https://HOST:8443/path`, `nfs:HOST:/path` or `sftp:USER@HOST/path` has this host.
+fn is_at(address: &str, host: &HostName) -> bool {
+    let rest = address.split_once("://").map_or(address, |(_scheme, rest)| rest);
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    authority.split([':', '@']).any(|part| part.trim_end_matches('.').eq_ignore_ascii_case(host.as_str()))
+}
