@@ -59,9 +59,13 @@ pub struct NicSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firewall: Option<Name>,
     /// Whether to allow packets with foreign source addresses, for routers and DHCP servers (disables the spoofing
-    /// protection).
+    /// protection). Needs the scope admin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub trusted: bool,
+    /// Whether the guest can reach all ports of the nodes and of their storage servers, for example to monitor them.
+    /// Needs the scope admin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub management: bool,
     /// Whether the guest's default route uses this interface. Default: the first interface whose network has a gateway.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub default_route: bool,

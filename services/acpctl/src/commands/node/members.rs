@@ -80,7 +80,7 @@ pub(super) async fn show(session: &mut Session, name: &Name) -> Result<u8, Failu
     // If the node has not reported its measurements yet, show the rest anyway.
     if let Ok(node) = session.acp().objects().get(Kind::Node, name.as_str()).await {
         let mut stats = view(&node)["stats"].as_object().cloned().unwrap_or_default();
-        stats.retain(|field, _value| !matches!(field.as_str(), "tunnel_key" | "ingress_certificate"));
+        stats.retain(|field, _value| !matches!(field.as_str(), "tunnel_key" | "ingress_certificate" | "guest_access"));
         row["stats"] = stats.into();
     }
     session.out.object(&row)?;
