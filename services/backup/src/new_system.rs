@@ -99,6 +99,8 @@ async fn declare(
         give_up_taken(api, &mut spec).await?;
     }
     (spec.node, spec.power, spec.made, spec.previous_image) = (api.context.node(), None, None, None);
+    // Writers can restore too, and must not get back an exemption that an admin has removed.
+    spec.nics.0.values_mut().for_each(|nic| nic.management = false);
     // The new pool may be unable to allocate space in advance.
     spec.disks.0.values_mut().for_each(|disk| disk.reserve = false);
     // A backup must also be restorable on older hardware. The system then gets its CPU model like a new one.

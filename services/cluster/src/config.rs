@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use acp_core_cdb::WriterLimits;
 use acp_io_store::Retention;
+use acp_wire_model::prefix::Prefix;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -24,15 +26,31 @@ pub struct Config {
     /// Number of entries after which a snapshot is written. A smaller value makes the start faster, but each snapshot
     /// writes a copy of all specs to disk.
     pub snapshot_entries: u32,
+    /// Address ranges in which callers below the scope admin can create networks. Choose ranges that your site does not
+    /// use, and set them on every node. With an empty list, only admins choose subnets.
+    pub writer_subnets: Vec<String>,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { retention_days: 30, retention_mib: 256, snapshot_entries: 4_096 }
+        // Compose stacks and the web interface choose their subnets in these ranges.
+        let writer_subnets = ["10.78.0.0/16", "fd00:78::/32"].map(str::to_owned).into();
+        Self { retention_days: 30, retention_mib: 256, snapshot_entries: 4_096, writer_subnets }
     }
 }
 
 impl Config {
+    /// Checks that all values are valid.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let error = self.writer_subnets.iter().find_map(|text| text.parse::<Prefix>().err());
+        error.map_or(Ok(()), |error| Err(format!("writer_subnets: {error}")))
+    }
+
+    /// Returns the limits for callers below the scope admin.
+    pub(crate) fn writer_limits(&self) -> WriterLimits {
+        WriterLimits { subnets: self.writer_subnets.iter().filter_map(|text| text.parse().ok()).collect() }
+    }
+
     /// Returns both retention limits in the form that the store needs.
     pub(crate) fn retention(&self) -> Retention {
         Retention {

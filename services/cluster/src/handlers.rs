@@ -23,6 +23,7 @@ mod status;
 mod switch;
 mod upgrade;
 mod watch;
+mod writers;
 
 use std::{sync::Arc, time::Duration};
 
@@ -69,6 +70,7 @@ pub(crate) struct App {
     pub(crate) domain: DomainHandle,
     pub(crate) placer: Placer,
     pub(crate) maintainer: Maintainer,
+    pub(crate) writer_limits: acp_core_cdb::WriterLimits,
 }
 
 impl App {

@@ -84,6 +84,10 @@ impl Daemon for Cluster {
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::cluster::interface()];
     type Config = Config;
 
+    fn check(config: &Config) -> Result<(), String> {
+        config.check()
+    }
+
     async fn run(config: Config, context: Context) -> Result<(), Fatal> {
         run(config, context).await.map_err(|error| {
             let message = sentence(&error);
@@ -225,6 +229,7 @@ fn start(
         domain,
         placer,
         maintainer,
+        writer_limits: config.writer_limits(),
     };
     (app, database)
 }

@@ -21,7 +21,7 @@ with key("ansible", "write") as key_file:
     run(TOOLS / "ansible-galaxy", "collection", "install", HERE.parents[2] / "tools/ansible", env=ENV)
     run(TOOLS / "ansible-doc", "acp.cluster.object", "acp.cluster.power", env=ENV, says=["fingerprint", "restarted"])
     play("", 0, says=[fingerprint], env={**ENV, "ACP_FINGERPRINT": "0" * 64}, status=2)
-    play("--check", 3, says=["10.97.8.1/24"])
+    play("--check", 3, says=["10.78.98.1/24"])
     acpctl("network show played", status=2)
     play("", 3)
     play("", 0, env={**ENV, "ACP_CA_FILE": certificate})
@@ -35,7 +35,7 @@ with key("ansible", "write") as key_file:
     for group in ("tag_prod", "tag_rack_12", "state_running", "node_n1"):
         assert inventory[group]["hosts"] == ["played"], inventory
     host = json.dumps(inventory["_meta"]["hostvars"]["played"])
-    assert "10.97.8.2" in host and '"rack"' in host, host
+    assert "10.78.98.2" in host and '"rack"' in host, host
 
     play("-e replace=true -e power=stopped", 2)
     play("-e replace=true -e power=stopped", 0)

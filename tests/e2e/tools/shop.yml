@@ -6,7 +6,7 @@
     - acp.cluster.object:
         kind: network
         name: played
-        spec: {address: 10.97.8.1/24}
+        spec: {address: 10.78.98.1/24}
       when: is_present
     - acp.cluster.object:
         kind: system

@@ -49,5 +49,7 @@ pub use selector::{Comparison, Selector};
 pub use slots::{PendingSlots, Publication, RemoteSlot, RemoteValue, SlotId, SlotReport, Slots};
 pub use snapshot::{Image, SnapshotError};
 pub use spec::{Nodes, Spec};
-pub use state::{Effect, EntryEffects, FailoverState, Identity, LeaseRecord, Outcome, Preview, Record, State};
+pub use state::{
+    Effect, EntryEffects, FailoverState, Identity, LeaseRecord, Outcome, Preview, Record, State, WriterLimits,
+};
 pub use view::{RenderedView, SlotRecord, SlotView, View};

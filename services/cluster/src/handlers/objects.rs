@@ -276,6 +276,7 @@ impl App {
         if let Action::Update { kind: Kind::System, uid, patch, .. } = action {
             self.keeps_boot_disk(*uid, patch).await?;
         }
+        self.check_writer(&call.caller, action).await?;
         self.check_mapping(action).await?;
         if kind == Kind::Network {
             let asked = action.clone();

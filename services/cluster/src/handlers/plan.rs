@@ -20,6 +20,7 @@ use super::{
     conditions::check_conditions,
     objects::{check_first_boot, check_size, check_time_zone, is_running, random_key},
     secrets::check_declares,
+    writers::is_limited,
 };
 
 /// Maximum number of steps. All other callers wait for the database while it plans them.
@@ -70,6 +71,9 @@ impl App {
             }
             _ => false,
         };
+        if is_limited(caller) {
+            self.writer_limits.check(before.as_ref().map(|old| &old.spec), after.as_ref().map(|new| &new.spec))?;
+        }
         self.check_mapping(&action).await?;
         let mut spec = after.as_ref().map(|after| Value::clone(&after.value));
         match (&action, &mut spec) {

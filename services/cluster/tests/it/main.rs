@@ -10,3 +10,4 @@ mod publish;
 mod secrets;
 mod source;
 mod watch;
+mod writers;

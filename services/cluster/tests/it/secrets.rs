@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::node::{Node, all, directory, valid};
 
 /// Opens a connection with the permissions of an API key.
-async fn acting(node: &Node, scope: Scope) -> Conversation {
+pub(crate) async fn acting(node: &Node, scope: Scope) -> Conversation {
     let mut conversation = node.service().conversation().await.expect("it listens");
     let principal = Principal {
         kind: PrincipalKind::Key,

@@ -1,0 +1,141 @@
+//! Network settings that need the scope admin, because they change where the traffic of a node goes, or lift the
+//! isolation of a guest.
+//!
+//! This check is only for proposals, because an entry does not contain the scope of its author.
+
+use std::collections::BTreeSet;
+
+use acp_base::Code;
+use acp_wire_model::{Kind, entry::Action, forward::Forward, network::NetworkSpec, prefix::Prefix, system::SystemSpec};
+
+use super::State;
+use crate::{refusal::Refusal, spec::Spec};
+
+/// Ports below this one belong to the services of a host, such as SSH, DNS and the ingress.
+const UNPRIVILEGED_FROM: u16 = 1_024;
+
+/// Higher ports of a node's services: NFS, overlays, the ingress between nodes, the agent, the API, the web interface.
+const NODE_PORTS: [u16; 7] = [2_049, 4_789, 4_790, 4_792, 9_932, 9_933, 9_943];
+
+/// Limits for callers with the scope write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WriterLimits {
+    /// Address ranges for their networks. A node sends all traffic for the subnet of a network to its guests, and cannot
+    /// know which addresses exist behind its default route.
+    pub subnets: Vec<Prefix>,
+}
+
+impl State {
+    /// Rejects an action on a network or a system that needs the scope admin.
+    ///
+    /// # Errors
+    /// `PermissionDenied` with the field and a remedy, or the reason why this state refuses the action.
+    pub fn check_writer(&self, action: &Action, limits: &WriterLimits) -> Result<(), Refusal> {
+        match action {
+            Action::Create { kind: kind @ (Kind::Network | Kind::System), name, uid, spec } => {
+                let (_value, after) = self.created(*kind, name, *uid, spec.clone())?;
+                limits.check(None, Some(&after))
+            }
+            Action::Update { kind: kind @ (Kind::Network | Kind::System), uid, patch, if_version } => {
+                let (before, _value, after) = self.updated(*kind, *uid, patch, *if_version)?;
+                limits.check(Some(&before.spec), Some(&after))
+            }
+            Action::Delete { kind: Kind::Network, uid } => {
+                limits.check(Some(&self.living(Kind::Network, *uid)?.spec), None)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl WriterLimits {
+    /// Rejects a change of a spec that needs the scope admin. `None` means that the object does not exist.
+    ///
+    /// # Errors
+    /// `PermissionDenied` with the field and a remedy.
+    pub fn check(&self, before: Option<&Spec>, after: Option<&Spec>) -> Result<(), Refusal> {
+        match (before, after) {
+            _ if before == after => Ok(()),
+            (Some(Spec::Network(old)), Some(Spec::Network(new))) => self.check_network(Some(old), new),
+            (None, Some(Spec::Network(new))) => self.check_network(None, new),
+            (Some(Spec::Network(old)), None) => check_private(old),
+            (Some(Spec::System(old)), Some(Spec::System(new))) => check_system(Some(old), new),
+            (None, Some(Spec::System(new))) => check_system(None, new),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_network(&self, old: Option<&NetworkSpec>, new: &NetworkSpec) -> Result<(), Refusal> {
+        old.into_iter().chain([new]).try_for_each(check_private)?;
+        // On another node, the same subnet may be that of a server.
+        let old = old.filter(|old| old.nodes == new.nodes);
+        for (field, before, after) in [
+            ("address", old.map(|old| &old.address), &new.address),
+            ("address6", old.map(|old| &old.address6), &new.address6),
+        ] {
+            let Some(text) = after.as_ref().filter(|_text| before != Some(after)) else { continue };
+            if !text.parse().is_ok_and(|subnet| self.contains(subnet)) {
+                let ranges: Vec<String> = self.subnets.iter().map(ToString::to_string).collect();
+                let remedy = match ranges.as_slice() {
+                    [] => String::new(),
+                    ranges => format!("choose a subnet of {}, or ", ranges.join(" or ")),
+                };
+                return Err(denied(format!(
+                    "{field}: {text} needs the scope admin, because the nodes would no longer reach other hosts in \
+                     this subnet; {remedy}ask an admin"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn contains(&self, subnet: Prefix) -> bool {
+        self.subnets.iter().any(|range| range.contains(subnet.address()) && range.length() <= subnet.length())
+    }
+}
+
+fn check_private(network: &NetworkSpec) -> Result<(), Refusal> {
+    let field = match (&network.uplink, &network.trunk) {
+        (None, None) => return Ok(()),
+        (Some(_), _) => "uplink",
+        (None, Some(_)) => "trunk",
+    };
+    Err(denied(format!(
+        "{field}: creating, changing or deleting a physical network needs the scope admin, because it uses the network \
+         cards of the nodes; ask an admin"
+    )))
+}
+
+fn check_system(old: Option<&SystemSpec>, new: &SystemSpec) -> Result<(), Refusal> {
+    let old_nics = || old.into_iter().flat_map(|old| &old.nics.0);
+    if let Some((name, _nic)) = old_nics().chain(&new.nics.0).find(|(_name, nic)| nic.management) {
+        return Err(denied(format!(
+            "nics.{name}: management: creating or changing such a system needs the scope admin, because its guest \
+             reaches all ports of the nodes and of their storage; ask an admin"
+        )));
+    }
+    let forwarded: BTreeSet<&Forward> = old_nics().flat_map(|(_name, nic)| nic.forwards.0.values()).collect();
+    for (name, nic) in &new.nics.0 {
+        let was_trusted = old_nics().any(|(known, old)| known == name && old.trusted && old.network == nic.network);
+        if nic.trusted && !was_trusted {
+            return Err(denied(format!(
+                "nics.{name}: trusted: this needs the scope admin, because the guest could use the addresses of other \
+                 guests and of the nodes; ask an admin"
+            )));
+        }
+        let is_reserved = |port: u16| port < UNPRIVILEGED_FROM || NODE_PORTS.contains(&port);
+        let mut added = nic.forwards.0.values().filter(|forward| !forwarded.contains(forward));
+        if let Some(forward) = added.find(|forward| is_reserved(forward.port)) {
+            return Err(denied(format!(
+                "nics.{name}: forwarding port {} needs the scope admin, because it is reserved for the services of the \
+                 nodes; choose another port from {UNPRIVILEGED_FROM} up, use an ingress, or ask an admin",
+                forward.port
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn denied(message: String) -> Refusal {
+    Refusal::new(Code::PermissionDenied, message)
+}
