@@ -57,9 +57,9 @@ impl Faults {
 
     pub(crate) fn without_filter(&mut self, desired: &DesiredState, reason: &str) {
         self.can_pass = true;
-        for network in desired.networks.values().filter(|network| network.nat) {
+        for network in desired.networks.values() {
             self.passing.insert(network.uid);
-            self.reasons.entry(network.uid).or_default().push(format!("NAT: {reason}"));
+            self.reasons.entry(network.uid).or_default().push(format!("isolation and NAT: {reason}"));
         }
     }
 }

@@ -13,6 +13,7 @@ mod links;
 mod metrics;
 mod observe;
 mod overlay_paths;
+mod protected_hosts;
 mod report;
 mod resolver_probe;
 mod resolvers;
@@ -37,7 +38,7 @@ pub use switch::switch_ports;
 const COMMANDS_MAX: usize = 64;
 
 /// Object kinds that determine the bridges, taps, packet filters and DHCP servers, and the names of nodes in specs.
-const KINDS: [Kind; 5] = [Kind::Firewall, Kind::Network, Kind::Node, Kind::System, Kind::Zone];
+const KINDS: [Kind; 6] = [Kind::Firewall, Kind::Ingress, Kind::Network, Kind::Node, Kind::System, Kind::Zone];
 
 /// The daemon `acp-network`.
 #[derive(Debug)]
@@ -77,6 +78,9 @@ impl Daemon for Network {
         context
             .spawn("ways", overlay_paths::PathFinder::new(&config, &context, netlink.clone(), need_seen, ways).run());
 
+        let (finder, protected) = protected_hosts::HostFinder::open(&config, &context);
+        context.spawn("protected-hosts", finder.run());
+
         let (commands, commands_taken) = mpsc::channel(COMMANDS_MAX);
         let (snapshot, snapshot_seen) = watch::channel(None);
         let mut router = Router::new();
@@ -87,6 +91,6 @@ impl Daemon for Network {
         let objects = Mirror::new(context.client.clone(), KINDS.to_vec()).on_node();
         let inputs = service::Inputs { monitor, commands: commands_taken, dhcp: dhcp_seen, ways: ways_seen };
         let outputs = service::Outputs { netlink, wanted, uplinks: uplinks_wanted, need, reporter, snapshot };
-        service::Service::new(&config, &context, objects, uplinks_seen, outputs).run(inputs, &context).await
+        service::Service::new(&config, &context, objects, uplinks_seen, protected, outputs).run(inputs, &context).await
     }
 }

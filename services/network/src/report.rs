@@ -77,10 +77,11 @@ impl Reports {
         }
     }
 
-    /// Reports the links of the node and its public key for the tunnel between nodes. The hypervisor reports the other
-    /// statistics of the node.
+    /// Reports the links of the node, its ports for guests, and its public key for the tunnel between nodes. The
+    /// hypervisor reports the other statistics of the node.
     pub(crate) fn node(&self, node: Uid, desired: &DesiredState, seen: &Observation, tunnel_key: Option<&str>) {
-        let said = json!({ "links": links::of_node(desired, seen), "tunnel_key": tunnel_key });
+        let (links, guest_access) = (links::of_node(desired, seen), desired.guest_access(&seen.observed));
+        let said = json!({ "links": links, "tunnel_key": tunnel_key, "guest_access": guest_access });
         self.reporter.put(Kind::Node, node, None, Facet::Stats, &said);
     }
 

@@ -37,9 +37,10 @@ struct ProbeHistory {
 impl Resolvers {
     /// Sends a query for a name below `domain` to the bridge of this network.
     pub(crate) async fn look(&mut self, network: &DesiredNetwork, domain: &HostName) -> Resolver {
-        let answers = timeout(ANSWER_TIME_MAX, ask(network.address.address(), domain)).await;
+        let answers = timeout(ANSWER_TIME_MAX, ask(network.address.address(), domain.as_str())).await;
+        let is_ours = |answer: &[u8]| RESOLVER.parse().is_ok_and(|own: Ipv4Addr| answer.ends_with(&own.octets()));
         let heard = self.0.entry(network.uid).or_default();
-        heard.note(matches!(answers, Ok(Ok(true))));
+        heard.note(matches!(answers, Ok(Ok(answer)) if is_ours(&answer)));
         match (heard.has_answered, heard.silent < SILENT_MAX) {
             (true, _) => Resolver::Answers(domain.clone()),
             (false, true) => Resolver::Starting,
@@ -59,20 +60,21 @@ impl ProbeHistory {
     }
 }
 
-async fn ask(server: Ipv4Addr, domain: &HostName) -> io::Result<bool> {
+/// Asks a name server on this node for the test name below `domain`, and returns its answer.
+pub(crate) async fn ask(server: Ipv4Addr, domain: &str) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(SocketAddr::from((server, 0))).await?;
     socket.connect((server, 53)).await?;
     socket.send(&question(domain)).await?;
     let mut answer = [0; 512];
     let length = socket.recv(&mut answer).await?;
-    Ok(RESOLVER.parse().is_ok_and(|address: Ipv4Addr| answer[..length].ends_with(&address.octets())))
+    Ok(answer[..length].to_vec())
 }
 
 /// Builds a query for the address of the test name (RFC 1035, section 4).
-fn question(domain: &HostName) -> Vec<u8> {
+fn question(domain: &str) -> Vec<u8> {
     // Query id, which is irrelevant for a single query; recursion desired; one question.
     let mut message = vec![0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
-    for label in std::iter::once(PROBE).chain(domain.as_str().split('.')) {
+    for label in std::iter::once(PROBE).chain(domain.split('.')) {
         message.push(u8::try_from(label.len()).unwrap_or(0));
         message.extend(label.as_bytes());
     }

@@ -44,6 +44,7 @@ use crate::{
     metrics,
     observe::{Observation, observe},
     overlay_paths::{self, OverlayNeed},
+    protected_hosts::ProtectedHosts,
     report::{Reports, is_present},
     snapshot::Snapshot,
     switch::{Switch, sockets::VhostSockets},
@@ -93,7 +94,7 @@ pub(crate) struct Service {
     guard: Filter,
     /// Links that the table contains.
     guarded: BTreeSet<String>,
-    /// Reason why the packet filter is not in its desired state. Firewalls may not work then.
+    /// Reason why the packet filter is not in its desired state. Guests may not be isolated then.
     unfiltered: Option<String>,
     /// Whether the kernel can track connections within bridges, or `None` if this is not known yet.
     tracks_bridges: Option<bool>,
@@ -109,6 +110,7 @@ pub(crate) struct Service {
     uplinks: watch::Receiver<uplinks::Status>,
     need: watch::Sender<OverlayNeed>,
     ways: overlay_paths::OverlayPaths,
+    protected: watch::Receiver<ProtectedHosts>,
     reports: Reports,
     snapshot: watch::Sender<Snapshot>,
     schedule: Reconciler,
@@ -134,6 +136,7 @@ impl Service {
         context: &Context,
         objects: Mirror,
         uplinks: watch::Receiver<uplinks::Status>,
+        protected: watch::Receiver<ProtectedHosts>,
         outputs: Outputs,
     ) -> Self {
         let pace = Pace::every(config.reconcile_interval());
@@ -158,6 +161,7 @@ impl Service {
             cables: Cables::default(),
             need: outputs.need,
             ways: overlay_paths::OverlayPaths::default(),
+            protected,
             reports: Reports::new(outputs.reporter),
             snapshot: outputs.snapshot,
             schedule: context.reconciler("networks", pace.gather(GATHER).retry(RETRY_PAUSE, RETRY_PAUSE)),
@@ -197,6 +201,7 @@ impl Service {
                     self.look_soon();
                 }
                 Ok(()) = self.uplinks.changed() => self.look_soon(),
+                Ok(()) = self.protected.changed() => self.look_soon(),
                 Ok(()) = self.switch.reports.changed() => self.look_soon(),
                 Some(command) = inputs.commands.recv() => self.answer(command).await,
                 is_due = self.schedule.due() => match is_due {
@@ -237,8 +242,12 @@ impl Service {
         let coming = self.coming.values().filter(is_coming).cloned();
         let systems: Vec<SystemInput> = objects.all().into_iter().chain(coming).collect();
         let domain = || objects.all::<ZoneSpec>().into_iter().find(|zone| zone.name.as_str() == zone::DEFAULT);
+        let protected = self.protected.borrow();
         objects.is_whole().then(|| DesiredState {
             domain: domain().map(|zone| zone.spec.domain),
+            has_ingress: objects.objects().any(|object| object.kind == Kind::Ingress),
+            other_nodes: protected.nodes.values().cloned().collect(),
+            storage_ports: protected.storage_ports.clone(),
             ..DesiredState::from_specs(&objects.all(), &self.networks(), &systems)
         })
     }
@@ -291,7 +300,8 @@ impl Service {
         if !plan.steps.is_empty() {
             seen = observe(&self.netlink, desired, self.name_servers.as_ref()).await?;
         }
-        let filtered = self.filter.ensure(nft_document(desired), is_round).await.map_err(|failure| failure.to_string());
+        let document = nft_document(desired, &seen.observed);
+        let filtered = self.filter.ensure(document, is_round).await.map_err(|failure| failure.to_string());
         if let Err(reason) = &filtered {
             tracing::warn!(reason, "cannot set the nftables table");
             faults.without_filter(desired, reason);
@@ -355,7 +365,7 @@ impl Service {
     /// Returns the traffic of guests that packet filters of other programs block. With `is_round`, these are read
     /// again.
     async fn filtered(&mut self, desired: &DesiredState, seen: &Observation, is_round: bool) -> Vec<Problem> {
-        if desired.networks.is_empty() {
+        if desired.bridges.is_empty() {
             self.foreign = None;
         } else if is_round || self.foreign.is_none() {
             self.foreign = Some(self.filter.foreign().await);

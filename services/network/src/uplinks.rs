@@ -9,6 +9,7 @@
 mod bridge_port;
 mod filters;
 mod link;
+mod name_service;
 mod peers;
 mod records;
 
@@ -265,12 +266,17 @@ impl Uplinks {
             }
             _ => {}
         }
+        let manager = address_manager(name, wire.link.index).filter(|_manager| !found.is_empty() && !is_port);
+        if let Some(keeper) = manager {
+            return Err(Obstacle::Lasting(format!("{name} carries {found}, {keeper}")));
+        }
+        // This also applies to a link without addresses: during a boot, the host may not have added them yet.
+        if !is_port && let Some(reason) = name_service::obstacle(&wire.link).await {
+            return Err(Obstacle::Lasting(format!("{name} was not changed, because {reason}")));
+        }
         if found.is_empty() || is_port {
             self.notes.put(network, name, &found, Stage::Attached)?;
             return Ok(wire.join(&found).await?);
-        }
-        if let Some(keeper) = address_manager(name, wire.link.index) {
-            return Err(Obstacle::Lasting(format!("{name} carries {found}, {keeper}")));
         }
         if self.netlink.shares_route(wire.link.index).await? {
             return Err(Obstacle::Lasting(format!(
@@ -334,7 +340,7 @@ impl Uplinks {
     }
 
     /// Takes over a link with the node's own addresses. Undoes this if a neighbour that answers now can no longer be
-    /// reached.
+    /// reached, or if the host can no longer resolve names.
     async fn take_over(
         &mut self,
         network: Uid,
@@ -346,6 +352,7 @@ impl Uplinks {
         let name = &wish.link;
         let wire = BridgePort { netlink: &self.netlink, link, bridge, network };
         let heard = wire.answering(holdings).await?;
+        let resolvers = name_service::working().await;
         self.notes.put(network, name, holdings, Stage::Moving)?;
         self.say(|_status| ());
         tracing::info!(link = name, addresses = %holdings, neighbours = ?heard, "taking over a link");
@@ -355,9 +362,13 @@ impl Uplinks {
             Ok::<_, StepError>(wire.lost(&heard).await?)
         };
         let reason = match tried.await {
-            Ok(lost) if lost.is_empty() => {
-                return Ok(self.notes.put(network, name, holdings, Stage::Attached)?);
-            }
+            Ok(lost) if lost.is_empty() => match name_service::lost(&resolvers).await {
+                None => return Ok(self.notes.put(network, name, holdings, Stage::Attached)?),
+                Some(resolver) => format!(
+                    "{name} was restored: the host's resolver at {resolver} no longer reached its name servers; remove \
+                     {name} from the configuration of the resolver, or create a bridge and use it as the uplink"
+                ),
+            },
             Ok(lost) => {
                 let lost: Vec<_> = lost.iter().map(ToString::to_string).collect();
                 format!("{name} was restored: {} did not answer through the bridge", lost.join(", "))

@@ -53,19 +53,12 @@ impl Guest {
             ip("link set eth0 mtu 1300 up")?;
             answer(address, format!("guest of {}", at.name()))
         })?;
-        node.run(|| answer(GATEWAY, format!("node {}", at.name())))?;
         Ok(guest)
     }
 
     /// Returns the name of the guest that answers at an address.
     fn ask(&self, address: Ipv4Addr) -> Result<String> {
-        self.namespace.run(|| {
-            let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, PORT)), SILENCE)?;
-            stream.set_read_timeout(Some(SILENCE))?;
-            let mut said = String::new();
-            stream.read_to_string(&mut said)?;
-            Ok(said)
-        })
+        self.namespace.run(|| ask(address))
     }
 
     /// Sends three ARP requests for the gateway's address. Exactly one node must answer each time, although all nodes
@@ -102,6 +95,14 @@ fn ip(words: &str) -> Result<()> {
     Ok(())
 }
 
+fn ask(address: Ipv4Addr) -> Result<String> {
+    let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, PORT)), SILENCE)?;
+    stream.set_read_timeout(Some(SILENCE))?;
+    let mut said = String::new();
+    stream.read_to_string(&mut said)?;
+    Ok(said)
+}
+
 /// Sends the guest's name to each client until the program ends.
 fn answer(address: Ipv4Addr, name: String) -> Result<()> {
     let listener = TcpListener::bind((address, PORT))?;
@@ -126,7 +127,9 @@ fn neighbours(cluster: &Cluster) -> Result<()> {
         for to in &guests {
             from.wait_answer(to.address, &format!("guest of {}", to.at.name()))?;
         }
-        from.wait_answer(GATEWAY, &format!("node {}", from.at.name()))?;
+        // All nodes have the gateway's address, and the guest's replies must reach its own node.
+        let heard = cluster.layout(from.at).namespace().run(|| ask(from.address))?;
+        ensure!(heard == format!("guest of {}", from.at.name()), "the node heard {heard}");
         from.ensure_one_gateway()?;
     }
     cluster.run(NodeId::N3, &["--yes", "network", "delete", NETWORK])?;

@@ -9,8 +9,8 @@ use std::{
 
 use acp_base::{Name, Uid};
 use acp_wire_model::{
-    firewall::FirewallSpec, forward::Forward, host_name::HostName, network::NetworkSpec, object::DeclaredObject,
-    prefix::Prefix, resource::BoundedU32, system::SystemSpec,
+    firewall::FirewallSpec, forward::Forward, host_name::HostName, network::NetworkSpec, node::GuestAccess,
+    object::DeclaredObject, prefix::Prefix, resource::BoundedU32, system::SystemSpec,
 };
 
 use crate::{
@@ -20,6 +20,7 @@ use crate::{
     firewall::Members,
     guard::Sender,
     ipv6,
+    isolation::StoragePort,
     link::{bridge_link, bridge_mac},
     observed::{ObservedLink, ObservedState},
     overlay::DesiredOverlay,
@@ -119,6 +120,8 @@ pub struct DesiredTap {
     pub sender: Sender,
     /// Whether the guest may use any sender address.
     pub is_trusted: bool,
+    /// Whether the guest may reach all ports of the nodes and of their storage servers.
+    pub has_management: bool,
     /// Whether the interface has a socket instead of a tap.
     pub is_vhost_user: bool,
     /// Whether the system starts without a command, for example with its node.
@@ -194,6 +197,14 @@ pub struct DesiredState {
     pub tracks_bridges: bool,
     /// DNS domain of the cluster, if this node runs the name servers for it.
     pub domain: Option<HostName>,
+    /// Networks whose guests other networks may connect to.
+    pub reachable: BTreeSet<Uid>,
+    /// Whether this node has an ingress, whose ports are open to guests.
+    pub has_ingress: bool,
+    /// Addresses of the other nodes, with their ports that are open to guests.
+    pub other_nodes: Vec<GuestAccess>,
+    /// Ports of storage servers that are closed to guests.
+    pub storage_ports: BTreeSet<StoragePort>,
 }
 
 impl DesiredState {
@@ -345,6 +356,7 @@ impl DesiredState {
                     aside: Vec::new(),
                 });
                 self.bridges.insert(*uid, bridge);
+                self.reachable.extend(spec.reachable.then_some(*uid));
                 self.networks.extend(served.map(|served| (*uid, served)));
             }
             Err(error) => {

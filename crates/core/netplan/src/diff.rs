@@ -1,6 +1,7 @@
 //! Compares the desired with the observed state and plans the necessary steps.
 
 use acp_base::{Name, Uid};
+use acp_wire_model::network::TO_ALLOW;
 
 use crate::{
     Cidr, FORWARDING_SYSCTL,
@@ -12,6 +13,9 @@ use crate::{
     overlay,
     step::Step,
 };
+
+/// Shortest prefix of a route of the host that prevents a new network in its range.
+const ROUTE_PREFIX_MIN: u8 = 17;
 
 /// A problem that ACP cannot fix itself. It prevents a network or limits it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -85,16 +89,12 @@ pub enum Problem {
         reason: &'static str,
     },
     /// The packet filter of another program drops packets that guests need.
-    #[error(
-        "the firewall of this node drops {dropped} (table {table}, chain {chain}); to allow this traffic: {remedy}"
-    )]
+    #[error("the firewall of this node drops {dropped} ({places}); {TO_ALLOW}{remedy}")]
     Filtered {
         /// ID of the network.
         network: Uid,
-        /// Family and name of the table.
-        table: String,
-        /// The base chain.
-        chain: String,
+        /// The tables and their base chains.
+        places: String,
         /// Description of the dropped packets.
         dropped: String,
         /// Commands that fix the problem.
@@ -252,7 +252,12 @@ fn overlap(network: &DesiredNetwork, desired: &DesiredState, observed: &Observed
         let (bridge, found) = addresses.find(|(_, found)| found.overlaps(&network.address))?;
         Some((format!("network {}", bridge.name), found))
     };
-    let (owner, found) = foreign.or_else(on_uplinks).or_else(|| {
+    // A wider route is usually a summary, like 10.0.0.0/8 of a VPN, and is only reported.
+    let routed = || {
+        let (link, route) = observed.crossing(&network.address)?;
+        (route.prefix() >= ROUTE_PREFIX_MIN).then(|| (format!("a route over link {}", link.name), route))
+    };
+    let (owner, found) = foreign.or_else(on_uplinks).or_else(routed).or_else(|| {
         let mut others = desired.networks.values().filter(|other| other.uid != network.uid);
         let first =
             others.find(|other| other.address.overlaps(&network.address) && (stands(other) || other.uid < network.uid));

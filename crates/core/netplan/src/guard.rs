@@ -127,11 +127,12 @@ fn own_frames(tap: &DesiredTap, desired: &DesiredState) -> Vec<Value> {
         let own = any_of([Ipv4Addr::UNSPECIFIED].into_iter().chain(all).map(|address| address.to_string()));
         commands.extend(ADDRESSES.map(|(of, field)| others(of, field, own.clone())));
     } else {
-        // The guest may choose its address, but not use one of the bridge's.
+        // The guest may choose its address, but not one of the bridge, nor one that has `management`.
         let served = desired.networks.get(&tap.network).map(|network| network.address.address());
         let carried =
             desired.bridges.get(&tap.network).into_iter().flat_map(|bridge| bridge.node_addresses.iter().copied());
-        let bridge: BTreeSet<Ipv4Addr> = served.into_iter().chain(carried).collect();
+        let exempt = desired.management_addresses(tap.network).filter(IpAddr::is_ipv4);
+        let bridge: BTreeSet<IpAddr> = served.into_iter().chain(carried).map(IpAddr::V4).chain(exempt).collect();
         if !bridge.is_empty() {
             let bridge = any_of(bridge.iter().map(ToString::to_string));
             commands.extend(ADDRESSES.map(|(of, field)| dropped(equals(payload(of, field), bridge.clone()))));
@@ -224,8 +225,8 @@ fn firewalls(desired: &DesiredState) -> Vec<Value> {
 }
 
 /// Returns the rules for packets that every guest needs: ARP and neighbour discovery, DHCP, and packets to and from the
-/// node. None of them may allow packets to other destinations, because a guest that may not send anything could use
-/// them to bypass its firewall.
+/// node, whose table `inet acp` limits them to the services for guests. None of them may allow packets to other
+/// destinations, because a guest that may not send anything could use them to bypass its firewall.
 fn always(desired: &DesiredState) -> Vec<Value> {
     let pass = |conditions: Vec<Value>| {
         let expressions: Vec<Value> = conditions.into_iter().chain([verdict("accept")]).collect();

@@ -20,11 +20,13 @@ mod firewall;
 mod foreign;
 mod guard;
 mod ipv6;
+mod isolation;
 mod link;
 mod nft;
 mod observed;
 mod overlay;
 mod step;
+mod storage_servers;
 mod uplink_order;
 mod vlan;
 
@@ -39,6 +41,7 @@ pub use firewall::Members;
 pub use foreign::ForeignFilters;
 pub use guard::{BRIDGE_FAMILY, Sender, bridge_document, refused, tracking_probe};
 pub use ipv6::{FORWARDING6_SYSCTL, advertisements_sysctl};
+pub use isolation::StoragePort;
 pub use link::{
     Alias, LINK_NAME_LEN_MAX, NIC_COUNT_MAX, bond_link, bridge_link, bridge_mac, overlay_link, patch_links,
     switch_link, tap_link, vlan_link,
@@ -49,6 +52,7 @@ pub use overlay::{
     DesiredOverlay, OVERLAY_PORT, ObservedOverlay, PeerAddresses, TUNNEL_LINK, TUNNEL_PREFIX, overlay_mac,
 };
 pub use step::Step;
+pub use storage_servers::StorageServer;
 pub use uplink_order::{Peer, UplinkDecision, turn};
 
 /// Sysctl that enables forwarding of IPv4 packets, as a path below `/proc/sys`.

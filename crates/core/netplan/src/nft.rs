@@ -1,4 +1,4 @@
-//! The table of the family `inet`: NAT, port forwarding, and firewalls for traffic from other networks.
+//! The table of the family `inet`: isolation, NAT, port forwarding, and firewalls for traffic from other networks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,9 @@ use crate::{
     desired::{DesiredFirewall, DesiredForward, DesiredNetwork, DesiredState},
     expressions::{self, any_of, equals, jump, matches, meta, payload, replacement, subnet, verdict},
     firewall::{chain_name, chains, directions},
+    isolation,
     link::BRIDGE_PREFIX,
+    observed::ObservedState,
     overlay,
 };
 
@@ -23,6 +25,7 @@ pub const TABLE_FAMILY: &str = "inet";
 /// Returns the document for `nft -j -f -` that replaces ACP's table in one transaction. Without networks, it removes
 /// the table. It does not change other tables.
 ///
+/// - `isolate_input` and `isolate_forward` limit the traffic into networks, and from guests to nodes and storage.
 /// - `prerouting` and `output` exist if there are port forwardings to guests.
 /// - `postrouting` replaces the source address of packets from guests in networks with NAT. It also replaces the source
 ///   address of packets to guests whose default route uses another interface.
@@ -32,12 +35,13 @@ pub const TABLE_FAMILY: &str = "inet";
 ///   and leaves the rest to other tables.
 ///
 /// A `drop` in a chain of another table still takes effect ([`ForeignFilters`](crate::ForeignFilters)).
-pub fn nft_document(desired: &DesiredState) -> Value {
+pub fn nft_document(desired: &DesiredState, observed: &ObservedState) -> Value {
     let mut commands = replacement(TABLE_FAMILY);
     if !desired.networks.is_empty() {
         commands.push(expressions::table(TABLE_FAMILY));
         commands.push(hook("postrouting", "nat", 100));
         commands.push(hook("forward", "filter", 0));
+        commands.extend(isolation::rules(desired, observed));
         commands.extend(["iifname", "oifname"].map(clamp));
         commands.extend(desired.networks.values().filter(|network| network.nat).flat_map(masquerade));
         commands.extend(desired.networks.values().flat_map(stand_for_others));

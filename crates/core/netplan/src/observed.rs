@@ -162,14 +162,15 @@ impl ObservedState {
         UplinkOptions { name_servers: self.name_servers.clone().unwrap_or_default(), mtu, ..UplinkOptions::default() }
     }
 
-    /// Returns a route over a foreign link that overlaps with `cidr`. Default routes are ignored, including the pairs
-    /// of /1 routes that VPNs use.
+    /// Returns the narrowest route over a foreign link that overlaps with `cidr`. Default routes are ignored, including
+    /// the pairs of /1 routes that VPNs use.
     pub fn crossing(&self, cidr: &Cidr) -> Option<(&ObservedLink, Cidr)> {
         let routes = self.routes.iter().filter(|route| route.destination.prefix() >= Cidr::PREFIX_MIN);
-        routes.filter(|route| route.destination.overlaps(cidr)).find_map(|route| {
+        let crossing = routes.filter(|route| route.destination.overlaps(cidr)).filter_map(|route| {
             let link = self.foreign().find(|link| link.index == route.link)?;
             Some((link, route.destination))
-        })
+        });
+        crossing.max_by_key(|(_link, destination)| destination.prefix())
     }
 
     /// Returns a foreign link whose subnet overlaps with `cidr`. A bridge with that address would divert its traffic.

@@ -25,7 +25,7 @@ impl Rules {
         self
     }
 
-    /// Returns the problems of a network on a host with `br_netfilter`, without and with an additional rule.
+    /// Returns the problems of a network on a host with `br_netfilter`, without and with an additional first rule.
     fn problems(self, spec: NetworkSpec, advised: Value) -> [Vec<String>; 2] {
         let network = NetworkInput { uid: Uid::from_u128(1), name: "lan".parse().expect("a name"), version: 1, spec };
         let desired = DesiredState::from_specs(&[], &[network], &[]);
@@ -36,7 +36,9 @@ impl Rules {
             filters.problems(&desired, &observed).iter().map(ToString::to_string).collect()
         };
         let (before, chain) = (problems(&self), self.chain);
-        [before, problems(&self.rule(chain, advised))]
+        let mut changed = self.rule(chain, advised);
+        changed.objects.rotate_right(1);
+        [before, problems(&changed)]
     }
 }
 
@@ -66,11 +68,21 @@ fn each_firewall_is_reported_with_its_own_command_until_that_was_run() {
             .rule("FORWARD", json!([link("iifname", "docker0"), accept]))
             .rule("DOCKER-USER", json!([{ "return": null }]))
     };
+    let jump = |target: &str| json!({ "jump": { "target": target } });
+    let extension = |name: &str| json!({ "xt": { "type": "match", "name": name } });
+    // None of the rules that accept applies to guests, and no rule jumps to the last chain.
     let ufw = Rules::of(["ip", "filter"], "INPUT", "input", "drop")
         .rule("INPUT", json!([tracked, accept]))
         .rule("INPUT", json!([port("sport", 67), port("dport", 68), accept]))
-        .rule("ufw-not-local", json!([drop]));
+        .rule("INPUT", json!([jump("ufw-not-local")]))
+        .rule("INPUT", json!([jump("ufw-user-input")]))
+        .rule("ufw-not-local", json!([extension("addrtype"), { "return": null }]))
+        .rule("ufw-not-local", json!([drop]))
+        .rule("ufw-user-input", json!([extension("multiport"), accept]))
+        .rule("ufw-user-input", json!([link("iifname", "acpb0000000002"), accept]))
+        .rule("ufw-user-limit-accept", json!([accept]));
     let firewalld = Rules::of(["inet", "firewalld"], "filter_INPUT", "input", "accept")
+        .rule("filter_INPUT", json!([jump("zones")]))
         .rule("zones", json!([link("iifname", "eth0"), { "goto": { "target": "trusted" } }]))
         .rule("trusted", json!([accept]))
         .rule("filter_INPUT", json!([{ "reject": { "type": "icmpx", "expr": "admin-prohibited" } }]));
@@ -86,21 +98,25 @@ fn each_firewall_is_reported_with_its_own_command_until_that_was_run() {
             network(),
             dhcp,
             "table ip filter, chain INPUT",
-            "ufw allow in on acpb+ to any port 53,67 proto udp".into(),
+            ["53", "67,547 proto udp"]
+                .map(|port| format!("ufw prepend allow in on acpb+ to any port {port}"))
+                .join(" && "),
         ),
         (
             firewalld,
             network(),
             dhcp,
             "table inet firewalld, chain filter_INPUT",
-            "firewall-cmd --permanent --zone=trusted --add-interface=acpb+ && firewall-cmd --reload".into(),
+            "firewall-cmd --permanent --zone=trusted --change-interface=acpb0000000001 && firewall-cmd --reload".into(),
         ),
         (
             site,
             both,
             dhcp,
             "table inet site, chain input",
-            "nft insert rule inet site input iifname \"acpb*\" udp dport { 53, 67, 547 } accept".into(),
+            ["udp dport { 53, 67, 547 }", "tcp dport 53"]
+                .map(|ports| format!("nft insert rule inet site input iifname \"acpb*\" {ports} accept"))
+                .join(" && "),
         ),
     ] {
         let expected = format!("the firewall of this node drops {dropped} ({place}); to allow this traffic: {remedy}");
@@ -127,4 +143,32 @@ fn what_may_accept_the_packets_of_guests_is_left_alone() {
         assert_eq!((before.len(), after), (1, Vec::new()), "{rule}");
     }
     assert_eq!(Rules::of(["inet", "acp"], "forward", "forward", "drop").problems(network(), Value::Null)[0], [""; 0]);
+}
+
+#[test]
+fn a_physical_network_is_opened_only_within_its_bridge() {
+    let wire = NetworkSpec { address: None, uplink: Some("eth1".to_owned()), ..network() };
+    let bridge = "acpb0000000001";
+    let docker = Rules::of(["ip", "filter"], "FORWARD", "forward", "drop").rule("DOCKER-USER", json!([]));
+    let [before, after] =
+        docker.problems(wire, json!([link("iifname", bridge), link("oifname", bridge), { "accept": null }]));
+    let remedy = format!("iptables -I DOCKER-USER -i {bridge} -o {bridge} -j ACCEPT");
+    assert!(before.len() == 1 && before[0].ends_with(&remedy) && after.is_empty(), "{before:?} {after:?}");
+}
+
+#[test]
+fn rules_for_other_packets_do_not_hide_a_problem() {
+    let accept = json!({ "accept": null });
+    let source = json!({ "payload": { "protocol": "ip", "field": "saddr" } });
+    let states = json!({ "set": [["established", accept], ["invalid", { "drop": null }]] });
+    for (hook, rule) in [
+        // A DHCP request has no source address yet.
+        ("input", json!([is(source, json!({ "prefix": { "addr": "10.77.0.0", "len": 16 } })), accept])),
+        ("input", json!([{ "vmap": { "key": { "ct": { "key": "state" } }, "data": states } }])),
+        ("input", json!([link("iifname", "acpb*"), port("dport", 53), accept])),
+        ("output", json!([port("dport", 53), accept])),
+    ] {
+        let [_before, after] = Rules::of(["inet", "site"], hook, hook, "drop").problems(network(), rule.clone());
+        assert_eq!(after.len(), 1, "{rule}");
+    }
 }

@@ -16,7 +16,7 @@ fn network(uid: u128, name: &str, address: &str, nat: bool) -> NetworkInput {
 }
 
 fn document(networks: &[NetworkInput]) -> serde_json::Value {
-    nft_document(&DesiredState::from_specs(&[], networks, &[]))
+    nft_document(&DesiredState::from_specs(&[], networks, &[]), &ObservedState::default())
 }
 
 fn golden(text: &str) -> serde_json::Value {
@@ -26,6 +26,7 @@ fn golden(text: &str) -> serde_json::Value {
 #[test]
 fn a_network_with_nat_and_one_without() {
     let networks = [network(1, "lan", "10.77.0.1/24", true), network(2, "inner", "192.168.5.9/28", false)];
+    std::fs::write("/tmp/net-pk/doc.json", document(&networks).to_string()).expect("TEMP");
     assert_eq!(document(&networks), golden(include_str!("golden/two_networks.json")));
 }
 
@@ -79,9 +80,9 @@ fn a_port_leads_to_a_guest_unless_somebody_listens_there() {
     let taken = "port 53/udp is not forwarded to system demo: a program on this node uses this port: choose another \
                  port, or stop the program";
     assert_eq!(problems, [taken]);
-    let document = nft_document(&desired).to_string();
+    let document = nft_document(&desired, &observed).to_string();
     let targets = document.matches(r#""dnat":{"addr":"10.77.0.9","family":"ip","port":22}"#).count();
-    assert_eq!((targets, document.matches("masquerade").count()), (2, 2), "{document}");
+    assert_eq!((targets, document.matches(r#""masquerade":null"#).count()), (2, 2), "{document}");
 }
 
 /// This also applies if the kernel passes packets within a bridge through `forward`.
@@ -99,10 +100,12 @@ fn a_firewall_is_for_packets_from_elsewhere() {
     };
     let spec = SystemSpec { nics: [(name("lan"), nic)].into_iter().collect(), ..SystemSpec::on(name("here")) };
     let system = SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, spec };
-    let document =
-        nft_document(&DesiredState::from_specs(&[firewall], &[network(1, "lan", "10.77.0.1/24", true)], &[system]));
+    let document = nft_document(
+        &DesiredState::from_specs(&[firewall], &[network(1, "lan", "10.77.0.1/24", true)], &[system]),
+        &ObservedState::default(),
+    );
     let rules = document["nftables"].as_array().expect("a list").iter().map(|command| &command["add"]["rule"]["expr"]);
-    let jumps: Vec<_> = rules.filter(|rule| rule.to_string().contains("jump")).collect();
+    let jumps: Vec<_> = rules.filter(|rule| rule.to_string().contains(r#""target":"to_"#)).collect();
     let elsewhere =
         serde_json::json!({ "op": "!=", "left": { "meta": { "key": "iifname" } }, "right": "acpb0000000001" });
     assert_eq!((jumps.len(), &jumps[0][0]["match"]), (1, &elsewhere));
@@ -124,18 +127,20 @@ fn firewalls_stand_where_the_kernel_can_keep_them() {
     let spec = SystemSpec { nics: [(name("lan"), nic)].into_iter().collect(), ..SystemSpec::on(name("here")) };
     let system = SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, spec };
     let mut desired = DesiredState::from_specs(&[firewall], &[lan], &[system]);
-    let jumps = |document: serde_json::Value| document.to_string().matches(r#""jump":{"target":"#).count();
+    let jumps = |document: serde_json::Value| {
+        document.to_string().split(r#""jump":{"target":""#).skip(1).filter(|to| !to.starts_with("nfs_")).count()
+    };
     // A stopped system has no rules against spoofing, unless it starts by itself.
     let none = ObservedState::default();
     assert_eq!(jumps(bridge_document(&desired, &none)), 0);
     desired.taps.values_mut().for_each(|tap| tap.is_expected = true);
     // In the `inet` table: one jump to and one from the guest for each IP version. In the `bridge` table: one to the
     // rules of the tap.
-    assert_eq!((jumps(nft_document(&desired)), jumps(bridge_document(&desired, &none))), (4, 1));
+    assert_eq!((jumps(nft_document(&desired, &none)), jumps(bridge_document(&desired, &none))), (4, 1));
     desired.tracks_bridges = true;
     // Jumps to the rules of the tap, to the firewall for both directions, and twice to the packets that every guest
     // needs.
-    assert_eq!((jumps(nft_document(&desired)), jumps(bridge_document(&desired, &none))), (0, 5));
+    assert_eq!((jumps(nft_document(&desired, &none)), jumps(bridge_document(&desired, &none))), (0, 5));
     let text = bridge_document(&desired, &none).to_string();
     assert!(text.contains("fd00:77::5054:ff:fe00:9") && text.contains(r#""right":"10.77.0.9""#), "{text}");
     let is_always = |rule: &&serde_json::Value| rule["chain"] == "always";

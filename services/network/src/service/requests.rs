@@ -26,7 +26,6 @@ impl Service {
         if self.tracks_bridges.is_none() && planned.as_ref().is_ok_and(TapPlan::has_firewall) {
             self.tracks_bridges = self.guard.tracks_bridges().await;
         }
-        let has_firewall = planned.as_ref().is_ok_and(TapPlan::has_firewall);
         let mut result = match planned {
             Ok(tap) if tap.is_unprotected(self.tracks_bridges) => Err(tap.unprotected()),
             Ok(tap) if tap.is_vhost_user => self.open_socket(&tap),
@@ -40,9 +39,9 @@ impl Service {
             if self.unfiltered.is_some() || !link.is_some_and(|link| self.guarded.contains(&link)) {
                 self.reconcile().await;
             }
-            // A firewall must be active before the guest starts.
-            if let Some(reason) = self.unfiltered.as_ref().filter(|_| has_firewall) {
-                let text = format!("cannot apply its firewall on this node: {reason}");
+            // The isolation and a firewall must be active before the guest starts.
+            if let Some(reason) = &self.unfiltered {
+                let text = format!("cannot apply its packet filter rules on this node: {reason}");
                 result = Err(OpenError::Asked(Failure::unavailable(text)));
             }
         }

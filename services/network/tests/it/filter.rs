@@ -25,7 +25,7 @@ fn the_table_holds_every_network_and_no_other_table_is_touched() {
         for subnet in ["10.77.0.0/24", "10.78.0.0/24"] {
             assert_eq!(rules.matches(&format!("ip saddr {subnet}")).count(), 1, "{rules}");
         }
-        assert_eq!(rules.matches("masquerade").count(), 2, "{rules}");
+        assert_eq!(rules.matches("masquerade comment").count(), 2, "{rules}");
         node.delete("lan").await;
         wait_ruleset(|rules| !rules.contains("10.77.0.0") && rules.contains("10.78.0.0")).await;
         node.delete("inner").await;
@@ -56,8 +56,8 @@ fn a_table_changed_behind_our_back_is_set_again() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         run("nft", &["flush", "chain", "inet", "acp", "postrouting"]);
-        wait_ruleset(|rules| rules.contains("masquerade")).await;
+        wait_ruleset(|rules| rules.contains("masquerade comment")).await;
         run("nft", &["delete", "table", "inet", "acp"]);
-        wait_ruleset(|rules| rules.contains("masquerade")).await;
+        wait_ruleset(|rules| rules.contains("masquerade comment")).await;
     });
 }

@@ -110,7 +110,7 @@ fn rules_hold_in_both_directions_and_families() {
         for (name, subnet) in [("lan", 77), ("dmz", 78)] {
             node.create_with(
                 name,
-                json!({ "address": format!("10.{subnet}.0.1/24"), "address6": format!("fd00:{subnet}::1/64") }),
+                json!({ "address": format!("10.{subnet}.0.1/24"), "address6": format!("fd00:{subnet}::1/64"), "reachable": true }),
             )
             .await
             .expect("it comes up");
@@ -145,7 +145,7 @@ fn rules_hold_in_both_directions_and_families() {
 }
 
 #[test]
-fn a_guest_whose_firewall_cannot_be_set_gets_no_link() {
+fn a_guest_whose_rules_cannot_be_set_gets_no_link() {
     on_node(|mut node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
         rules(&node, json!({})).await;
@@ -156,9 +156,13 @@ fn a_guest_whose_firewall_cannot_be_set_gets_no_link() {
         std::fs::set_permissions(&nft, std::fs::Permissions::from_mode(0o755)).expect("our own file");
         node.start();
         let guest = Uid::from_u128(0x109);
+        let plain = Uid::from_u128(0x108);
         declare(&node, guest, 9, "lan", Some("web"));
-        let refused = node.open_tap(guest, "lan").await.expect_err("everybody would reach it").message;
-        assert!(refused.contains("cannot apply its firewall on this node: "), "{refused}");
+        declare(&node, plain, 8, "lan", None);
+        for system in [guest, plain] {
+            let refused = node.open_tap(system, "lan").await.expect_err("it would not be isolated").message;
+            assert!(refused.contains("cannot apply its packet filter rules on this node: "), "{refused}");
+        }
         std::fs::write(nft.with_extension("mended"), "").expect("our own directory");
         node.open_tap(guest, "lan").await.expect("its firewall holds");
     });

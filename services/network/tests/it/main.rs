@@ -6,6 +6,7 @@ mod filter;
 mod firewall;
 mod guard;
 mod harness;
+mod isolation;
 mod networks;
 mod peers;
 mod taps;

@@ -49,10 +49,10 @@ fn has(kind: &str) -> bool {
 }
 
 /// A separate network namespace.
-struct Space(Child);
+pub(crate) struct Space(pub(crate) Child);
 
 impl Space {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let child = Command::new("unshare").args(["--net", "sh", "-c", "ip link set lo up; exec sleep 600"]).spawn();
         let space = Self(child.expect("util-linux is installed"));
         let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/net")).expect("it runs");
@@ -62,7 +62,7 @@ impl Space {
         space
     }
 
-    fn run(&self, line: &str) -> bool {
+    pub(crate) fn run(&self, line: &str) -> bool {
         let (pid, words) = (self.0.id().to_string(), line.split(' '));
         let mut command = Command::new("nsenter");
         command.args(["--net", "--target", &pid]).args(words).stdout(Stdio::null()).stderr(Stdio::null());
@@ -70,7 +70,7 @@ impl Space {
     }
 
     /// Creates a pair of links between this namespace and the other one.
-    fn cable(&self, here: &str, there: &str) {
+    pub(crate) fn cable(&self, here: &str, there: &str) {
         ip(&["link", "add", here, "type", "veth", "peer", "name", there, "netns", &self.0.id().to_string()]);
         assert!(self.run(&format!("ip link set {there} up")));
     }

@@ -32,6 +32,7 @@ impl DesiredState {
                 firewall: None,
                 sender: sender.clone(),
                 is_trusted: nic.trusted,
+                has_management: nic.management,
                 is_vhost_user: nic.is_vhost_user(),
                 is_expected: system.spec.autostart || system.spec.power == Some(PowerIntent::On),
             };

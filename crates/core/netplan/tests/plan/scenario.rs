@@ -241,6 +241,18 @@ fn what_spoils_a_network_is_told_and_it_stands_all_the_same() {
     assert_eq!(plan(&one_network(), &observed), Plan::default());
 }
 
+#[test]
+fn a_new_network_does_not_take_the_traffic_of_a_narrow_route() {
+    let mut observed = fresh();
+    let route = |text: &str| ObservedRoute { destination: text.parse().expect("a good address"), link: 5, metric: 0 };
+    observed.routes = vec![route("10.0.0.1/8"), route("10.77.0.1/23")];
+    observed.links.push(link(5, "eth0"));
+    let problems = reconcile(&one_network(), &mut observed).problems;
+    let [problem @ Problem::Overlap { .. }] = &problems[..] else { panic!("{problems:?}") };
+    assert!(problem.to_string().contains("10.77.0.1/23 of a route over link eth0"), "{problem}");
+    assert!(observed.links.iter().all(|link| link.bridge_of().is_none()));
+}
+
 /// The node whose overlays are tested, and another one.
 const NODES: [Uid; 2] = [Uid::from_u128(101), Uid::from_u128(102)];
 
@@ -271,7 +283,7 @@ fn an_overlay_leads_to_the_other_nodes_and_is_then_left_alone() {
     }
     assert_eq!(plan(&wanted, &observed), Plan::default());
     assert_eq!(wanted.networks[&Uid::from_u128(1)].mtu, Some(1450));
-    let document = nft_document(&wanted);
+    let document = nft_document(&wanted, &fresh());
     let mut rules = document["nftables"].as_array().expect("a list").iter().map(|command| &command["add"]["rule"]);
     let first = rules.find(|rule| rule["chain"] == "forward" && !rule.to_string().contains("maxseg"));
     let first = first.expect("a rule").to_string();
