@@ -151,6 +151,11 @@ pub(crate) fn largest(node: &Name, directory: &str) -> Step {
     Step { command, host: Some(node.clone()), post: None }
 }
 
+/// Command that lets the traffic of guests pass the firewall of a host, as its network service has reported it.
+pub(crate) fn allow_guests(node: &Name, command: &str) -> Step {
+    Step { command: command.to_owned(), host: Some(node.clone()), post: None }
+}
+
 /// Command that corrects the clock with chrony or systemd-timesyncd. ACP does not set clocks itself.
 pub(crate) fn set_clock(node: &Name) -> Step {
     let command = "chronyc makestep || systemctl restart systemd-timesyncd".to_owned();

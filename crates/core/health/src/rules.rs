@@ -21,6 +21,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
+    network::TO_ALLOW,
     pool::FULL as POOL_FULL,
     unit::{DISK_OF, EXPIRED},
 };
@@ -391,6 +392,10 @@ fn mend(known: &RuleInput<'_>, subject: &Subject, complaint: &Complaint) -> Vec<
     let disk = complaint.text.split_once(DISK_OF).and_then(|(_, rest)| rest.split_once(" is "));
     if let Some((directory, _percent)) = disk {
         return vec![remedy::largest(&complaint.node, directory)];
+    }
+    if let Some((_problem, rest)) = complaint.text.split_once(TO_ALLOW).filter(|_| subject.kind == Kind::Network) {
+        // Further reasons follow after a semicolon.
+        return vec![remedy::allow_guests(&complaint.node, rest.split("; ").next().unwrap_or(rest))];
     }
     match (subject.kind, complaint.mend) {
         (Kind::System, RemedyKind::Start) => vec![remedy::start_system(&subject.name)],
