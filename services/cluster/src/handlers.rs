@@ -24,6 +24,7 @@ mod switch;
 mod takeover;
 mod upgrade;
 mod watch;
+mod writers;
 
 use std::{sync::Arc, time::Duration};
 
@@ -70,6 +71,7 @@ pub(crate) struct App {
     pub(crate) domain: DomainHandle,
     pub(crate) placer: Placer,
     pub(crate) maintainer: Maintainer,
+    pub(crate) writer_limits: acp_core_cdb::WriterLimits,
 }
 
 impl App {

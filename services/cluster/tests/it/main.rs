@@ -10,4 +10,5 @@ mod publish;
 mod secrets;
 mod source;
 mod watch;
+mod writer_networks;
 mod writers;
