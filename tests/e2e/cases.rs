@@ -128,6 +128,7 @@ pub(crate) fn all() -> Cases {
         case("bad_input::oversized_and_cut_off_messages", bad_input::oversized_and_cut_off),
         case("bad_input::names_and_sizes", bad_input::names_and_sizes),
         case("limits::a_start_that_lacks_memory", limits::lack_of_memory),
+        case("lan::cloud_init_is_told_to_use_dhcp_or_a_static_address", crate::lan::seed),
         case("uplinks::a_connection_lives_through_a_link_taken_over", uplinks::taken_over),
         case("uplinks::a_link_is_restored_if_a_neighbour_stops_responding", uplinks::put_back),
         case("uplinks::long_a_crash_at_any_step_keeps_the_address_of_the_node", uplinks::killed),
@@ -178,6 +179,7 @@ pub(crate) fn all() -> Cases {
     // Booting Debian under emulation takes minutes: `cargo xtask soak systems`.
     if std::env::var_os("ACP_DEBIAN").is_some() {
         cases.push(case("install::debian_is_reached_by_ssh_and_keeps_its_host_keys", install::debian));
+        cases.push(case("lan::debian_answers_ssh_on_a_bridged_network", crate::lan::debian));
     }
     if std::env::var_os("ACP_INSTALLER").is_some() {
         cases.push(case("install::debians_installer_asks_its_first_question", install::installer));

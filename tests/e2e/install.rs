@@ -9,7 +9,7 @@ use crate::world::{BOOT_LIMIT, LIMIT, World};
 
 /// Time limit for Debian until its SSH server responds, under emulation and other load, including the first run of
 /// cloud-init.
-const DEBIAN_LIMIT: Duration = Duration::from_secs(1_800);
+pub(crate) const DEBIAN_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// Time limit for each phase of Windows.
 const WINDOWS_LIMIT: Duration = Duration::from_secs(7_200);

@@ -22,6 +22,7 @@ mod health;
 mod images;
 mod import;
 mod install;
+mod lan;
 mod life_cycle;
 mod limits;
 mod nets;

@@ -221,7 +221,7 @@ impl Plug {
                 let spec = self.spec.nics.0.get(name).ok_or_else(|| gone(name))?;
                 let (slot, queues) = (spec.slot.ok_or_else(|| gone(name))?.get(), spec.queues(self.nic_queues));
                 self.apply(change::forget_queues(slot, queues.get()), Vec::new()).await?;
-                let OpenNic { mut nic, fds } =
+                let OpenNic { mut nic, fds, .. } =
                     open_nic(&self.client, self.uid, (name, spec), self.nic_queues, None).await?;
                 nic.has_vhost = self.accelerator.is_some_and(crate::host::has_vhost_net);
                 self.apply(change::plug_nic(&nic, &self.spec), fds).await?;

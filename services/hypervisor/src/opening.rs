@@ -7,7 +7,7 @@ use acp_core_system::command_line::{Disk, DiskLayer, LayerIo, Nic};
 use acp_io_client::{Client, while_passing};
 use acp_wire_api::{
     backup::{DiskSocketRequest, FindDiskSocket},
-    network::{IncomingSystem, OpenTap, OpenTapRequest},
+    network::{GuestNetwork, IncomingSystem, OpenTap, OpenTapRequest},
     storage::{ImageRequest, OpenImage, OpenVolume, OpenVolumeRequest},
 };
 use acp_wire_model::{
@@ -38,6 +38,8 @@ pub(crate) struct OpenDisk {
 #[derive(Debug)]
 pub(crate) struct OpenNic {
     pub(crate) nic: Nic,
+    /// Settings for cloud-init.
+    pub(crate) guest: GuestNetwork,
     pub(crate) fds: Vec<OwnedFd>,
 }
 
@@ -118,7 +120,7 @@ pub(crate) async fn open_nic(
             queues.get()
         )));
     }
-    Ok(OpenNic { nic: Nic { slot, mac: reply.mac, has_vhost: false, queues: queues.get() }, fds })
+    Ok(OpenNic { nic: Nic { slot, mac: reply.mac, has_vhost: false, queues: queues.get() }, guest: reply.guest, fds })
 }
 
 /// Failure for a part of a spec without the fields that the cluster fills in.

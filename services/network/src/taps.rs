@@ -9,7 +9,7 @@ use acp_core_netplan::{
 use acp_io_client::Mirror;
 use acp_io_failpoint::point;
 use acp_io_netlink::{Netlink, open_tap_queues};
-use acp_wire_api::network::{IncomingSystem, OpenTapReply, OpenTapRequest};
+use acp_wire_api::network::{GuestNetwork, IncomingSystem, OpenTapReply, OpenTapRequest};
 use acp_wire_model::{
     container::Link,
     host_name::HostName,
@@ -48,6 +48,7 @@ pub(crate) struct TapPlan {
     network: NetworkInput,
     mac: String,
     queues: u32,
+    guest: GuestNetwork,
     pub(crate) is_vhost_user: bool,
     /// Firewall of the interface.
     firewall: Option<Name>,
@@ -90,7 +91,8 @@ impl TapPlan {
         };
         let firewall = spec.firewall.clone().or_else(|| network.spec.firewall.clone());
         let (queues, is_vhost_user) = (queues.unwrap_or_default().get(), spec.is_vhost_user());
-        Ok(Self { link, network, mac, queues, is_vhost_user, firewall, system, inside })
+        let guest = guest_network(spec, &network, has_default_route);
+        Ok(Self { link, network, mac, queues, guest, is_vhost_user, firewall, system, inside })
     }
 
     /// Returns whether the interface has a firewall.
@@ -101,8 +103,7 @@ impl TapPlan {
     /// Returns whether the firewall would have no effect. On a physical network or one of its VLANs, traffic reaches a
     /// guest only through the bridge, so the kernel has to track connections there.
     pub(crate) const fn is_unprotected(&self, tracks_bridges: Option<bool>) -> bool {
-        let is_on_wire = self.network.spec.uplink.is_some() || self.network.spec.trunk.is_some();
-        self.has_firewall() && is_on_wire && !matches!(tracks_bridges, Some(true))
+        self.has_firewall() && self.network.spec.is_physical() && !matches!(tracks_bridges, Some(true))
     }
 
     /// Returns the error for this case.
@@ -142,7 +143,8 @@ impl TapPlan {
             Some((inside, mac, process)) => {
                 self.renew_pair(netlink, before, inside, *mac, (*process, bridge.mtu)).await?;
                 let (name_servers, domain) = names;
-                let name_servers = name_servers.iter().map(Ipv4Addr::to_string).collect();
+                let of_site = Some(inside.name_servers.clone()).filter(|servers| !servers.is_empty());
+                let name_servers = of_site.unwrap_or_else(|| name_servers.iter().map(Ipv4Addr::to_string).collect());
                 let network = self.network.name.host_name();
                 let domains = |domain: HostName| vec![format!("{network}.{NETWORKS}.{domain}"), domain.to_string()];
                 (
@@ -158,7 +160,7 @@ impl TapPlan {
     }
 
     pub(crate) fn reply(&self, mtu: u32) -> OpenTapReply {
-        OpenTapReply { link: self.link.clone(), mac: self.mac.clone(), mtu, inside: None }
+        OpenTapReply { link: self.link.clone(), mac: self.mac.clone(), mtu, inside: None, guest: self.guest.clone() }
     }
 
     /// Replaces an existing pair, which belongs to an earlier run whose namespace is ending, or to an attempt whose
@@ -195,7 +197,16 @@ impl TapPlan {
     }
 }
 
-/// Returns the settings of a container's link, which are the same as a guest would get by DHCP.
+/// Returns the settings of a virtual machine's interface. On a physical network, the guest asks the site's DHCP server,
+/// unless it has a static address.
+fn guest_network(nic: &NicSpec, network: &NetworkInput, has_default_route: bool) -> GuestNetwork {
+    let (link, spec) = (inside(nic, network, has_default_route), &network.spec);
+    let uses_dhcp = if spec.is_physical() { link.address.is_none() } else { spec.dhcp };
+    let mtu = spec.mtu.filter(|_| !spec.dhcp).map(|mtu| mtu.get());
+    GuestNetwork { uses_dhcp, has_default_route, mtu, link }
+}
+
+/// Returns the static settings of a guest's link. On a private network, they are the same as it would get by DHCP.
 fn inside(nic: &NicSpec, network: &NetworkInput, has_default_route: bool) -> Link {
     let bridge = network.spec.address.as_deref().and_then(|text| text.parse::<Cidr>().ok());
     let address = nic.address.as_ref().zip(bridge).map(|(address, bridge)| format!("{address}/{}", bridge.prefix()));
@@ -206,5 +217,10 @@ fn inside(nic: &NicSpec, network: &NetworkInput, has_default_route: bool) -> Lin
     let own6 = sender(nic, bridge6).address6.zip(bridge6);
     let address6 = own6.map(|(address, bridge)| format!("{address}/{}", bridge.length()));
     let gateway6 = bridge6.filter(|_| leads_out).map(|bridge| bridge.address().to_string());
-    Link { name: format!("eth{number}"), address, gateway, address6, gateway6, ..Link::default() }
+    let link = Link { name: format!("eth{number}"), address, gateway, address6, gateway6, ..Link::default() };
+    let site = network.spec.subnet.as_deref().and_then(|text| text.parse::<Prefix>().ok());
+    let Some((address, site)) = nic.address.as_ref().zip(site) else { return link };
+    let gateway = network.spec.gateway.clone().filter(|_| has_default_route);
+    let address = Some(format!("{address}/{}", site.length()));
+    Link { address, gateway, name_servers: network.spec.dns.clone(), ..link }
 }

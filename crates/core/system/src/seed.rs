@@ -6,8 +6,11 @@
 //! **Invariant**: the instance ID is the UID of the system. So after a rename, a migration or a restore, cloud-init
 //! sees the same instance and keeps the host keys, but a clone gets its own.
 
+use std::collections::BTreeMap;
+
 use acp_base::{Name, Uid};
-use acp_wire_model::system::SystemSpec;
+use acp_wire_api::network::GuestNetwork;
+use acp_wire_model::system::{NicSpec, SystemSpec};
 use granit_parser::{Event, Parser};
 use serde_json::{Map, Value, json};
 
@@ -24,8 +27,17 @@ const ENABLE_ADDITIONS: &str = r#"mkdir -p /run/udev/rules.d
 printf 'ACTION=="add", SUBSYSTEM=="%s", ATTR{online}=="0", ATTR{online}="1"\n' cpu memory >/run/udev/rules.d/80-acp.rules
 udevadm control --reload && udevadm trigger --action=add --subsystem-match=cpu --subsystem-match=memory || true"#;
 
-/// Returns the files by name. All except the operator's are JSON, which cloud-init reads as YAML.
-pub fn files(name: &Name, uid: Uid, spec: &SystemSpec) -> [(&'static str, String); 4] {
+/// Metric of the routes that a guest learns by DHCP on its other interfaces. Netplan gives the first one 100.
+const SECONDARY_METRIC: u32 = 200;
+
+/// Returns the files by name. All except the operator's are JSON, which cloud-init reads as YAML. `networks` has the
+/// settings of each network interface, by its slot.
+pub fn files(
+    name: &Name,
+    uid: Uid,
+    spec: &SystemSpec,
+    networks: &BTreeMap<u32, GuestNetwork>,
+) -> [(&'static str, String); 4] {
     let cloud = spec.cloud.clone().unwrap_or_default();
     let about = json!({ "instance-id": uid, "local-hostname": name.host_name(), "public-keys": cloud.keys });
     let mut ours = json!({
@@ -33,6 +45,8 @@ pub fn files(name: &Name, uid: Uid, spec: &SystemSpec) -> [(&'static str, String
         // This makes the guest's own name resolvable without a DNS server. Otherwise `sudo` and others would wait for
         // one.
         "manage_etc_hosts": "localhost",
+        // Otherwise the guest would ignore interfaces and addresses that it gets after its first start.
+        "updates": { "network": { "when": ["boot"] } },
     });
     if let Some(commands) = ours["bootcmd"].as_array_mut().filter(|_| spec.hotplug) {
         commands.push(json!(["sh", "-c", ENABLE_ADDITIONS]));
@@ -43,7 +57,7 @@ pub fn files(name: &Name, uid: Uid, spec: &SystemSpec) -> [(&'static str, String
     }
     [
         ("meta-data", about.to_string()),
-        ("network-config", network(spec).to_string()),
+        ("network-config", network(spec, networks).to_string()),
         ("user-data", cloud.user_data.unwrap_or_default()),
         ("vendor-data", format!("#cloud-config\n{ours}")),
     ]
@@ -108,18 +122,46 @@ fn tab(text: &str, reported: usize) -> Option<String> {
     Some(format!("line {}: it is indented with a tab, and YAML takes only spaces", before + 1))
 }
 
-/// Configures each network interface, identified by its MAC address. It uses DHCP if the interface was declared with an
-/// address. Otherwise the network has no DHCP server, and the guest does not wait for an address.
-fn network(spec: &SystemSpec) -> Value {
-    let nic = |mac: &String, has_address: bool| json!({ "match": { "macaddress": mac }, "dhcp4": has_address, "optional": !has_address });
-    let nics = spec.nics.0.iter();
-    let nics = nics.filter_map(|(name, has)| Some((name.to_string(), nic(has.mac.as_ref()?, has.address.is_some()))));
+/// Configures each network interface, identified by its MAC address.
+fn network(spec: &SystemSpec, networks: &BTreeMap<u32, GuestNetwork>) -> Value {
+    let configure = |nic: &NicSpec| Some(interface(nic.mac.as_ref()?, networks.get(&nic.slot?.get())?));
+    let nics = spec.nics.0.iter().filter_map(|(name, nic)| Some((name.to_string(), configure(nic)?)));
     json!({ "version": 2, "ethernets": nics.collect::<Map<String, Value>>() })
+}
+
+/// Configures one interface. The boot waits only for the one with the default route, and only if it gets an address.
+fn interface(mac: &str, GuestNetwork { uses_dhcp, has_default_route, mtu, link }: &GuestNetwork) -> Value {
+    let is_awaited = *has_default_route && (*uses_dhcp || link.address.is_some());
+    let mut config = json!({ "match": { "macaddress": mac }, "dhcp4": uses_dhcp, "optional": !is_awaited });
+    if let Some(mtu) = mtu {
+        config["mtu"] = json!(mtu);
+    }
+    if *uses_dhcp {
+        // By default the guest sends its machine ID, and a reservation for its MAC address may not match.
+        config["dhcp-identifier"] = json!("mac");
+        if !has_default_route {
+            config["dhcp4-overrides"] = json!({ "route-metric": SECONDARY_METRIC });
+        }
+        return config;
+    }
+    let families = [(&link.address, &link.gateway, "0.0.0.0/0"), (&link.address6, &link.gateway6, "::/0")];
+    let addresses: Vec<&String> = families.iter().filter_map(|(address, ..)| address.as_ref()).collect();
+    let routes = families.iter().filter(|(address, ..)| address.is_some());
+    let routes: Vec<Value> =
+        routes.filter_map(|(_address, gateway, to)| Some(json!({ "to": to, "via": gateway.as_ref()? }))).collect();
+    if !addresses.is_empty() {
+        (config["addresses"], config["routes"]) = (json!(addresses), json!(routes));
+        config["nameservers"] = json!({ "addresses": link.name_servers });
+    }
+    config
 }
 
 #[cfg(test)]
 mod tests {
-    use acp_wire_model::system::{CloudSpec, NicSpec};
+    use acp_wire_model::{
+        container::Link,
+        system::{CloudSpec, SlotNumber},
+    };
 
     use super::*;
 
@@ -158,10 +200,27 @@ mod tests {
     }
 
     #[test]
+    fn interfaces_get_static_addresses_and_only_one_default_route() {
+        let second = interface("m", &GuestNetwork { uses_dhcp: true, mtu: Some(9000), ..GuestNetwork::default() });
+        assert_eq!((&second["optional"], &second["mtu"]), (&json!(true), &json!(9000)));
+        assert_eq!(second["dhcp4-overrides"]["route-metric"], 200);
+
+        let (address, gateway) = (Some("10.0.0.9/24".into()), Some("10.0.0.1".into()));
+        let link = Link { address, gateway, name_servers: vec!["10.0.0.2".into()], ..Link::default() };
+        let expected = json!({
+            "match": { "macaddress": "m" }, "dhcp4": false, "optional": false, "addresses": ["10.0.0.9/24"],
+            "routes": [{ "to": "0.0.0.0/0", "via": "10.0.0.1" }], "nameservers": { "addresses": ["10.0.0.2"] },
+        });
+        assert_eq!(interface("m", &GuestNetwork { has_default_route: true, link, ..Default::default() }), expected);
+
+        let bare = interface("m", &GuestNetwork { has_default_route: true, ..GuestNetwork::default() });
+        assert_eq!(bare, json!({ "match": { "macaddress": "m" }, "dhcp4": false, "optional": true }));
+    }
+
+    #[test]
     fn cloud_init_gets_the_identity_logins_and_user_data() {
         let name: Name = "Web.1".parse().expect("a name");
-        let nic =
-            NicSpec { mac: Some("52:54:00:00:00:01".into()), address: Some("10.0.0.2".into()), ..NicSpec::default() };
+        let nic = NicSpec { mac: Some("52:54:00:00:00:01".into()), slot: SlotNumber::new(1), ..NicSpec::default() };
         let cloud = CloudSpec {
             keys: vec!["ssh-ed25519 AAAA me".into()],
             password: Some("$6$salt$hash".into()),
@@ -172,12 +231,13 @@ mod tests {
             cloud: Some(cloud),
             ..SystemSpec::on("n1".parse().expect("a name"))
         };
-        let [about, network, user, vendor] = files(&name, Uid::from_u128(7), &spec);
+        let lan = GuestNetwork { uses_dhcp: true, has_default_route: true, ..GuestNetwork::default() };
+        let [about, network, user, vendor] = files(&name, Uid::from_u128(7), &spec, &[(1, lan)].into());
         assert_eq!(
             about.1,
             r#"{"instance-id":"00000000-0000-0000-0000-000000000007","local-hostname":"web-1","public-keys":["ssh-ed25519 AAAA me"]}"#
         );
-        let expected = r#"{"ethernets":{"lan":{"dhcp4":true,"match":{"macaddress":"52:54:00:00:00:01"},"optional":false}},"version":2}"#;
+        let expected = r#"{"ethernets":{"lan":{"dhcp-identifier":"mac","dhcp4":true,"match":{"macaddress":"52:54:00:00:00:01"},"optional":false}},"version":2}"#;
         assert_eq!(network.1, expected);
         assert_eq!(user, ("user-data", "#!/bin/sh\ndate".to_owned()));
         assert!(vendor.1.starts_with("#cloud-config\n{\"bootcmd\":"), "{vendor:?}");

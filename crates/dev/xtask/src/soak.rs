@@ -77,7 +77,7 @@ enum SoakKind {
     Devices,
     /// Tests and measures the layered disks of a container, in a virtual machine, once.
     Layers,
-    /// Runs a Debian guest with cloud-init and SSH, and Debian's installer, once.
+    /// Runs a Debian guest with cloud-init and SSH, also on a bridged network, and Debian's installer, once.
     Systems,
     /// Installs Windows from `--iso`, and boots it, once.
     Windows,
@@ -279,9 +279,10 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             command.env("ACP_MACHINES", "1").args(["--", "containers::machines_"]);
         }
         SoakKind::Systems => {
+            packages::install(&["openssh-client"])?;
             let disk = out::step("disk of Debian with cloud-init", |note| systems::disk(&systems::CLOUD, note))?;
             let disc = out::step("disc with Debian's installer", systems::installer)?;
-            command.env("ACP_DEBIAN", disk).env("ACP_INSTALLER", disc).args(["--", "install::debian"]);
+            command.env("ACP_DEBIAN", disk).env("ACP_INSTALLER", disc).args(["--", "install::debian", "lan::"]);
         }
         SoakKind::Web => {
             backup_worker::build_for(build)?;

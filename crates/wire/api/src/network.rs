@@ -62,4 +62,21 @@ pub struct OpenTapReply {
     /// Name of the container's interface, which is down and has no address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inside: Option<Link>,
+    /// Settings for the guest of a virtual machine.
+    #[serde(default)]
+    pub guest: GuestNetwork,
+}
+
+/// Settings with which a guest configures one of its interfaces.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+pub struct GuestNetwork {
+    /// Whether it asks for an address by DHCP. Otherwise it uses `link`.
+    pub uses_dhcp: bool,
+    /// Whether its default route uses this interface.
+    pub has_default_route: bool,
+    /// MTU, if it is not the usual one and ACP does not announce it by DHCP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u32>,
+    /// Static addresses.
+    pub link: Link,
 }

@@ -26,6 +26,7 @@ impl StepContext {
         let saved =
             if self.purpose == Purpose::Run { memory::awaited(&self.client, &self.system).await? } else { None };
         saved.iter().for_each(|additions| self.additions.clone_from(additions));
+        let networks = parts.nics.iter().map(|open| (open.nic.slot, open.guest.clone())).collect();
         let (mut request, mut fds) = match self.system.spec.is_container() {
             true => container::request(&self.client, &self.system, self.mountable(parts.disks).await?).await?,
             false => self.qemu_request(parts)?,
@@ -42,7 +43,7 @@ impl StepContext {
             }
         }
         if self.system.spec.is_seeded() && is_whole {
-            let disk = seed::disk(&files(&self.system.name, self.system.uid, &self.system.spec));
+            let disk = seed::disk(&files(&self.system.name, self.system.uid, &self.system.spec, &networks));
             request.fds.push(command_line::FD_SEED.to_owned());
             fds.push(
                 disk.map_err(|error| Failure::unavailable(format!("cannot create the disk for cloud-init: {error}")))?,
@@ -99,7 +100,7 @@ impl StepContext {
             names.extend((0..layers.len()).map(|layer| command_line::disk_fd(disk.slot, layer)));
             fds.extend(layers);
         }
-        for OpenNic { nic, fds: queues } in parts.nics {
+        for OpenNic { nic, fds: queues, .. } in parts.nics {
             names.extend(command_line::tap_fds(nic.slot, nic.queues).into_iter().take(queues.len()));
             fds.extend(queues);
         }

@@ -17,6 +17,7 @@ mod random;
 mod random_cluster;
 mod replace;
 mod rules;
+mod sites;
 mod slots;
 mod subnets;
 mod verdicts;

@@ -59,6 +59,7 @@ fn examples(kind: Kind) -> Vec<Value> {
             "all": {}, "web": {"direction": "in", "action": "drop", "protocol": "tcp", "port": 80, "peer": "10.0.0.0/8"}}}]),
         Kind::Network => json!([{"address": "10.1.0.1/24"}, {"trunk": "wire", "vlan": 4, "nat": true},
             {"uplink": "eth2+eth3", "bond": "lacp", "at": {"n2": {"uplink": "eth4"}}}, {"uplink": "vpp:10"},
+            {"uplink": "eth5", "subnet": "10.2.0.0/24", "gateway": "10.2.0.1", "dns": ["10.2.0.2"]},
             {"nodes": ["n2", "n1"], "address": "10.1.0.1/24", "address6": "FD00:0:0::1/64", "vni": 7, "encrypt": false,
              "dhcp": false, "nat": false, "mtu": 1400, "firewall": "open"}]),
         Kind::Pool => json!([{}, {"driver": "nfs", "source": "nas:/vms", "provision_max_percent": 200},

@@ -35,9 +35,9 @@ pub(super) struct Recipe {
 /// The cloud image. Each guest must create its own identity.
 pub(super) const CLOUD: Recipe = Recipe {
     name: "systems",
-    packages: "linux-image-cloud-amd64,initramfs-tools,systemd-sysv,dbus,udev,iproute2,sudo,cloud-init,netplan.io,openssh-server,qemu-guest-agent",
+    packages: "linux-image-cloud-amd64,initramfs-tools,zstd,systemd-sysv,systemd-resolved,dbus,udev,iproute2,sudo,cloud-init,netplan.io,openssh-server,qemu-guest-agent",
     script: "rm -f $1/etc/ssh/ssh_host_* $1/etc/hostname; : >$1/etc/machine-id; systemctl enable systemd-networkd.service --root $1",
-    parameters: "root=/dev/vda2 net.ifnames=0",
+    parameters: "root=/dev/vda2 net.ifnames=0 no_timer_check systemd.default_timeout_start_sec=600",
     root_sectors: 6 << 21,
 };
 

@@ -48,7 +48,8 @@ pub struct NicSpec {
     /// MAC address, for example `52:54:00:xx:xx:xx`. Default: assigned automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mac: Option<String>,
-    /// IPv4 address in the subnet of the network. Default: assigned automatically if the network has DHCP.
+    /// IPv4 address in the subnet of the network. Default: assigned automatically if the network has DHCP. On a
+    /// physical network, the guest asks the DHCP server of the site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     /// IPv6 address in the subnet of the network. Default: assigned automatically if the network has `address6` and

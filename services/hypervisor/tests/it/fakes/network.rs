@@ -15,8 +15,13 @@ pub(crate) fn router(world: &World) -> Router {
         world.change(|state| state.taps.push(reader));
         // The tests use these MAC addresses in their specs.
         let last = if call.request.nic.as_str() == "lan" { 2 } else { 1 };
-        let reply =
-            OpenTapReply { link: "tap0".into(), mac: format!("52:54:00:00:00:0{last}"), mtu: 1500, inside: None };
+        let reply = OpenTapReply {
+            link: "tap0".into(),
+            mac: format!("52:54:00:00:00:0{last}"),
+            mtu: 1500,
+            inside: None,
+            guest: Default::default(),
+        };
         Ok((reply, vec![writer.into()]))
     });
     router
