@@ -127,6 +127,7 @@ pub(crate) fn all() -> Cases {
         case("bad_input::wrong_types_and_unknown_methods", bad_input::wrong_types),
         case("bad_input::oversized_and_cut_off_messages", bad_input::oversized_and_cut_off),
         case("bad_input::names_and_sizes", bad_input::names_and_sizes),
+        case("layers::a_guest_survives_the_caches_of_twelve_snapshots", limits::many_layers),
         case("limits::a_start_that_lacks_memory", limits::lack_of_memory),
         case("lan::cloud_init_is_told_to_use_dhcp_or_a_static_address", crate::lan::seed),
         case("uplinks::a_connection_lives_through_a_link_taken_over", uplinks::taken_over),

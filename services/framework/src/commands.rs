@@ -6,7 +6,7 @@ use acp_base::{Code, Failure, sentence};
 use acp_core_supervise::{Input, Machine, UnitHistory};
 use acp_io_cgroup::Limits;
 use acp_io_daemon::Caller;
-use acp_wire_api::framework::{CpuLimits, SpawnUnitRequest};
+use acp_wire_api::framework::{CpuLimits, RaiseMemoryLimitRequest, SpawnUnitRequest};
 use acp_wire_model::unit::UnitState;
 use rustix::process::Signal;
 
@@ -51,6 +51,8 @@ pub(crate) enum Command {
     Signal(UnitName, Signal, Caller, ReplySender),
     /// Change processor limits. Answered immediately.
     LimitCpu(Vec<CpuLimits>, Caller, ReplySender),
+    /// Raise the memory limit. Answered immediately.
+    RaiseMemoryLimit(RaiseMemoryLimitRequest, Caller, ReplySender),
 }
 
 impl Service {
@@ -65,6 +67,9 @@ impl Service {
             Command::Signal(name, signal, caller, answer) => {
                 let result = self.signal(&name, signal, &caller);
                 reply(answer, result.map(|()| None));
+            }
+            Command::RaiseMemoryLimit(request, caller, answer) => {
+                reply(answer, self.raise_memory_limit(&request, &caller).map(|()| None));
             }
             Command::LimitCpu(units, caller, answer) => {
                 // One failure must not keep the other units from their limits.
@@ -220,6 +225,19 @@ impl Service {
         let limits = Limits { cpu_percent, cpu_weight: Some(asked.weight), ..Limits::default() };
         let failed = |error| Failure::unavailable(format!("cannot change the limits of {name}: {}", sentence(&error)));
         unit.group.limit_cpu(&limits).map_err(failed)
+    }
+
+    fn raise_memory_limit(&mut self, asked: &RaiseMemoryLimitRequest, caller: &Caller) -> Result<(), Failure> {
+        let name = asked.name.parse()?;
+        let unit = self.units.get_mut(&name).ok_or_else(|| unknown(&name))?;
+        may(caller, &unit.template, &name)?;
+        let limit = &mut unit.parameters.limits.memory_bytes;
+        *limit = limit.map(|bytes| bytes.max(asked.memory_bytes));
+        let failed = |why: String| Failure::unavailable(format!("cannot raise the memory limit of {name}: {why}"));
+        // The record comes first, because the next framework process applies the limit in it.
+        self.record(&name).map_err(|error| failed(error.to_string()))?;
+        let unit = self.units.get(&name).ok_or_else(|| unknown(&name))?;
+        unit.group.limit_memory(&self.limits(&name)).map_err(|error| failed(sentence(&error)))
     }
 
     /// Returns the stricter limits of template and request.

@@ -70,7 +70,7 @@ pub(crate) async fn request(
         names.push(name);
     }
     let container = Container { name: name.clone(), spec: spec.clone(), mounts };
-    let own = limits::memory_limit(spec.memory_bytes, Accelerator::Native).0;
+    let own = limits::reservation(spec, Accelerator::Native).0;
     let node = rustix::system::sysinfo();
     let half_of_node = node.totalram.saturating_mul(node.mem_unit.into()) / 2;
     let said = in_memory(&container).map_err(|error| Failure::internal(format!("a file in memory: {error}")))?;

@@ -89,7 +89,7 @@ pub(crate) struct Entry {
     /// them.
     pub(crate) due: BTreeMap<Work, bool>,
     pub(crate) gathered: OpenResources,
-    /// Memory limit while the system runs or is being started.
+    /// Memory that is reserved while the system runs or is being started.
     pub(crate) limit: Option<ByteSize>,
     pub(crate) accelerator: Option<Accelerator>,
     pub(crate) watch: Option<AbortHandle>,

@@ -14,6 +14,7 @@ use acp_core_system::{
 };
 use acp_io_client::{Backoff, Client, ServiceClient};
 use acp_io_failpoint::point;
+use acp_wire_api::framework::{RaiseMemoryLimit, RaiseMemoryLimitRequest};
 use acp_wire_api::{
     Empty,
     vmm::{Apply, ApplyRequest, Hardware, Inspect, Step},
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::{
     disks,
-    effects::VMM,
+    effects::{QEMU, VMM, unit_name},
     opening::{OpenDisk, OpenNic, open_disc, open_disk, open_nic},
     passthrough::usb_client::UsbClients,
 };
@@ -87,6 +88,8 @@ pub(crate) struct Plug {
     /// Whether the spec has other changes that need a restart.
     pub(crate) has_to_start_anew: bool,
     pub(crate) growth: Option<Growth>,
+    /// Memory limit that QEMU needs before it gets another disk.
+    pub(crate) memory_limit: ByteSize,
 }
 
 impl Plug {
@@ -207,6 +210,11 @@ impl Plug {
     }
 
     async fn make(&self, change: &Change, has: &Hardware) -> Result<(), Failure> {
+        if matches!(change, Change::PlugDisk(_)) {
+            let request =
+                RaiseMemoryLimitRequest { name: unit_name(QEMU, self.uid), memory_bytes: self.memory_limit.0 };
+            self.client.service("framework").call::<RaiseMemoryLimit>(request).await?;
+        }
         match change {
             Change::TakeDisk(slot) => self.apply(change::take_disk(*slot, has), Vec::new()).await?,
             Change::TakeNic(slot) => self.apply(change::take_nic(*slot, has), Vec::new()).await?,

@@ -8,7 +8,7 @@ use std::{
 use acp_base::{ByteSize, Name};
 use acp_core_system::{
     command_line::Accelerator,
-    limits::memory_limit,
+    limits::{demand, with_overhead},
     priority::{may_preempt, to_preempt},
 };
 use acp_wire_model::{
@@ -115,7 +115,7 @@ pub(crate) struct Load {
 impl Load {
     fn of(system: &System) -> Self {
         let (memory, huge) = (system.spec.normal_memory(), system.spec.huge_memory());
-        let running = if system.is_on { (1, memory) } else { (0, ByteSize(0)) };
+        let running = if system.is_on { (1, demand(&system.spec)) } else { (0, ByteSize(0)) };
         let is_container = system.spec.is_container();
         Self {
             machines: if is_container { (0, ByteSize(0)) } else { running },
@@ -153,7 +153,7 @@ impl Load {
 
     /// Returns the memory of all running systems, including the overhead of the processes next to their guests.
     pub(crate) fn running(self, host: Host) -> ByteSize {
-        let beside = |accelerator, count: u64| memory_limit(ByteSize(0), accelerator).0.saturating_mul(count);
+        let beside = |accelerator, count: u64| with_overhead(ByteSize(0), accelerator).0.saturating_mul(count);
         let (machines, containers) = (self.machines, self.containers);
         let beside = beside(host.accelerator, machines.0).saturating_add(beside(Accelerator::Native, containers.0));
         ByteSize(machines.1.0.saturating_add(containers.1.0).saturating_add(beside))

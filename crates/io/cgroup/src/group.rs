@@ -103,6 +103,14 @@ impl Group {
         self.set(limits, "cpu.")
     }
 
+    /// Sets only the memory limit.
+    ///
+    /// # Errors
+    /// The kernel rejects the value.
+    pub fn limit_memory(&self, limits: &Limits) -> Result<(), CgroupError> {
+        self.set(limits, "memory.")
+    }
+
     /// Writes the settings whose file names begin with `prefix`.
     fn set(&self, limits: &Limits, prefix: &str) -> Result<(), CgroupError> {
         for place in &self.places {

@@ -254,6 +254,16 @@ pub struct CpuLimits {
     pub weight: u32,
 }
 
+/// See [`RaiseMemoryLimit`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct RaiseMemoryLimitRequest {
+    /// The unit.
+    pub name: String,
+    /// The limit in bytes.
+    pub memory_bytes: u64,
+}
+
 /// See [`SignalUnit`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]

@@ -104,7 +104,7 @@ impl StepContext {
             names.extend(command_line::tap_fds(nic.slot, nic.queues).into_iter().take(queues.len()));
             fds.extend(queues);
         }
-        let limit = limits::memory_limit(self.additions.memory_range(&self.system.spec).1, parts.accelerator);
+        let limit = limits::qemu_limit(&self.system.spec, &self.additions, parts.accelerator, disks.len());
         let cpu_percent =
             self.system.spec.cpu_max_percent.filter(|_| self.purpose != Purpose::Copy).map(|most| most.get());
         let request = SpawnUnitRequest {

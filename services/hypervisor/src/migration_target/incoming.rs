@@ -120,7 +120,7 @@ impl IncomingMigration {
         let arrival = Self {
             uid: record.uid,
             from,
-            memory: is_running.then_some(record.spec.normal_memory()),
+            memory: is_running.then(|| acp_core_system::limits::demand(&record.spec)),
             huge_memory: if is_running { record.spec.huge_memory() } else { ByteSize(0) },
             takes_frozen: tokio::sync::Mutex::new(disks.has_snapshots && is_running),
             disks,

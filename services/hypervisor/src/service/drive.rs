@@ -199,7 +199,7 @@ impl Owner {
         self.has_room_for(uid, accelerator)?;
         self.choose_machine(uid)?;
         if let Some(entry) = self.entries.get_mut(&uid) {
-            entry.limit = Some(limits::memory_limit(entry.run().normal_memory(), accelerator));
+            entry.limit = Some(limits::reservation(entry.run(), accelerator));
             entry.accelerator = Some(accelerator);
             entry.used = acp_base::ByteSize(0);
             entry.gathered.accelerator = Some(accelerator);
@@ -248,12 +248,7 @@ impl Owner {
     /// Returns whether the host lacks memory for a system, or fails if the free memory is unknown.
     pub(super) fn check_memory(&self, entry: &Entry, decided: Accelerator) -> Result<Result<(), Shortage>, Failure> {
         let accelerator = self.accelerator_of(entry.uid, decided);
-        Ok(limits::check(
-            entry.run().normal_memory(),
-            accelerator,
-            self.host_memory()?,
-            &self.promises(Some(entry.uid)),
-        ))
+        Ok(limits::check(entry.run(), accelerator, self.host_memory()?, &self.promises(Some(entry.uid))))
     }
 
     /// Checks that the host has the memory in the spec of a system that already runs.
@@ -264,7 +259,7 @@ impl Owner {
         }
         let mut host = self.host_memory()?;
         host.available.0 += entry.used.0;
-        let room = limits::check(entry.spec.memory_bytes, accelerator, host, &self.promises(Some(entry.uid)));
+        let room = limits::check(&entry.grown_run(), accelerator, host, &self.promises(Some(entry.uid)));
         room.map_err(|shortage| Failure::new(Code::ResourceExhausted, shortage.to_string()))
     }
 
@@ -292,7 +287,7 @@ impl Owner {
         let others = others.filter_map(|entry| Some(MemoryReservation { limit: entry.limit?, used: entry.used }));
         let accelerator = self.verdict.borrow().as_ref().map_or(Accelerator::Tcg, |verdict| verdict.accelerator);
         let coming = self.arrivals.memory().into_iter().filter(|(uid, _memory)| !self.entries.contains_key(uid));
-        let coming = coming.map(|(_uid, memory)| limits::memory_limit(memory, accelerator));
+        let coming = coming.map(|(_uid, memory)| limits::with_overhead(memory, accelerator));
         others.chain(coming.map(|limit| MemoryReservation { limit, used: acp_base::ByteSize(0) })).collect()
     }
 

@@ -2,12 +2,12 @@
 //!
 //! **Invariant**: changes are hot-plugged only after the disks were created.
 
-use acp_base::{Code, Failure, Name, Uid};
-use acp_core_system::{additions::Additions, change::Change, limits, work::Work};
+use acp_base::{ByteSize, Code, Failure, Name, Uid};
+use acp_core_system::{additions::Additions, change::Change, command_line::Accelerator, limits, work::Work};
 use acp_wire_model::{
     device::DeviceClass,
     resource::{BoundedU32, Named},
-    system::{NicSpec, SlotNumber, SystemState},
+    system::{NicSpec, SlotNumber, SystemSpec, SystemState},
 };
 use tokio::{
     sync::oneshot,
@@ -137,6 +137,7 @@ impl Owner {
             fixed_nics: entry.spec.changed_vhost_user_slots(entry.run()),
             has_to_start_anew,
             growth,
+            memory_limit: entry.limit_with_new_disks(),
         };
         let probe = entry.plugging.probe.take();
         self.context.spawn("plug", async move {
@@ -164,8 +165,8 @@ impl Owner {
         let accelerator = self.verdict.borrow().as_ref()?.accelerator;
         let reserved = if wanted > run.memory_bytes { self.has_room_to_grow(entry, accelerator) } else { Ok(()) };
         if reserved.is_ok() && !run.hugepages {
-            let limit = &mut self.entries.get_mut(&uid)?.limit;
-            *limit = (*limit).max(Some(limits::memory_limit(wanted, accelerator)));
+            let entry = self.entries.get_mut(&uid)?;
+            entry.limit = entry.limit.max(Some(limits::reservation(&entry.grown_run(), accelerator)));
         }
         Some(Growth { run, accelerator, reserved })
     }
@@ -234,12 +235,24 @@ impl Owner {
 }
 
 impl Entry {
+    /// Returns the spec of the running guest with the memory that it is about to get.
+    pub(super) fn grown_run(&self) -> SystemSpec {
+        SystemSpec { memory_bytes: self.spec.memory_bytes, ..self.run().clone() }
+    }
+
+    /// Returns the memory limit that QEMU needs for its present and its new disks together.
+    fn limit_with_new_disks(&self) -> ByteSize {
+        let removed = self.run().disks.0.keys().filter(|name| !self.spec.disks.0.contains_key(*name));
+        let (disks, accelerator) = (self.spec.disks.0.len() + removed.count(), self.accelerator);
+        limits::qemu_limit(self.run(), &Additions::default(), accelerator.unwrap_or(Accelerator::Tcg), disks)
+    }
+
     /// Records the processors and the memory that the guest has now, and releases the unused reservation.
     fn record_additions(&mut self, additions: &Additions) {
         let Some(run) = self.started.as_mut().filter(|run| run.hotplug) else { return };
         run.cpus = additions.cpus().and_then(BoundedU32::new).unwrap_or(run.cpus);
         run.memory_bytes = additions.memory().unwrap_or(run.memory_bytes);
-        self.limit = self.accelerator.map(|accelerator| limits::memory_limit(run.normal_memory(), accelerator));
+        self.limit = self.accelerator.map(|accelerator| limits::reservation(run, accelerator));
     }
 
     /// Records the changes that were made in the spec of the current run.
@@ -272,6 +285,7 @@ impl Entry {
         take_parts(&self.spec.nics, &mut started.nics, is_nic_there, |nic| is_gone(nic.slot, Change::TakeNic));
         started.nics.0.retain(|_name, nic| !is_fixed(nic));
         started.nics.0.extend(kept);
+        self.limit = self.accelerator.map(|accelerator| limits::reservation(started, accelerator)).max(self.limit);
     }
 }
 

@@ -219,7 +219,7 @@ impl Owner {
         if let Err(failure) = self.huge_pages(Some(uid)).check(spec.huge_memory()) {
             return Some(failure.message);
         }
-        match limits::check(spec.normal_memory(), accelerator, host, &self.promises(None)) {
+        match limits::check(spec, accelerator, host, &self.promises(None)) {
             Ok(()) => self.can_reserve_cpu(uid, spec.cpu_reserve()).err().map(|failure| failure.message),
             Err(shortage) => Some(shortage.to_string()),
         }

@@ -183,7 +183,7 @@ impl Owner {
             && *qemu == UnitObservation::Alive
             && entry.limit.is_none()
         {
-            entry.limit = Some(limits::memory_limit(entry.run().normal_memory(), decided));
+            entry.limit = Some(limits::reservation(entry.run(), decided));
             entry.accelerator = Some(decided);
         }
     }

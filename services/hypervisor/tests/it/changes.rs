@@ -33,6 +33,10 @@ async fn disks_and_interfaces_are_hot_plugged() {
     };
     assert_eq!(ids(), ["disk1", "nic1", "disk2", "nic2"]);
     assert_eq!(node.world.count("SpawnUnit qemu"), 1, "it runs on");
+    let calls = node.world.lock().calls.clone();
+    let raise = format!("RaiseMemoryLimit {}", (256_u64 + 1024 + 3 * 16 * 33) << 20);
+    let raised = calls.iter().position(|call| *call == raise).expect("the limit grows with the disks");
+    assert!(calls[raised..].iter().any(|call| call.starts_with("Apply add-fd")), "{calls:?}");
 
     node.world.fail("Apply device_del", Failure::new(acp_base::Code::DeadlineExceeded, "the guest does not let go"));
     node.change(uid, |spec| drop(spec["disks"].as_object_mut().expect("disks").remove("data")));
