@@ -10,7 +10,7 @@ use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
     device::DeviceClass,
     resource::Named,
-    system::{DiskSpec, NicSpec, PowerIntent, SystemSpec, SystemStatus},
+    system::{DiskSpec, Kill, NicSpec, PowerIntent, SystemSpec, SystemStatus},
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -143,6 +143,8 @@ pub(crate) struct Entry {
     pub(crate) reverts: Option<Name>,
     /// See [`Record::starts_again`].
     pub(crate) starts_again: bool,
+    /// See [`Record::killed`].
+    pub(crate) killed: Option<Kill>,
     /// See [`Record::replicas`].
     pub(crate) replicas: Vec<Uid>,
     /// Time at which the guest was last paused because a pool was full, or at which this process started.
@@ -222,6 +224,7 @@ impl Entry {
             comes: record.comes,
             reverts: record.reverts,
             starts_again: record.starts_again,
+            killed: record.killed,
             replicas: record.replicas,
             full_since: tokio::time::Instant::now(),
             guest_end: CancellationToken::new(),
@@ -266,6 +269,7 @@ impl Entry {
             comes: self.comes,
             reverts: self.reverts.clone(),
             starts_again: self.starts_again,
+            killed: self.killed.clone(),
             replicas: self.replicas.clone(),
         }
     }

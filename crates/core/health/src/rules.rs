@@ -3,6 +3,7 @@
 mod backups;
 mod declared;
 mod elements;
+mod killed;
 mod maintenance;
 mod placement;
 mod pools;
@@ -201,6 +202,7 @@ pub(crate) fn findings(now: BootInstant, wall: WallTime, known: &RuleInput<'_>) 
     found.extend(unused(known));
     found.extend(declared(known));
     found.extend(backups(wall, known));
+    found.extend(killed::killed(wall, known));
     found.extend(placement::misplaced(known));
     found.extend(placement::out_of_failovers(known));
     found.extend(maintenance::upgrade(known));

@@ -10,7 +10,7 @@ use acp_wire_model::{
     notes::Notes,
     object::{Facet, Slot},
     resource::{Claim, Home, Named, Resource},
-    system::{ExitReason, PowerIntent, SystemState, SystemStatus},
+    system::{ExitReason, Kill, PowerIntent, SystemState, SystemStatus},
     unit::{REPEATED, UnitExit, UnitState, UnitStatus},
     upgrade::UpgradeSpec,
 };
@@ -53,6 +53,8 @@ pub struct Subject {
     pub(crate) tags: Named<String>,
     /// Conditions on the tags of its node, if the object is a system.
     pub(crate) only: Option<Box<str>>,
+    /// Last kill of the guest, if the object is a system.
+    pub(crate) killed: Option<Box<Kill>>,
     /// The spec, if the object is an upgrade.
     pub(crate) upgrade: Option<Box<UpgradeSpec>>,
     pub(crate) complaints: Vec<Complaint>,
@@ -145,6 +147,7 @@ impl Subject {
             node_spec: (object.kind == Kind::Node).then(|| object.spec_as().ok()).flatten(),
             tags: if object.kind == Kind::Node { Notes::of(&object.spec).tags } else { Named::default() },
             only: object.spec["only"].as_str().filter(|_| object.kind == Kind::System).map(Box::from),
+            killed: said.clone().find_map(|slot| serde_json::from_value(slot.data.get("killed")?.clone()).ok()),
             upgrade: (object.kind == Kind::Upgrade).then(|| object.spec_as().ok()).flatten(),
             complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),
             accidents: said.filter_map(|slot| accident(object.kind, slot)).collect(),

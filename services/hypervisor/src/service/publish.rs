@@ -136,6 +136,7 @@ impl Owner {
             cpus_now: Some(run.cpus.get()).filter(|_| runs && run.cpus != spec.cpus),
             memory_now_bytes: Some(run.memory_bytes).filter(|_| runs && run.memory_bytes != spec.memory_bytes),
             exit: report.exit,
+            killed: entry.killed.clone(),
             node,
             pid,
             accelerator: entry.accelerator.filter(|_| runs).map(|accelerator| accelerator.name().to_owned()),

@@ -9,6 +9,7 @@ use acp_base::{Uid, WallTime};
 use acp_core_system::{Input, UnitObservation, command_line::Accelerator, exit::describe, limits};
 use acp_io_client::persistently;
 use acp_wire_api::framework::Unit;
+use acp_wire_model::system::Kill;
 use tokio_util::sync::CancellationToken;
 
 use super::Owner;
@@ -122,6 +123,10 @@ impl Owner {
         }
         let vmm = sight(vmm);
         self.remember_limit(uid, &qemu);
+        if matches!(&qemu, UnitObservation::Ended(exit) if exit.out_of_memory) {
+            let at = self.runs_since(uid).unwrap_or_else(acp_io_daemon::wall_now);
+            self.note_kill(uid, at, "the kernel has killed it for lack of memory".to_owned());
+        }
         self.drive(uid, Input::Units { qemu, vmm });
         self.publish_system(uid);
     }
@@ -173,6 +178,15 @@ impl Owner {
     /// Returns the name of the unit that runs a system.
     pub(super) fn machine_unit(&self, uid: Uid) -> String {
         unit_name(self.entries.get(&uid).map_or(QEMU, |entry| machine_template(&entry.spec)), uid)
+    }
+
+    /// Stores that the guest was killed at this time, so that the health of the cluster shows it after the next start.
+    pub(super) fn note_kill(&mut self, uid: Uid, at: WallTime, reason: String) {
+        let kill = Some(Kill { at_ms: at.0, reason });
+        if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.killed != kill) {
+            entry.killed = kill;
+            self.save_now(uid);
+        }
     }
 
     /// Reserves the memory of a system that was already running when this service started.

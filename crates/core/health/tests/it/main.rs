@@ -3,6 +3,7 @@
 mod alarms;
 mod backups;
 mod elements;
+mod killed;
 mod nodes;
 mod placement;
 mod transcripts;

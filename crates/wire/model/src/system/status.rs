@@ -66,6 +66,16 @@ pub enum ExitReason {
     StartFailed,
 }
 
+/// End of a guest that could not save its data: the kernel has killed it, or its power was cut with its node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Kill {
+    /// Time in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// Cause, as a sentence.
+    pub reason: String,
+}
+
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
 const fn is_zero(count: &u32) -> bool {
     *count == 0
@@ -103,6 +113,9 @@ pub struct SystemStatus {
     /// Why it last stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit: Option<ExitReason>,
+    /// Last time that its guest was killed on this node. It may run again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub killed: Option<Kill>,
     /// The node that runs it.
     pub node: Name,
     /// Process id of QEMU.
