@@ -2,8 +2,9 @@
 //! caller that requested it.
 //!
 //! Not part of this module: which step comes next (`acp_core_maintenance`). During a reboot, the guests that remain are
-//! shut down and started by the hypervisor, as with every other reboot. So they start again without a quorum.
+//! shut down and started by the hypervisor, and are not recorded in the log. So they start again without a quorum.
 
+mod guests;
 mod install;
 mod migrations;
 mod restore;
@@ -12,7 +13,7 @@ mod spec;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Name};
-use acp_core_maintenance::{Facts, Installation, Next, fail, next, quorum_obstacle};
+use acp_core_maintenance::{Facts, Guests, Installation, Next, fail, next, quorum_obstacle};
 use acp_core_place::View;
 use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::wall_now;
@@ -65,11 +66,16 @@ struct CurrentStep {
     remaining: Option<Vec<String>>,
     /// Whether the host was told to go down.
     is_host_told: bool,
+    /// See [`Facts::guests`].
+    guests: Guests,
+    /// Last answer of the hypervisor about its guests, or the start of the step.
+    answered: Instant,
 }
 
 impl CurrentStep {
     fn new(key: Option<(MaintenanceStep, u64)>) -> Self {
-        Self { key, began: Instant::now(), remaining: None, is_host_told: false }
+        let began = Instant::now();
+        Self { key, began, remaining: None, is_host_told: false, guests: Guests::Running, answered: began }
     }
 }
 
@@ -138,6 +144,10 @@ impl Maintainer {
         let own = self.own().await?;
         let key = own.spec.maintenance.as_ref().map(|maintenance| (maintenance.step, maintenance.since_ms));
         if current.key != key {
+            let holds_guests = |key| matches!(key, Some((MaintenanceStep::Stop | MaintenanceStep::Down, _since)));
+            if holds_guests(current.key) && !holds_guests(key) {
+                self.restart_guests().await;
+            }
             *current = CurrentStep::new(key);
             self.progress.send_replace(Drain::default());
             self.failed.lock().clear();
@@ -155,11 +165,22 @@ impl Maintainer {
                 return self.drain(own.version, maintenance).await;
             }
             Next::Migrate => current.remaining = self.evacuate(maintenance).await?,
-            Next::GoDown if !current.is_host_told => {
-                self.go_down(&own, maintenance).await?;
-                current.is_host_told = true;
+            Next::StopGuests => {
+                current.guests = self.stop_guests(maintenance.force, current).await;
+                if current.guests == Guests::Running {
+                    return Ok(RETRY_PAUSE);
+                }
             }
-            Next::GoDown | Next::Wait => return Ok(RETRY_PAUSE),
+            Next::GoDown => {
+                // The guests stay off only as long as the hypervisor is asked for that.
+                current.guests = Guests::Running;
+                if !current.is_host_told {
+                    self.go_down(&own, maintenance).await?;
+                    current.is_host_told = true;
+                }
+                return Ok(RETRY_PAUSE);
+            }
+            Next::Wait => return Ok(RETRY_PAUSE),
             Next::Restore => self.restore(&own, maintenance).await?,
         }
         Ok(Duration::ZERO)
@@ -183,6 +204,7 @@ impl Maintainer {
             now: wall_now(),
             waited: current.began.elapsed(),
             remaining: current.remaining.as_deref(),
+            guests: &current.guests,
             unready: unready.as_deref(),
             installation: &installation,
         };

@@ -8,10 +8,10 @@ use acp_io_unit::guard;
 use acp_wire_api::{
     Empty,
     framework::{
-        BeginInstall, BootId, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall, GetUnit, ListReplaced,
-        ListReplacedReply, ListUnits, ListUnitsReply, PowerOffHost, ReadLog, ReadLogReply, RebootHost, RemoveUnit,
-        RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits, SignalUnit, SpawnUnit, StartUnit, StopUnit, Unit,
-        UnitReply, WatchUnits, WatchUnitsReply,
+        BeginInstall, BootId, DelayShutdown, EraseUnit, FetchPackages, GetBootId, GetHost, GetInstall, GetUnit,
+        ListReplaced, ListReplacedReply, ListUnits, ListUnitsReply, PowerOffHost, RaiseMemoryLimit, ReadLog,
+        ReadLogReply, RebootHost, RemoveUnit, RemoveUnitReply, RestartFramework, RestartUnit, SetCpuLimits, SignalUnit,
+        SpawnUnit, StartUnit, StopUnit, Unit, UnitReply, WatchUnits, WatchUnitsReply,
     },
 };
 use rustix::process::{Signal, kill_process};
@@ -57,6 +57,13 @@ pub(crate) fn router(handle: &Handle) -> Router {
     routes.once::<EraseUnit, _>(|own, call| own.erase(call));
     routes.once::<SignalUnit, _>(|own, call| own.signal(call));
     routes.once::<SetCpuLimits, _>(|own, call| own.set_cpu_limits(call));
+    routes.once::<RaiseMemoryLimit, _>(|own, call| async move {
+        own.ask(|answer| Command::RaiseMemoryLimit(call.request, call.caller, answer)).await.map(|_none| Empty {})
+    });
+    routes.once::<DelayShutdown, _>(|own, _call| {
+        crate::shutdown_grace::delay(&own);
+        std::future::ready(Ok(Empty {}))
+    });
     routes.stream::<ReadLog, _>(|own, call, sink| own.read_log(call, sink));
     routes.once::<GetHost, _>(|own, _call| std::future::ready(Ok(own.site.host())));
     routes.once::<ListReplaced, _>(|own, _call| {

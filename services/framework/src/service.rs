@@ -97,6 +97,8 @@ pub(crate) struct Handle {
     pub(crate) snapshot: watch::Receiver<Snapshot>,
     /// Cancelled when all units are about to be stopped.
     pub(crate) ending: CancellationToken,
+    /// Last time that an owner has delayed the shutdown.
+    pub(crate) delayed: watch::Sender<Option<Instant>>,
 }
 
 impl Service {
@@ -153,7 +155,8 @@ impl Service {
         service.keep_part();
         service.adopt().map_err(broken("read the records of units"))?;
         service.settle();
-        Ok((service, Handle { site, commands: ask, snapshot: seen, ending: CancellationToken::new() }))
+        let (ending, delayed) = (CancellationToken::new(), watch::Sender::new(None));
+        Ok((service, Handle { site, commands: ask, snapshot: seen, ending, delayed }))
     }
 
     /// Runs until all units have stopped. Also ends if the framework's own socket was deleted, so that the next process

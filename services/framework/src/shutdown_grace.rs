@@ -1,7 +1,7 @@
 //! Time before a shutdown in which owners can stop their units in their own way. For example, guests can power off when
 //! the host is shut down.
 //!
-//! **Invariant**: an owner that does not run, or takes too long, does not prevent the shutdown.
+//! **Invariant**: an owner that does not run, or is silent for too long, does not prevent the shutdown.
 
 use std::time::Duration;
 
@@ -10,6 +10,17 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::{catalog::UnitName, service::Handle};
+
+/// Time that the guard and systemd must wait after a delay: two minutes for the owner, and the stages of the shutdown.
+const STOP_EXTENSION: Duration = Duration::from_secs(260);
+
+/// Lets the time of the owners begin again, because their units are still shutting down in good order.
+pub(crate) fn delay(handle: &Handle) {
+    if handle.ending.is_cancelled() {
+        handle.delayed.send_replace(Some(Instant::now()));
+        acp_io_daemon::extend_stop_timeout(STOP_EXTENSION);
+    }
+}
 
 /// Waits until the framework receives the request to end, informs everyone who watches units, and starts the shutdown
 /// as soon as no unit is left that its owner stops.
@@ -20,7 +31,7 @@ pub(crate) async fn take(told: CancellationToken, handle: Handle, stop: Cancella
         let since = Instant::now();
         let mut units = handle.snapshot.clone();
         while let Some(limit) = patience(&handle) {
-            let until = since + limit;
+            let until = handle.delayed.borrow().unwrap_or(since) + limit;
             if Instant::now() >= until {
                 tracing::warn!(?limit, "the owners of some units have not stopped them in time");
                 break;

@@ -51,8 +51,8 @@ pub struct Template {
     /// unit's user until the unit is removed, and the unit may lock all its memory.
     #[serde(default)]
     pub accepts_vfio: bool,
-    /// Time in seconds that owners have to stop its units in their own way before a shutdown. After that, the framework
-    /// stops them. Without it, the framework stops them in the usual order.
+    /// Time in seconds that owners have to stop its units in their own way before a shutdown, or after their last
+    /// `DelayShutdown`. After that, the framework stops them. Without it, the framework stops them in the usual order.
     pub farewell_s: Option<u64>,
     /// Sockets that the framework binds for it.
     #[serde(default)]

@@ -21,10 +21,9 @@ pub struct Config {
     pub probe_timeout_ms: u64,
     /// Interval between two measurements in milliseconds, at least 500. Default 5,000.
     pub stats_interval_ms: u64,
-    /// Time that guests have to power off when the node is stopped, in milliseconds. After that, they are ended.
-    /// Systems with different `start_order` share this time. 0 ends them at once. Default and maximum 90,000, because
-    /// the framework waits only a little longer.
-    pub shutdown_ms: u64,
+    /// Stop time of systems without their own `--stop-time`, in milliseconds, when the host shuts down by itself or by
+    /// force. After it, their power is cut. At most one day. Default: the usual stop time of each system.
+    pub shutdown_ms: Option<u64>,
     /// QEMU program that is probed. It must be the one in the framework's template. Default `qemu-system-x86_64`.
     pub qemu: String,
 }
@@ -48,15 +47,14 @@ impl Default for Config {
             accelerator: AcceleratorChoice::Probe,
             probe_timeout_ms: 3_000,
             stats_interval_ms: 5_000,
-            shutdown_ms: SHUTDOWN_MS_MAX,
+            shutdown_ms: None,
             qemu: "qemu-system-x86_64".to_owned(),
         }
     }
 }
 
-/// Upper limit of `shutdown_ms`: the time that the framework waits for the hypervisor, minus the time to end the
-/// remaining guests.
-const SHUTDOWN_MS_MAX: u64 = 90_000;
+/// Upper limit of `shutdown_ms`, the same as for the stop time of a system.
+const SHUTDOWN_MS_MAX: u64 = 86_400_000;
 
 /// Lower limit of `stats_interval_ms`: with shorter intervals, the measuring itself dominates the results.
 const STATS_INTERVAL_MS_MIN: u64 = 500;
@@ -68,8 +66,7 @@ impl Config {
             let given = self.stats_interval_ms;
             return Err(format!("stats_interval_ms: {given} is below {STATS_INTERVAL_MS_MIN}"));
         }
-        if self.shutdown_ms > SHUTDOWN_MS_MAX {
-            let given = self.shutdown_ms;
+        if let Some(given) = self.shutdown_ms.filter(|given| *given > SHUTDOWN_MS_MAX) {
             return Err(format!("shutdown_ms: {given} is above {SHUTDOWN_MS_MAX}"));
         }
         if self.probe_timeout_ms == 0 {
@@ -83,11 +80,6 @@ impl Config {
     /// Interval between two measurements.
     pub const fn stats_interval(&self) -> Duration {
         Duration::from_millis(self.stats_interval_ms)
-    }
-
-    /// Time that guests have to power off when the node is stopped.
-    pub const fn shutdown_limit(&self) -> Duration {
-        Duration::from_millis(self.shutdown_ms)
     }
 
     /// Time limit of the boot probe.

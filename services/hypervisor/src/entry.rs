@@ -1,10 +1,13 @@
 //! State of one system in memory: its state machine, spec, jobs and lease.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use acp_base::{ByteSize, Failure, Name, Recurrence, Uid, WallTime};
 use acp_core_lease::Deadlines;
-use acp_core_system::{Effect, Origin, Report, Step, System, Task, command_line::Accelerator, work::Work};
+use acp_core_system::{Effect, Origin, Report, Step, System, Task, command_line::Accelerator, policy, work::Work};
 use acp_io_jobs::JobHandle;
 use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
@@ -296,6 +299,15 @@ impl Entry {
     /// Returns the spec with which the running guest was started; without one, the spec of the next run.
     pub(crate) fn run(&self) -> &SystemSpec {
         self.started.as_ref().unwrap_or(&self.spec)
+    }
+
+    /// Returns the time that a shutdown waits for the guest. A running container keeps the stop time of its start.
+    pub(crate) fn stop_time(&self) -> Duration {
+        if self.spec.is_container() {
+            self.run().stop_time() + policy::CONTAINER_END_MAX
+        } else {
+            self.spec.stop_time()
+        }
     }
 
     /// Lists the changed fields that need a restart.

@@ -12,9 +12,10 @@ use acp_wire_api::{
     hypervisor::{
         AdaptSystem, AdaptSystemReply, CarryFirmware, CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks,
         FreezePart, GetNode, GetNodeReply, KeepSystem, MoveDisk, MoveSystem, MoveSystemRequest, NoteReplica,
-        NoteReplicaRequest, PauseSystem, PlanMove, PlanMoveReply, ReceiveSystem, ResetSystem, RestartSystem,
-        ResumeSystem, RevertSystem, RevertSystemRequest, ShutdownSystem, ShutdownSystemRequest, StartSystem,
-        StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot, TakeSnapshotRequest,
+        NoteReplicaRequest, PauseSystem, PlanMove, PlanMoveReply, ReceiveSystem, ResetSystem, RestartGuests,
+        RestartSystem, ResumeSystem, RevertSystem, RevertSystemRequest, ShutdownGuests, ShutdownSystem,
+        ShutdownSystemRequest, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot,
+        TakeSnapshotRequest,
     },
     jobs::{JobRequest, StartedJob, Watch},
     vmm,
@@ -130,6 +131,14 @@ impl Handlers {
             .once::<StopSystem, _>(|this, call| this.ask_for_power(call.request.name, Task::Stop, call.caller.actor()));
         routes.once::<ShutdownSystem, _>(|this, call| this.shutdown(call.request, false, call.caller.actor()));
         routes.once::<RestartSystem, _>(|this, call| this.shutdown(call.request, true, call.caller.actor()));
+        routes.once::<ShutdownGuests, _>(|this, call| async move {
+            let (reply, answer) = oneshot::channel();
+            this.tell(Message::ShutdownGuests { force: call.request.force, reply }).await?;
+            answer.await.map_err(|_dropped| given_up())
+        });
+        routes.once::<RestartGuests, _>(|this, _call| async move {
+            this.tell(Message::RestartGuests).await.map(|()| Empty {})
+        });
         routes.once::<ResetSystem, _>(|this, call| async move {
             this.press::<vmm::Reset>(call.request.name, None, call.caller.actor(), "reset").await?;
             Ok(StartedJob::default())
@@ -294,7 +303,11 @@ impl Handlers {
     }
 
     async fn shutdown(self, request: ShutdownSystemRequest, again: bool, by: String) -> Result<StartedJob, Failure> {
-        let timeout = request.within_ms.map_or(policy::SHUTDOWN_DEFAULT, Duration::from_millis);
+        let stop_time = |reply| Message::AskStopTime { name: request.name.clone(), reply };
+        let timeout = match request.within_ms {
+            Some(within_ms) => Duration::from_millis(within_ms),
+            None => self.ask_owner(&request.name, stop_time).await?,
+        };
         if timeout > policy::SHUTDOWN_MAX {
             let (given, most) = (timeout.as_millis(), policy::SHUTDOWN_MAX.as_millis());
             return Err(Failure::invalid(format!("within_ms: {given} is above the limit of {most}")));

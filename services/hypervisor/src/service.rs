@@ -17,6 +17,7 @@ mod records;
 mod requests;
 mod snapshots;
 mod start_order;
+mod stop_order;
 mod units;
 mod work;
 
@@ -30,7 +31,7 @@ use acp_io_jobs::Jobs;
 use acp_wire_api::{
     framework::Unit,
     hub::RenewSessionReply,
-    hypervisor::{GetNodeReply, MoveDiskRequest},
+    hypervisor::{GetNodeReply, MoveDiskRequest, ShutdownGuestsReply},
 };
 use acp_wire_model::{
     Kind,
@@ -164,6 +165,12 @@ pub(crate) enum Message {
     VolumesTold { uid: Uid, result: Result<Vec<String>, Failure> },
     /// The node is shutting down.
     NodeEnds,
+    /// The host is about to reboot or to shut down as planned.
+    ShutdownGuests { force: bool, reply: oneshot::Sender<ShutdownGuestsReply> },
+    /// That plan was given up.
+    RestartGuests,
+    /// Request for the time that a guest has to shut down.
+    AskStopTime { name: Name, reply: oneshot::Sender<Result<Duration, Failure>> },
 }
 
 /// Initial state of the owner task.
@@ -203,6 +210,8 @@ pub(crate) struct Owner {
     arrivals: IncomingMigrations,
     usb: crate::passthrough::usb_client::UsbClients,
     turns: start_order::StartOrderState,
+    /// Shutdown of all guests, if one is in progress.
+    shutdown: Option<stop_order::Shutdown>,
     cpu_limits: watch::Sender<priority::WantedLimits>,
     node_status: NodeStatus,
     node_stats: NodeStats,
@@ -232,6 +241,7 @@ impl Owner {
             notes: setup.notes,
             arrivals: setup.arrivals,
             turns: start_order::StartOrderState::default(),
+            shutdown: None,
             cpu_limits,
             node_status: NodeStatus::default(),
             node_stats: NodeStats::default(),
@@ -333,6 +343,11 @@ impl Owner {
             Message::PowerTold { uid, version, result } => self.power_told(uid, version, result),
             Message::VolumesTold { uid, result } => self.volumes_told(uid, result),
             Message::NodeEnds => self.node_ends(),
+            Message::ShutdownGuests { force, reply } => drop(reply.send(self.shut_down_guests(force))),
+            Message::RestartGuests => self.restart_guests(),
+            Message::AskStopTime { name, reply } => {
+                drop(reply.send(self.find(&name).map(Entry::stop_time).ok_or_else(|| self.unknown(&name))));
+            }
             Message::Accelerator => {
                 self.sample_node();
                 self.publish_node();

@@ -40,7 +40,7 @@ pub(crate) fn detail(uid: Uid, task: Task, by: &str) -> Value {
 /// Reads the system, the task and the user from an interrupted job.
 pub(crate) fn read(verb: &str, detail: &Value) -> Option<(Uid, Task, String)> {
     let detail: Detail = serde_json::from_value(detail.clone()).ok()?;
-    let timeout = detail.timeout_ms.map_or(policy::SHUTDOWN_DEFAULT, Duration::from_millis);
+    let timeout = detail.timeout_ms.map_or(policy::SHUTDOWN_MAX, Duration::from_millis);
     let shutdown = Task::Shutdown { timeout, force: detail.force, again: detail.again };
     let tasks = [Task::Start, Task::Stop, shutdown, Task::Delete];
     let task = tasks.into_iter().find(|task| task.verb() == verb)?;

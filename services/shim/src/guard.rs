@@ -31,8 +31,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Runtime after which the next pause is [`PAUSE_MIN`] again.
 const GOOD_LIFE: Duration = Duration::from_secs(10);
 
-/// Time limit for the program to end after SIGTERM. Guests have 2 minutes to power off. After that, the framework stops
-/// all units in several stages, each with its own limit.
+/// Time limit for the program to end after SIGTERM. The framework waits 2 minutes for the hypervisor, and then stops all
+/// units in several stages. It extends this limit while guests are within their stop times.
 const STOP_LIMIT: Duration = Duration::from_secs(260);
 
 /// Size at which the log file is rotated, and number of rotated files: the same as the default for units.
@@ -168,11 +168,12 @@ impl Guard {
         let process =
             i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or_else(|| io::Error::other("no process id"))?;
         loop {
-            let late = self.is_ending.is_some_and(|since| since.elapsed() >= STOP_LIMIT);
-            if late {
+            let extension = self.pulse.as_ref().map_or(Duration::ZERO, Watchdog::extension_left);
+            let left = self.is_ending.map(|since| STOP_LIMIT.saturating_sub(since.elapsed()).max(extension));
+            if left == Some(Duration::ZERO) {
                 kill_process(process, rustix::process::Signal::KILL)?;
             }
-            let limit = self.is_ending.map(|since| STOP_LIMIT.saturating_sub(since.elapsed()).max(PAUSE_MIN));
+            let limit = left.map(|left| left.max(PAUSE_MIN));
             let patience = self.pulse.as_ref().and_then(Watchdog::patience).map(|patience| patience.max(PAUSE_MIN));
             let told = self.wait([limit, patience].into_iter().flatten().min())?;
             self.end_if_silent(pid, process)?;

@@ -21,6 +21,9 @@ use acp_io_unit::{Notification, bind_notify, receive_notification};
 /// them has been blocked for longer than a restart of the framework takes.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
+/// Time that the init system waits longer than the guard, so that the guard is the one that ends a late program.
+const GUARD_MARGIN: Duration = Duration::from_secs(10);
+
 /// Mode of the socket. Only the program writes to it, as the same user.
 const SOCKET_MODE: u32 = 0o600;
 
@@ -33,11 +36,14 @@ pub(crate) struct Watchdog {
     last: Option<Instant>,
     /// Whether the program has become ready in the current run.
     is_ready: bool,
+    /// Time at which the program last asked for more time to stop, and that time.
+    extension: Option<(Instant, Duration)>,
 }
 
 impl Watchdog {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self { socket: bind_notify(path, SOCKET_MODE)?, path: path.to_owned(), last: None, is_ready: false })
+        let socket = bind_notify(path, SOCKET_MODE)?;
+        Ok(Self { socket, path: path.to_owned(), last: None, is_ready: false, extension: None })
     }
 
     /// Prepares the command for a new run.
@@ -70,6 +76,15 @@ impl Watchdog {
         if let Some(status) = said.status.as_ref().filter(|_status| !said.watchdog) {
             pass_on(&format!("STATUS={status}"));
         }
+        if let Some(time) = said.extension {
+            self.extension = Some((Instant::now(), time));
+            pass_on(&format!("EXTEND_TIMEOUT_USEC={}", time.saturating_add(GUARD_MARGIN).as_micros()));
+        }
+    }
+
+    /// Returns the rest of the time to stop that the program has last asked for.
+    pub(crate) fn extension_left(&self) -> Duration {
+        self.extension.map_or(Duration::ZERO, |(since, time)| time.saturating_sub(since.elapsed()))
     }
 
     /// Stops the monitoring, because the program has ended or is about to end.

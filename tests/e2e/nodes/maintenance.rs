@@ -58,7 +58,16 @@ fn reboots(cluster: &Cluster) -> Result<()> {
     ensure!(failure.contains("system bound stays") && !request(cluster).exists(), "the failure is {failure}");
     all_run_on_n3(cluster)?;
 
-    let said = rebooted(cluster, &["--move-all", "--stop"], || {
+    // A machine without an operating system ignores its power button.
+    cluster.run(NodeId::N1, &["system", "set", "bound", "--stop-time", "1s"])?;
+    cluster.run(NodeId::N1, &["system", "set", "mobile", "--stop-time", "2s"])?;
+    let pid = shown(cluster, "system", "bound")?["status"]["pid"].take();
+    refused(&["--yes", "node", "reboot", "n3"], "system bound did not power off within 1 s")?;
+    all_run_on_n3(cluster)?;
+    let is_untouched = shown(cluster, "system", "bound")?["status"]["pid"] == pid && !request(cluster).exists();
+    ensure!(is_untouched, "the failed reboot has restarted the guest or the host");
+
+    let said = rebooted(cluster, &["--move-all", "--stop", "--force"], || {
         let mobile = shown(cluster, "system", "mobile")?;
         ensure!(mobile["spec"]["node"] != "n3" && mobile["status"]["state"] == "running", "meanwhile: {mobile}");
         refused(&["--yes", "node", "reboot", "n2"], "no quorum, because it is also without n3")?;
@@ -66,6 +75,11 @@ fn reboots(cluster: &Cluster) -> Result<()> {
     })?;
     ensure!(said.contains("n3 has rebooted"), "unexpected output: {said:?}");
     all_run_on_n3(cluster)?;
+
+    wait_for("the power cut to be a problem", LIMIT, || {
+        let said = cluster.acpctl(NodeId::N1, &["health"]).map_err(|error| format!("{error:#}"))?.stdout;
+        if said.contains("its power was cut") { Ok(()) } else { Err(said) }
+    })?;
 
     stays_drained(cluster)?;
     cluster.run(NodeId::N1, &[&["--yes", "system", "delete", "--force"], &GUESTS[..]].concat())?;

@@ -7,7 +7,7 @@
 //!
 //! **Invariants**: one request reboots a host at most once. Without `force`, a voter goes down only if the other voters
 //! keep the quorum, or if no system depends on it. Every maintenance that has migrated or stopped a system ends with the
-//! step `Restore`, also if it fails or is cancelled.
+//! step `Restore`, also if it fails or is cancelled. The host is told to go down only while all its guests are off.
 
 mod plan;
 mod procedure;
@@ -16,6 +16,6 @@ pub mod upgrade;
 mod window;
 
 pub use plan::{leaves, quorum_obstacle};
-pub use procedure::{Facts, Installation, Next, advance, fail, finish, next};
+pub use procedure::{Facts, Guests, Installation, Next, advance, fail, finish, next};
 pub use request::{begin, end, is_cancellation};
 pub use window::{OpenWindows, automatic_upgrade};

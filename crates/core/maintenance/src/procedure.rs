@@ -15,7 +15,7 @@ use crate::quorum_obstacle;
 /// Maximum age of a request that the node has not begun. A node that was away must not reboot days later.
 const REQUEST_AGE_MAX: Duration = Duration::from_secs(600);
 
-/// Time limit for the host to go down. Its guests and services need up to 270 s.
+/// Time limit for the host to go down. Its guests are already off, and its services need up to 270 s.
 const DOWN_LIMIT: Duration = Duration::from_secs(600);
 
 /// Time limit for the services of the node to become ready after a boot.
@@ -40,6 +40,17 @@ pub enum Installation {
     Failed(String),
 }
 
+/// Progress of the shutdown of the guests that remain on the node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Guests {
+    /// Some may still run.
+    Running,
+    /// All are off.
+    Off,
+    /// Some cannot be shut down, for this reason.
+    Stuck(String),
+}
+
 /// Observations of the node.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
@@ -55,6 +66,8 @@ pub struct Facts<'a> {
     pub waited: Duration,
     /// Systems that could not be migrated, as sentences; `None` until all have been tried.
     pub remaining: Option<&'a [String]>,
+    /// State of the remaining guests. It is read only in the steps `Stop` and `Down`.
+    pub guests: &'a Guests,
     /// Why the node cannot run systems yet; `None` if it is ready.
     pub unready: Option<&'a str>,
     /// Progress of the installation. It is read only in the step `Install`.
@@ -71,6 +84,8 @@ pub enum Next {
     Install,
     /// Migrate the systems that have to leave.
     Migrate,
+    /// Shut down the remaining guests, and report the progress. Repeating this does no harm.
+    StopGuests,
     /// Tell the host to reboot or to power off. Repeating this does no harm.
     GoDown,
     /// Look again soon.
@@ -96,29 +111,39 @@ pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
         (.., Err(why)) => return failed(why),
         (.., Ok(boot)) => boot,
     };
-    let is_migrating = maintenance.step == MaintenanceStep::Migrate;
+    let is_down = maintenance.step == MaintenanceStep::Down;
     match &maintenance.boot {
         None if Duration::from_millis(facts.now.0.saturating_sub(maintenance.since_ms)) > REQUEST_AGE_MAX => {
             failed("the node has received the request too late, or its clock is wrong")
         }
         None => Next::Write(with(Maintenance { boot: Some(boot.to_owned()), ..maintenance.clone() })),
         Some(_began) if maintenance.step == MaintenanceStep::Install => install(maintenance, facts),
-        Some(began) if began != boot && is_migrating && maintenance.action == MaintenanceAction::Shutdown => {
+        Some(began) if began != boot && !is_down && maintenance.action == MaintenanceAction::Shutdown => {
             failed("the host has restarted before its systems had left")
         }
         Some(began) if began != boot => enter(MaintenanceStep::Check),
-        Some(_same) if !is_migrating && facts.waited >= DOWN_LIMIT => {
+        Some(_same) if is_down && facts.waited >= DOWN_LIMIT => {
             failed(&format!("the host is still running after {} minutes", DOWN_LIMIT.as_secs() / 60))
         }
-        Some(_same) if !is_migrating => Next::GoDown,
-        Some(_same) => {
-            match (quorum_obstacle(facts.view, facts.node).filter(|_| !maintenance.force), facts.remaining) {
-                (Some(why), _) => failed(&why),
-                (None, None) => Next::Migrate,
-                (None, Some(remaining)) if remaining.is_empty() || maintenance.stop => enter(MaintenanceStep::Down),
-                (None, Some(remaining)) => failed(&remaining.join("; ")),
-            }
+        // The quorum is checked until the last moment, because the guests can take long.
+        Some(_same)
+            if !is_down
+                && !maintenance.force
+                && let Some(why) = quorum_obstacle(facts.view, facts.node) =>
+        {
+            failed(&why)
         }
+        Some(_same) if maintenance.step == MaintenanceStep::Migrate => match facts.remaining {
+            None => Next::Migrate,
+            Some(remaining) if remaining.is_empty() || maintenance.stop => enter(MaintenanceStep::Stop),
+            Some(remaining) => failed(&remaining.join("; ")),
+        },
+        Some(_same) => match facts.guests {
+            Guests::Running => Next::StopGuests,
+            Guests::Stuck(why) => failed(why),
+            Guests::Off if is_down => Next::GoDown,
+            Guests::Off => enter(MaintenanceStep::Down),
+        },
     }
 }
 

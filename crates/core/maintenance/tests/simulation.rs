@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use acp_base::{Name, Uid, WallTime};
-use acp_core_maintenance::{Facts, Installation, Next, begin, end, finish, next};
+use acp_core_maintenance::{Facts, Guests, Installation, Next, begin, end, finish, next};
 use acp_core_place::{Node, View};
 use acp_wire_model::{
     entry::NodeStanding,
@@ -100,7 +100,9 @@ impl World {
         let (spec, version) = specs[node].clone();
         let Some(mut maintenance) = spec.maintenance.clone().filter(|_| !host.is_off) else { return };
         let (view, boot, stuck) = (self.view(&specs), host.boot.to_string(), ["no room".to_owned()]);
+        let guests = [Guests::Running, Guests::Stuck("db runs".into())].get(self.below(8)).cloned();
         let facts = Facts {
+            guests: guests.as_ref().unwrap_or(&Guests::Off),
             node: &name(node),
             view: &view,
             boot: Ok(&boot),
@@ -117,8 +119,9 @@ impl World {
                 let is_recorded = self.write(node, version, NodeSpec { maintenance: Some(maintenance), ..spec });
                 self.hosts[node].is_system_away |= is_recorded;
             }
-            Next::Install | Next::Migrate | Next::Wait => {}
+            Next::Install | Next::Migrate | Next::StopGuests | Next::Wait => {}
             Next::GoDown => {
+                assert_eq!(guests, None, "the host goes down with running guests");
                 self.hosts[node].credit = host.credit.checked_sub(1).expect("nobody has requested this reboot");
                 self.hosts[node].is_off = true;
                 self.reboots += 1;

@@ -163,6 +163,7 @@ impl World {
             now: NOW,
             waited: Duration::ZERO,
             remaining: Some(&[]),
+            guests: &acp_core_maintenance::Guests::Off,
             unready: None,
             installation: &installation.unwrap_or(Installation::New),
         };

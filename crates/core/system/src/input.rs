@@ -41,9 +41,13 @@ pub enum Input {
     Turn,
     /// The node is shutting down, so the system must stop. It starts again with the node.
     NodeEnds {
-        /// Time at which the guest is killed if it has not powered off.
+        /// End of the guest's stop time.
         until: BootInstant,
+        /// Whether the guest is killed then. Otherwise it keeps running.
+        force: bool,
     },
+    /// The shutdown of the node was given up, so the system runs again.
+    NodeStays,
     /// A system of higher priority needs the memory, so the guest must stop. It starts again as soon as it can.
     Preempt,
     /// The deadline of [`crate::System::next_deadline`] has passed.

@@ -33,14 +33,18 @@ pub const POWERED_OFF_MAX: Duration = Duration::from_secs(10);
 /// Interval at which the power button is pressed again, because a guest that is still booting ignores it.
 pub const POWER_BUTTON_EVERY: Duration = Duration::from_secs(10);
 
-/// Default time limit for a guest to power off.
-pub const SHUTDOWN_DEFAULT: Duration = Duration::from_secs(60);
+/// Time that a container has to end after the stop time of its program, which its own monitor enforces.
+pub const CONTAINER_END_MAX: Duration = Duration::from_secs(60);
+
+/// Time for which a guest that was asked to power off for its node is started again if it does so late, after the
+/// shutdown of the node was given up. Later than that, somebody in the guest wants it off.
+pub const LATE_POWEROFF_MAX: Duration = Duration::from_secs(3600);
 
 /// Time limit for a preempted guest to power off. Another system waits meanwhile, within [`PREPARE_MAX`].
 pub const PREEMPT_MAX: Duration = Duration::from_secs(20);
 
-/// Maximum time limit that a caller can set for a guest to power off.
-pub const SHUTDOWN_MAX: Duration = Duration::from_secs(3600);
+/// Maximum time limit that a caller can set for a guest to power off: the longest stop time, and time to end after it.
+pub const SHUTDOWN_MAX: Duration = Duration::from_secs(86_400 + CONTAINER_END_MAX.as_secs());
 
 /// Pause before a machine monitor that has ended is started again. The guest continues meanwhile.
 pub const VMM_PAUSE: Duration = Duration::from_secs(2);

@@ -3,8 +3,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use acp_base::BootInstant;
-
 /// Maximum time that systems wait for those with a lower number. A system that never starts must not block the others.
 pub const TURN_MAX: Duration = Duration::from_secs(60);
 
@@ -16,12 +14,16 @@ pub fn to_start(waiting: &BTreeSet<u32>, on_their_way: &BTreeSet<u32>, waited: D
     is_free.then_some(next)
 }
 
-/// Returns the number that stops now, which is the highest running one, and its time limit. The remaining time is
-/// divided among the remaining numbers, so that one slow system leaves time for the others.
-pub fn to_end(running: &BTreeSet<u32>, now: BootInstant, until: BootInstant) -> Option<(u32, BootInstant)> {
-    let last = *running.last()?;
-    let numbers = u32::try_from(running.len()).unwrap_or(u32::MAX);
-    Some((last, now + until.since(now) / numbers))
+/// Time after which all remaining systems stop together when their host shuts down.
+const ORDERED_STOP_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// Time that guests can use when their host shuts down. systemd ends a shutdown by force after 30 minutes.
+const HOST_SHUTDOWN_MAX: Duration = Duration::from_secs(28 * 60);
+
+/// Returns how long a guest with this stop time waits for those with higher numbers when its host shuts down. Its own
+/// time is more important than the order.
+pub fn stop_wait_max(stop_time: Duration) -> Duration {
+    HOST_SHUTDOWN_MAX.saturating_sub(stop_time).min(ORDERED_STOP_MAX)
 }
 
 #[cfg(test)]
@@ -40,10 +42,8 @@ mod tests {
     }
 
     #[test]
-    fn later_systems_stop_first_and_leave_time_for_the_others() {
-        let at = BootInstant::from_millis;
-        assert_eq!(to_end(&BTreeSet::new(), at(0), at(90_000)), None);
-        assert_eq!(to_end(&[10, 50, 90].into(), at(0), at(90_000)), Some((90, at(30_000))));
-        assert_eq!(to_end(&[10].into(), at(80_000), at(90_000)), Some((10, at(90_000))));
+    fn a_slow_guest_stops_early_enough_for_systemd() {
+        let minutes = |count: u64| Duration::from_secs(60 * count);
+        assert_eq!([5, 20, 60].map(|time| stop_wait_max(minutes(time))), [10, 8, 0].map(minutes));
     }
 }

@@ -111,6 +111,8 @@ pub struct System {
     is_lease_lost: bool,
     /// Whether the node is shutting down, and the system with it.
     is_node_ending: bool,
+    /// Time until which a poweroff counts as the late answer to a shutdown of the node that was given up.
+    late_poweroff: Option<BootInstant>,
     reported: Option<Report>,
 }
 
@@ -143,6 +145,7 @@ impl System {
             retries: 0,
             is_lease_lost: false,
             is_node_ending: false,
+            late_poweroff: None,
             reported: None,
         }
     }
@@ -151,6 +154,7 @@ impl System {
     pub fn step(&mut self, now: BootInstant, input: Input, out: &mut Vec<Effect>) {
         let before = self.durable.clone();
         let mut effects = Vec::new();
+        self.late_poweroff.take_if(|until| *until <= now);
         self.take(now, input, &mut effects);
         if self.durable != before && self.phase != Phase::Gone {
             out.push(Effect::Save(self.durable.clone()));
@@ -308,7 +312,8 @@ impl System {
             Input::Declared(power) => self.declared(now, power, out),
             Input::Turn if self.phase == Phase::Queued => self.rest(out),
             Input::Turn => {}
-            Input::NodeEnds { until } => self.node_ends(now, until, out),
+            Input::NodeEnds { until, force } => self.node_ends(now, until, force, out),
+            Input::NodeStays => self.node_stays(now),
             Input::Preempt => self.preempt(now, out),
             Input::Tick => {
                 if self.deadline.is_some_and(|deadline| deadline <= now) {

@@ -7,8 +7,9 @@ use acp_io_daemon::{Context, Router, Sink, new_uid, wall_now};
 use acp_wire_api::{
     Empty,
     framework::{
-        EraseUnit, GetHost, GetUnit, Host, ListUnits, ListUnitsReply, RemoveUnit, RemoveUnitReply, SetCpuLimits,
-        SignalUnit, SpawnUnit, SpawnUnitRequest, Unit, UnitReply, WatchUnits, WatchUnitsReply,
+        DelayShutdown, EraseUnit, GetHost, GetUnit, Host, ListUnits, ListUnitsReply, RaiseMemoryLimit, RemoveUnit,
+        RemoveUnitReply, SetCpuLimits, SignalUnit, SpawnUnit, SpawnUnitRequest, Unit, UnitReply, WatchUnits,
+        WatchUnitsReply,
     },
 };
 use acp_wire_model::unit::{UnitState, UnitStats, UnitStatus};
@@ -154,6 +155,12 @@ impl FrameworkStandIn {
             std::future::ready(unit.map(|entry| entry.signals.push(call.request.signal)).map(|()| Empty {}))
         });
         routes.once::<SetCpuLimits, _>(|_own, _call| std::future::ready(Ok(Empty {})));
+        routes.once::<RaiseMemoryLimit, _>(|own, call| async move {
+            own.hook.run::<RaiseMemoryLimit>(&call.request.memory_bytes.to_string()).await.map(|()| Empty {})
+        });
+        routes.once::<DelayShutdown, _>(|own, _call| async move {
+            own.hook.run::<DelayShutdown>("").await.map(|()| Empty {})
+        });
         routes.once::<GetUnit, _>(|own, call| {
             let unit = own.units.lock().get(&call.request.name).map(|entry| entry.unit.clone());
             std::future::ready(unit.map(|unit| UnitReply { unit }).ok_or_else(unknown))

@@ -20,9 +20,8 @@ use crate::{
     view, wait_for,
 };
 
-/// Time limit for a node to stop. Guests have up to two minutes, then the framework gives each unit ten seconds, in
-/// four stages.
-const STOP_LIMIT: Duration = Duration::from_secs(180);
+/// Time limit for a node to stop. Guests have their stop times, and systemd would not wait longer either.
+const STOP_LIMIT: Duration = Duration::from_secs(30 * 60);
 /// Time limit for a killed process to end.
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 

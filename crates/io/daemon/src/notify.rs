@@ -17,6 +17,11 @@ pub(crate) fn stopping() {
     send(&[NotifyState::Stopping]);
 }
 
+/// Tells the supervisor that this daemon needs this much more time to stop, at most an hour.
+pub fn extend_stop_timeout(time: Duration) {
+    send(&[NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX))]);
+}
+
 /// Maximum length of a reason, in bytes. The supervisor ignores messages larger than 4 KiB.
 const REASON_BYTES_MAX: usize = 2_048;
 

@@ -32,6 +32,8 @@ pub struct Notification {
     pub stopping: bool,
     /// Text of `STATUS=`: a sentence about the state of the process.
     pub status: Option<String>,
+    /// Value of `EXTEND_TIMEOUT_USEC=`: the time that the process still needs to stop.
+    pub extension: Option<std::time::Duration>,
 }
 
 /// Creates a non-blocking socket with this mode under a temporary name and renames it, so that the path always exists.
@@ -118,6 +120,9 @@ fn parse(pid: u32, bytes: &[u8]) -> Notification {
             _other => {
                 let status = line.strip_prefix(b"STATUS=").map(|text| String::from_utf8_lossy(text).into_owned());
                 notification.status = status.or(notification.status);
+                let digits = line.strip_prefix(b"EXTEND_TIMEOUT_USEC=").map(String::from_utf8_lossy);
+                let extension = digits.and_then(|digits| digits.parse().ok()).map(std::time::Duration::from_micros);
+                notification.extension = extension.or(notification.extension);
             }
         }
     }
@@ -141,7 +146,13 @@ mod tests {
         let said = first.receive().await.expect("received");
         assert_eq!(
             said,
-            Notification { pid, ready: true, watchdog: true, stopping: false, status: Some("fine".to_owned()) }
+            Notification {
+                pid,
+                ready: true,
+                watchdog: true,
+                status: Some("fine".to_owned()),
+                ..Notification::default()
+            }
         );
         let second = NotifySocket::bind(&path).expect("bound again");
         sender.send_to(b"STOPPING=1", &path).expect("sent");

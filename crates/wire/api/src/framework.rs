@@ -40,6 +40,11 @@ interface! {
     Once SignalUnit(SignalUnitRequest) -> Empty, Internal, OWNERS;
     /// Changes the processor limits of running units, until the unit or the framework restarts. Other units are skipped.
     Once SetCpuLimits(SetCpuLimitsRequest) -> Empty, Internal, ["hypervisor"];
+    /// Raises the memory limit of a unit until it is removed. A higher limit stays.
+    Once RaiseMemoryLimit(RaiseMemoryLimitRequest) -> Empty, Internal, ["hypervisor"];
+    /// Reports during a shutdown that guests are still within their stop times. The time that their owner has to stop
+    /// them begins again, and so do the time limits of the guard and of systemd.
+    Once DelayShutdown(Empty) -> Empty, Internal, ["hypervisor"];
     /// Returns the last lines of a unit's log, and new ones if requested. Also works for units that no longer exist.
     Stream ReadLog(ReadLogRequest) -> ReadLogReply, Read, [], service name;
     /// Returns properties of the host that were detected at the start.

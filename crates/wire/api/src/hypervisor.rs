@@ -74,6 +74,11 @@ interface! {
     /// Turns this connection into the usbredir stream of a free USB device of this node. The system must be on the
     /// caller's node, and the mapping of its device must be remote. The stream ends when that no longer holds.
     Upgrade ConnectUsb(ConnectUsbRequest) -> Empty, Internal, ["hypervisor", "node"];
+    /// Shuts down all guests in reverse start order, before a planned reboot or shutdown of the host. Replies at once
+    /// with the progress. The guests start again with the node, or a minute after the last call.
+    Once ShutdownGuests(ShutdownGuestsRequest) -> ShutdownGuestsReply, Internal, ["cluster"];
+    /// Starts the guests again that [`ShutdownGuests`] has shut down, unless the host is shutting down.
+    Once RestartGuests(Empty) -> Empty, Internal, ["cluster"];
     /// Returns the capabilities and the load of the node.
     Once GetNode(Empty) -> GetNodeReply, Read, [], node => GET getHost "/host";
 }
@@ -94,12 +99,29 @@ pub struct SystemRequest {
 pub struct ShutdownSystemRequest {
     /// The system.
     pub name: Name,
-    /// How long the guest may take, in milliseconds; absent: one minute; at most one hour.
+    /// How long the guest may take, in milliseconds; absent: the stop time of the system; at most one day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub within_ms: Option<u64>,
     /// Whether to power off the system after this time. Otherwise the job fails and the system keeps running.
     #[serde(default)]
     pub force: bool,
+}
+
+/// See [`ShutdownGuests`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[serde(deny_unknown_fields)]
+pub struct ShutdownGuestsRequest {
+    /// Whether to cut the power of a guest after its stop time.
+    pub force: bool,
+}
+
+/// See [`ShutdownGuests`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+pub struct ShutdownGuestsReply {
+    /// Systems that are not off yet.
+    pub running: Vec<Name>,
+    /// Guests that cannot be shut down, as sentences. If there are any, the others start again.
+    pub obstacles: Vec<String>,
 }
 
 /// See [`DeleteSystem`].

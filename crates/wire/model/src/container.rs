@@ -146,9 +146,13 @@ impl SystemSpec {
         })
     }
 
-    /// Returns how long the program of a container may take to end.
+    /// Returns how long its guest may take to shut down. Windows installs its updates in that time.
     pub fn stop_time(&self) -> Duration {
-        seconds(self.stop_s, 10)
+        match (self.is_container(), self.is_windows()) {
+            (true, _) => seconds(self.stop_s, 10),
+            (false, false) => seconds(self.stop_s, 5 * 60),
+            (false, true) => seconds(self.stop_s, 20 * 60),
+        }
     }
 }
 

@@ -25,7 +25,7 @@ pub struct Maintenance {
     /// Whether to shut down systems that cannot be migrated. A drain does this once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stop: bool,
-    /// For a reboot or shutdown: whether to continue even if the cluster loses its quorum.
+    /// For a reboot or shutdown: whether to continue even if the cluster loses its quorum, or a guest does not power off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     /// For a reboot or shutdown: whether the node was drained before. Then it is drained afterwards, too.
@@ -71,6 +71,8 @@ pub enum MaintenanceStep {
     Install,
     /// Systems are migrated to other nodes. A drain stays in this step.
     Migrate,
+    /// The remaining guests are shut down. They start again with the host, or if the maintenance ends early.
+    Stop,
     /// The host shuts down, is off, or boots.
     Down,
     /// The host has booted, and its services are starting.

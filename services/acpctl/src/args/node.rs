@@ -107,7 +107,7 @@ pub struct RebootArgs {
     /// Shut down systems that cannot be migrated, instead of giving up
     #[arg(long)]
     pub stop: bool,
-    /// Continue even if the cluster loses its quorum, which stops all floating systems
+    /// Continue even if the cluster loses its quorum, which stops all floating systems. Cut the power of guests that exceed their stop time
     #[arg(long)]
     pub force: bool,
     /// Whether to wait.

@@ -70,7 +70,7 @@ where
 /// Shuts a container down if it runs.
 pub(super) async fn stop(session: &Session, name: &Name) -> Result<(), Failure> {
     let (spec, _status) = look(session, name).await?;
-    let within = (spec.stop_time() + END_MAX).min(Duration::from_secs(3600));
+    let within = spec.stop_time() + END_MAX;
     let within_ms = u64::try_from(within.as_millis()).ok();
     run_job::<ShutdownSystem>(session, name, ShutdownSystemRequest { name: name.clone(), within_ms, force: true }).await
 }

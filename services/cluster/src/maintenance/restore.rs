@@ -67,7 +67,12 @@ impl Maintainer {
             tracing::warn!(system = %name, %failure, "cannot shut down a system for the drain");
         }
         self.progress.send_modify(|progress| {
-            progress.stays.iter_mut().filter(|stay| stay.system == *name).for_each(|stay| stay.is_on = result.is_err());
+            for stay in progress.stays.iter_mut().filter(|stay| stay.system == *name) {
+                stay.is_on = result.is_err();
+                if let Err(failure) = &result {
+                    stay.why = format!("{}; {}", stay.why, failure.message);
+                }
+            }
         });
     }
 

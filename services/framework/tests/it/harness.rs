@@ -94,6 +94,16 @@ readiness = "exec"
 restart = "never"
 farewell_s = 30
 
+# The same, with little time.
+[template.hasty]
+program = "/bin/sh"
+arguments = ["-c", "exec sleep 1000"]
+user = "system"
+owners = ["hypervisor"]
+readiness = "exec"
+restart = "never"
+farewell_s = 2
+
 [template.again]
 program = "/bin/sh"
 arguments = ["-c"]

@@ -3,8 +3,10 @@
 use std::{io::Read as _, os::fd::OwnedFd};
 
 use acp_base::Code;
+use acp_wire_api::Empty;
 use acp_wire_api::framework::{
-    EraseUnit, GetUnit, RemoveUnit, SpawnUnit, StartUnit, UnitRequest, WatchUnits, WatchUnitsRequest,
+    DelayShutdown, EraseUnit, GetUnit, RaiseMemoryLimit, RaiseMemoryLimitRequest, RemoveUnit, SpawnUnit, StartUnit,
+    UnitRequest, WatchUnits, WatchUnitsRequest,
 };
 use acp_wire_model::unit::UnitState;
 
@@ -99,6 +101,41 @@ async fn owners_end_their_units_in_their_own_way_before_everything_is_stopped() 
     node.remove("guest@g").await.expect("its owner ends it");
     assert_eq!(node.shut_down(), Some(0));
     assert_eq!(node.processes(), [] as [u32; 0]);
+}
+
+#[tokio::test]
+async fn a_shutdown_waits_as_long_as_the_owner_delays_it() {
+    let Some(mut node) = Node::start("a_shutdown_waits_as_long_as_the_owner_delays_it").await else { return };
+    node.spawn_with(request("hasty", "g"), Vec::new()).await.expect("it runs");
+    node.ask_to_end();
+    let mut ticks = tokio::time::interval(std::time::Duration::from_millis(100));
+    for _tick in 0..30 {
+        ticks.tick().await;
+        node.call::<DelayShutdown>(Empty {}).await.expect("it still answers");
+        assert_eq!(node.unit("hasty@g").await.expect("it exists").status.state, UnitState::Ready);
+    }
+    assert_eq!(node.shut_down(), Some(0), "a silent owner does not prevent the shutdown");
+}
+
+#[tokio::test]
+async fn a_raised_memory_limit_survives_the_framework() {
+    let Some(mut node) = Node::start("a_raised_memory_limit_survives_the_framework").await else { return };
+    let mut hungry = request("script", "m");
+    let eat = "head -c 48M /dev/zero | tail >/dev/null && echo fed";
+    hungry.arguments = vec![format!("trap '{eat}' USR1; echo up; while :; do sleep 0.05; done")];
+    hungry.limits.memory_bytes = Some(16 << 20);
+    let pid = node.spawn_with(hungry, Vec::new()).await.expect("it runs").status.pid.expect("it has a process");
+    node.wait_log("script@m", "up\n").await;
+    for memory_bytes in [256 << 20, 8 << 20] {
+        let request = RaiseMemoryLimitRequest { name: "script@m".into(), memory_bytes };
+        node.call::<RaiseMemoryLimit>(request).await.expect("the higher limit applies");
+    }
+    crate::harness::signal(pid, rustix::process::Signal::USR1);
+    node.wait_log("script@m", "fed\n").await;
+    node.crash();
+    node.boot_after_crash().await;
+    crate::harness::signal(pid, rustix::process::Signal::USR1);
+    node.wait_log("script@m", "fed\nfed\n").await;
 }
 
 #[tokio::test]

@@ -116,6 +116,9 @@ impl Owner {
             self.begin_leasing(uid);
             self.claim(uid);
         }
+        if step == Step::Quit {
+            self.note_power_cut(uid);
+        }
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let parts = (step == Step::SpawnQemu).then(|| entry.gathered.take()).flatten();
         let system = Subject {

@@ -1,4 +1,4 @@
-//! Start order: systems start with their node by ascending number, and are shut down with it in reverse order.
+//! Start order: systems start with their node by ascending number. `stop_order` shuts them down in reverse.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,42 +9,37 @@ use acp_io_daemon::boot_now;
 use super::Owner;
 use crate::entry::Entry;
 
-/// State of starting or shutting down the systems in order.
+/// State of starting the systems in order.
 #[derive(Debug)]
 pub(super) struct StartOrderState {
     /// Time at which the last group was started.
     started: BootInstant,
-    /// Deadline for guests to power off; `None` if the node is not shutting down.
-    ends: Option<BootInstant>,
 }
 
 impl Default for StartOrderState {
     fn default() -> Self {
-        Self { started: boot_now(), ends: None }
+        Self { started: boot_now() }
     }
 }
 
 impl Owner {
-    /// Begins to shut down the guests, because the node is shutting down.
-    pub(super) fn node_ends(&mut self) {
-        if self.turns.ends.is_none() {
-            tracing::info!(limit = ?self.config.shutdown_limit(), "the node is shutting down; shutting down the guests");
-            self.turns.ends = Some(boot_now() + self.config.shutdown_limit());
-            self.stop_departures();
-        }
-    }
-
     /// Returns the time until the next group starts, even if the previous one is not ready.
     pub(super) fn until_next_turn(&self, now: BootInstant) -> Option<Duration> {
+        if self.shutdown.is_some() {
+            return Some(super::stop_order::CHECK_EVERY);
+        }
         let is_waiting = self.entries.values().any(|entry| entry.system.is_queued());
         is_waiting.then(|| (self.turns.started + start_order::TURN_MAX).since(now))
     }
 
     /// Starts or ends the systems whose turn it is.
     pub(super) fn advance_start_order(&mut self) {
-        match self.turns.ends {
-            Some(until) => self.end_next(until),
-            None => self.start_next(),
+        self.stop_next();
+        if self.shutdown.is_none() {
+            for uid in self.systems_where(|entry| entry.system.is_leaving()) {
+                self.drive(uid, Input::NodeStays);
+            }
+            self.start_next();
         }
     }
 
@@ -68,18 +63,6 @@ impl Owner {
         self.turns.started = now;
         for uid in self.systems_where(|entry| entry.system.is_queued() && entry.spec.start_order() == number) {
             self.drive(uid, Input::Turn);
-        }
-    }
-
-    /// Ends the next group. Systems whose guest does not run yet are ended at once.
-    fn end_next(&mut self, until: BootInstant) {
-        let now = boot_now();
-        let running = self.entries.values().filter(|entry| entry.system.holds_memory());
-        let running: BTreeSet<u32> = running.map(|entry| entry.spec.start_order()).collect();
-        let (number, limit) = start_order::to_end(&running, now, until).unwrap_or((0, until));
-        let has_turn = |entry: &Entry| !entry.system.has_guest() || entry.spec.start_order() == number;
-        for uid in self.systems_where(|entry| entry.system.is_to_leave() && has_turn(entry)) {
-            self.drive(uid, Input::NodeEnds { until: limit });
         }
     }
 

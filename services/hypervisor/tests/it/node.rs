@@ -92,7 +92,8 @@ impl Node {
         let mut context = Context::for_test("hypervisor", self.directory.path(), Hypervisor::INTERFACES());
         context.node_file = NodeFile::for_test(HERE, context.node());
         std::fs::create_dir_all(&context.paths.state).expect("a writable directory");
-        let config = Config { accelerator: AcceleratorChoice::Tcg, shutdown_ms: self.shutdown_ms, ..Config::default() };
+        let config =
+            Config { accelerator: AcceleratorChoice::Tcg, shutdown_ms: Some(self.shutdown_ms), ..Config::default() };
         let running = context.clone();
         context.tasks.spawn("hypervisor", async move {
             Hypervisor::run(config, running).await.expect("it runs until it is told to end");

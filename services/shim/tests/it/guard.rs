@@ -109,11 +109,11 @@ fn the_init_hears_that_the_program_is_ready_and_why_it_has_given_up() {
     let script = "import os,socket,sys
 s = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
 s.connect(os.environ['NOTIFY_SOCKET'])
-for said in [b'READY=1', b'READY=1\\nWATCHDOG=1\\nSTATUS=well', b'STATUS=the disk is full']:
+for said in [b'READY=1', b'READY=1\\nWATCHDOG=1\\nSTATUS=well', b'STATUS=the disk is full', b'EXTEND_TIMEOUT_USEC=5']:
     s.send(said)
 sys.exit(78)";
     let mut guard = command.args(["--", "python3", "-c", script]).spawn().expect("the guard runs");
-    for expected in ["READY=1\nSTATUS=", "STATUS=the disk is full"] {
+    for expected in ["READY=1\nSTATUS=", "STATUS=the disk is full", "EXTEND_TIMEOUT_USEC=10000005"] {
         let mut heard = [0; 64];
         let length = init.recv(&mut heard).expect("in time");
         assert_eq!(String::from_utf8_lossy(&heard[..length]), expected);

@@ -221,7 +221,7 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         ("read_only", spec.read_only),
         ("check", spec.check.is_some() || spec.check_failures.is_some()),
         ("check", spec.check_every_s.or(spec.check_timeout_s).or(spec.check_grace_s).is_some()),
-        ("stop", spec.stop_signal.is_some() || spec.stop_s.is_some()),
+        ("stop_signal", spec.stop_signal.is_some()),
         ("burst", spec.burst_memory || spec.burst_cpus),
         ("layered_disks", spec.layered_disks),
         ("hold", spec.hold),

@@ -75,7 +75,7 @@ pub(super) fn with_downtimes(wall: WallTime, known: &RuleInput<'_>, mut found: V
             remedy: vec![remedy::undrain(name)],
             ..of_node(FAILED, Strength::Raises, (node.node.uid, name), format!("{why}; try again, or dismiss this"))
         }));
-        let is_down = |step| matches!(step, MaintenanceStep::Install | MaintenanceStep::Down | MaintenanceStep::Check);
+        let is_down = |step| !matches!(step, MaintenanceStep::Migrate | MaintenanceStep::Restore);
         let Some(maintenance) = spec.maintenance.as_ref().filter(|one| is_down(one.step)) else { continue };
         let by = &maintenance.by;
         let is_late = wall.0.saturating_sub(maintenance.since_ms) > DOWN_MINUTES * 60_000;

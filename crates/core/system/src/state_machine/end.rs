@@ -68,6 +68,9 @@ impl System {
     /// count as a restart.
     pub(super) fn ended_itself(&mut self, reason: ExitReason, sentence: String, out: &mut Vec<Effect>) {
         (self.durable.exit, self.durable.reason) = (Some(reason), sentence);
+        if reason == ExitReason::GuestPoweroff && self.late_poweroff.is_some() {
+            return self.remove(AfterRemoval::Rest, out);
+        }
         if reason == ExitReason::GuestPoweroff && self.task != Some(Task::Start) {
             self.durable.power = PowerIntent::Off;
         }

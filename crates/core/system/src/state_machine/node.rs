@@ -1,12 +1,13 @@
 //! Shutdown and start of a system together with its node.
 //!
-//! **Invariant**: the shutdown of the node does not change the power intent of a system.
+//! **Invariant**: the shutdown of the node does not change the power intent of a system. Without `force`, it
+//! does not end a guest.
 
 use acp_base::{BootInstant, Code, Failure};
 use acp_wire_model::system::ExitReason;
 
 use super::{AfterRemoval, Phase, run::LOST};
-use crate::{Effect, Guest, System, exit};
+use crate::{Effect, Guest, System, exit, policy};
 
 impl System {
     /// Returns whether the system starts with its node and still waits for its turn.
@@ -33,7 +34,7 @@ impl System {
     }
 
     /// Returns whether the node is shutting down.
-    pub(crate) const fn is_leaving(&self) -> bool {
+    pub const fn is_leaving(&self) -> bool {
         self.is_node_ending
     }
 
@@ -42,14 +43,15 @@ impl System {
         self.is_node_ending && self.durable.is_on()
     }
 
-    pub(super) fn node_ends(&mut self, now: BootInstant, until: BootInstant, out: &mut Vec<Effect>) {
+    pub(super) fn node_ends(&mut self, now: BootInstant, until: BootInstant, force: bool, out: &mut Vec<Effect>) {
         self.is_node_ending = true;
         match &mut self.phase {
             Phase::Queued | Phase::Leasing | Phase::Preparing | Phase::Backoff => self.rest(out),
             Phase::Spawning | Phase::Resuming => self.remove(AfterRemoval::Rest, out),
-            Phase::Adopting | Phase::Running => self.leave(now, until, out),
-            Phase::ShuttingDown { until: asked, force, .. } => {
-                (*asked, *force) = ((*asked).min(until), true);
+            Phase::Adopting | Phase::Running => self.leave(now, until, force, out),
+            Phase::ShuttingDown { until: asked, force: was_forced, .. } if force => {
+                *asked = if *was_forced { (*asked).min(until) } else { until };
+                *was_forced = true;
                 self.deadline = self.deadline.map(|deadline| deadline.min(until));
             }
             _ => {}
@@ -58,12 +60,35 @@ impl System {
 
     /// Starts the shutdown. The reason is saved first, because the next hypervisor process needs it. A paused guest
     /// does not react to the power button.
-    fn leave(&mut self, now: BootInstant, until: BootInstant, out: &mut Vec<Effect>) {
-        self.note_node_stopped();
-        if self.guest == Some(Guest::Paused) || until <= now {
-            return self.quit(now, out);
+    fn leave(&mut self, now: BootInstant, until: BootInstant, force: bool, out: &mut Vec<Effect>) {
+        let can_shut_down = self.guest != Some(Guest::Paused) && now < until;
+        if can_shut_down || force {
+            self.note_node_stopped();
         }
-        self.press(now, until.since(now), true, out);
+        if can_shut_down {
+            self.press(now, until.since(now), force, out);
+        } else if force {
+            self.quit(now, out);
+        }
+    }
+
+    pub(super) fn node_stays(&mut self, now: BootInstant) {
+        let was_stopped = self.ends_with_node() && self.durable.exit == Some(ExitReason::NodeStopped);
+        self.is_node_ending = false;
+        match self.phase {
+            _ if !was_stopped => {}
+            Phase::Stopped => self.enter(Phase::Queued),
+            Phase::ShuttingDown { .. } => self.keep_running(now),
+            Phase::Ending { .. } => self.late_poweroff = Some(now + policy::LATE_POWEROFF_MAX),
+            _ => {}
+        }
+    }
+
+    /// Stops waiting for a guest that was to power off for its node. It may still do so, and then starts again.
+    pub(super) fn keep_running(&mut self, now: BootInstant) {
+        self.late_poweroff = Some(now + policy::LATE_POWEROFF_MAX);
+        (self.durable.exit, self.durable.reason) = (None, String::new());
+        self.enter(Phase::Running);
     }
 
     fn note_node_stopped(&mut self) {

@@ -119,6 +119,9 @@ impl System {
             }
             return self.quit(now, out);
         }
+        if self.ends_with_node() {
+            return self.keep_running(now);
+        }
         let why = format!(
             "the guest of system {name} did not power off within {} s and is still running; to stop it: acpctl system \
              stop {name}",
@@ -147,6 +150,8 @@ impl System {
         };
         match (force, self.guest) {
             (_, Some(Guest::Off { .. } | Guest::Gone { .. })) => {}
+            // The monitor may be busy or restarting. The button is pressed again within the guest's stop time.
+            _ if self.ends_with_node() => {}
             (true, _) => self.quit(now, out),
             (false, _) => self.run_on(failure, out),
         }

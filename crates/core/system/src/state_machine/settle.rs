@@ -18,6 +18,10 @@ impl System {
             self.enter(Phase::Deleting { stage: Stage::Units });
             return self.perform(Step::RemoveUnits, out);
         }
+        if self.durable.exit == Some(ExitReason::NodeStopped) && qemu != UnitObservation::Absent {
+            // The previous process has pressed the power button for the node.
+            self.late_poweroff = Some(now + policy::LATE_POWEROFF_MAX);
+        }
         match qemu {
             UnitObservation::Leaving => {}
             UnitObservation::Alive => self.settle_alive(now, vmm, out),

@@ -29,6 +29,7 @@ impl System {
         self.inflight.clear();
         self.guest = None;
         self.is_lease_lost = false;
+        self.late_poweroff = None;
         self.durable.reason = String::new();
         if self.durable.exit == Some(ExitReason::NodeStopped) {
             // The shutdown of the node is over, so it no longer explains the state of this system.

@@ -31,7 +31,7 @@ pub struct RebootNodeRequest {
     /// Whether to continue if a system cannot be migrated. It is then shut down with its host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stop: bool,
-    /// Whether to continue even if the cluster loses its quorum.
+    /// Whether to continue even if the cluster loses its quorum, and to cut the power of guests that exceed their stop time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }

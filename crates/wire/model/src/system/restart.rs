@@ -41,7 +41,7 @@ impl SystemSpec {
             ("tmpfs", now.tmpfs != then.tmpfs),
             ("read-only", now.read_only != then.read_only),
             ("check", now.health_check() != then.health_check()),
-            ("stop", (&now.stop_signal, now.stop_s) != (&then.stop_signal, then.stop_s)),
+            ("stop", now.is_container() && (&now.stop_signal, now.stop_s) != (&then.stop_signal, then.stop_s)),
             ("burst", (now.burst_memory, now.burst_cpus) != (then.burst_memory, then.burst_cpus)),
             ("layered-disks", now.layered_disks != then.layered_disks),
             ("hold", now.hold != then.hold),

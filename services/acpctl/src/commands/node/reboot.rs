@@ -133,7 +133,8 @@ async fn one(
         return done(session, node, &format!("has begun its {word}; {see}"));
     }
     let watcher = Watcher::new(session, node, begun.version);
-    let is_down = watcher.wait_while(&[MaintenanceStep::Migrate], MIGRATIONS_LIMIT).await?.is_going_down();
+    let is_down =
+        watcher.wait_while(&[MaintenanceStep::Migrate, MaintenanceStep::Stop], MIGRATIONS_LIMIT).await?.is_going_down();
     let what = match (action, is_down, is_own) {
         (MaintenanceAction::Shutdown, true, true) => {
             "is powering off; its systems start when it is switched on".to_owned()
@@ -196,6 +197,7 @@ impl<'a> Watcher<'a> {
                     moving(node, &there.call::<GetDrain>(CLUSTER, GetDrainRequest::default()).await.unwrap_or_default())
                 }
                 Some(MaintenanceStep::Install) => format!("waiting for the upgrade of {node}"),
+                Some(MaintenanceStep::Stop) => format!("waiting for the guests of {node} to shut down"),
                 Some(MaintenanceStep::Down) => format!("waiting for {node} to reboot"),
                 Some(MaintenanceStep::Check) => format!("waiting for the services of {node}"),
                 Some(MaintenanceStep::Restore) => format!("bringing back the systems of {node}"),

@@ -149,6 +149,7 @@ async fn step(acp: &Connection, name: &Name, node: &UpgradeNode) -> Option<&'sta
     Some(match spec.maintenance?.step {
         MaintenanceStep::Install => "installing packages",
         MaintenanceStep::Migrate => "migrating systems",
+        MaintenanceStep::Stop => "shutting down guests",
         MaintenanceStep::Down => "rebooting",
         MaintenanceStep::Check => "starting services",
         MaintenanceStep::Restore => "bringing back systems",

@@ -12,7 +12,7 @@ import { spread } from "./places";
 export interface Maintenance {
   by: string;
   action: "drain" | "reboot" | "shutdown" | "upgrade";
-  step: "install" | "migrate" | "down" | "check" | "restore";
+  step: "install" | "migrate" | "stop" | "down" | "check" | "restore";
 }
 interface Plan {
   goes: Going[];
@@ -63,6 +63,7 @@ export function Progress({ name, maintenance: { by, action, step } }: { name: st
   const text = {
     install: "Packages are being installed. Systems keep running.",
     migrate: "Systems are being migrated to other nodes.",
+    stop: "The remaining guests are shutting down. If one exceeds its stop time, the host stays up.",
     down: action === "reboot" ? "The host is rebooting." : "The host is shutting down or off. Switch it on to end this.",
     check: "The host has booted, and its services are starting.",
     restore: "Systems are being brought back.",
@@ -72,7 +73,7 @@ export function Progress({ name, maintenance: { by, action, step } }: { name: st
       <span className="grow">
         <b>{upper(action)} by {by}</b> <span className="s2">{text}</span>
       </span>
-      {step === "migrate" && <Do action={undrain(name)} label={`Cancel ${action}`} />}
+      {(step === "migrate" || step === "stop") && <Do action={undrain(name)} label={`Cancel ${action}`} />}
     </div>
   );
 }
