@@ -1,16 +1,19 @@
 //! State of one system in memory: its state machine, spec, jobs and lease.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use acp_base::{ByteSize, Failure, Name, Recurrence, Uid, WallTime};
 use acp_core_lease::Deadlines;
-use acp_core_system::{Effect, Origin, Report, Step, System, Task, command_line::Accelerator, work::Work};
+use acp_core_system::{Effect, Origin, Report, Step, System, Task, command_line::Accelerator, policy, work::Work};
 use acp_io_jobs::JobHandle;
 use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::{
     device::DeviceClass,
     resource::Named,
-    system::{DiskSpec, NicSpec, PowerIntent, SystemSpec, SystemStatus},
+    system::{DiskSpec, Kill, NicSpec, PowerIntent, SystemSpec, SystemStatus},
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -89,7 +92,7 @@ pub(crate) struct Entry {
     /// them.
     pub(crate) due: BTreeMap<Work, bool>,
     pub(crate) gathered: OpenResources,
-    /// Memory limit while the system runs or is being started.
+    /// Memory that is reserved while the system runs or is being started.
     pub(crate) limit: Option<ByteSize>,
     pub(crate) accelerator: Option<Accelerator>,
     pub(crate) watch: Option<AbortHandle>,
@@ -143,6 +146,8 @@ pub(crate) struct Entry {
     pub(crate) reverts: Option<Name>,
     /// See [`Record::starts_again`].
     pub(crate) starts_again: bool,
+    /// See [`Record::killed`].
+    pub(crate) killed: Option<Kill>,
     /// See [`Record::replicas`].
     pub(crate) replicas: Vec<Uid>,
     /// Time at which the guest was last paused because a pool was full, or at which this process started.
@@ -222,6 +227,7 @@ impl Entry {
             comes: record.comes,
             reverts: record.reverts,
             starts_again: record.starts_again,
+            killed: record.killed,
             replicas: record.replicas,
             full_since: tokio::time::Instant::now(),
             guest_end: CancellationToken::new(),
@@ -266,6 +272,7 @@ impl Entry {
             comes: self.comes,
             reverts: self.reverts.clone(),
             starts_again: self.starts_again,
+            killed: self.killed.clone(),
             replicas: self.replicas.clone(),
         }
     }
@@ -292,6 +299,15 @@ impl Entry {
     /// Returns the spec with which the running guest was started; without one, the spec of the next run.
     pub(crate) fn run(&self) -> &SystemSpec {
         self.started.as_ref().unwrap_or(&self.spec)
+    }
+
+    /// Returns the time that a shutdown waits for the guest. A running container keeps the stop time of its start.
+    pub(crate) fn stop_time(&self) -> Duration {
+        if self.spec.is_container() {
+            self.run().stop_time() + policy::CONTAINER_END_MAX
+        } else {
+            self.spec.stop_time()
+        }
     }
 
     /// Lists the changed fields that need a restart.

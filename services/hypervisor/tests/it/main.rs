@@ -45,7 +45,7 @@ async fn a_system_is_created_started_stopped_and_deleted() {
     let spawned = node.world.lock().spawned.clone();
     let qemu = spawned.iter().find(|request| request.template == "qemu").expect("QEMU was spawned");
     assert_eq!(qemu.fds, ["disk1.0", "disk1.1", "tap1", "seed.0"]);
-    assert_eq!(qemu.limits.memory_bytes, Some(ByteSize::mib(256 + 350).0));
+    assert_eq!(qemu.limits.memory_bytes, Some(ByteSize::mib(256 + 1024 + 2 * 16 * 33).0));
     assert!(qemu.arguments.windows(2).any(|pair| pair == ["-name", "demo"]), "{:?}", qemu.arguments);
     assert!(node.begin::<StartSystem>().await.expect("no error").job.is_none(), "it runs already");
     node.begin::<ResetSystem>().await.expect("a running system can be reset");
@@ -127,7 +127,7 @@ async fn a_foreign_volume_is_neither_used_nor_deleted() {
 async fn a_shutdown_that_would_take_too_long_is_refused() {
     let node = Node::start().await;
     node.create().await;
-    let shutdown = ShutdownSystemRequest { name: name(), within_ms: Some(4_000_000), force: false };
+    let shutdown = ShutdownSystemRequest { name: name(), within_ms: Some(90_000_000), force: false };
     let failure = node.call::<ShutdownSystem>(shutdown).await.expect_err("too long");
     assert_eq!(failure.message, "within_ms: 4000000 is above the limit of 3600000");
 }
