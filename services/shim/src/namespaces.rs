@@ -101,10 +101,7 @@ fn mount_disk(file: &mut OwnedFd, first: u32) -> io::Result<()> {
 
 /// Mounts a file system where nobody else sees it, and gives its top directory to the user `first`.
 fn mount_detached(source: &str, options: &str, first: u32) -> io::Result<OwnedFd> {
-    unshare(CloneFlags::CLONE_NEWNS)?;
-    // Unmounts on the host have to reach this namespace. Otherwise the program would keep all file systems that the
-    // host had at its start.
-    mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
+    leave_host_mounts()?;
     run("mount", &["--no-canonicalize", "--types", "ext4", "--options", options, source, MOUNT])?;
     if let Err(error) = grow() {
         crate::say(&format!("cannot grow the file system of a disk: {error}"));
@@ -114,6 +111,14 @@ fn mount_detached(source: &str, options: &str, first: u32) -> io::Result<OwnedFd
     unmount(MOUNT, UnmountFlags::DETACH)?;
     chownat(&mounted, "", Some(Uid::from_raw(first)), Some(Gid::from_raw(first)), AtFlags::EMPTY_PATH)?;
     Ok(mounted)
+}
+
+/// Moves this process to a mount namespace whose mounts the host does not see.
+fn leave_host_mounts() -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    // Unmounts on the host have to reach this namespace. Otherwise the program would keep all file systems that the
+    // host had at its start.
+    Ok(mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?)
 }
 
 /// Describes a lock of one byte.
@@ -145,6 +150,14 @@ fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
 /// Moves this process to new namespaces, in which it becomes root. `first` is the user id of that root on the host.
 /// `mount` is attached there, read-only if requested.
 pub(crate) fn enter(first: u32, mount: Option<OwnedFd>, read_only: bool) -> io::Result<()> {
+    // The kernel locks the flags of mounts that a new user namespace inherits. Its root could change those of later ones.
+    if let Some(mount) = mount {
+        leave_host_mounts()?;
+        move_mount(mount, "", CWD, MOUNT, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+        if read_only {
+            mount_remount(MOUNT, MountFlags::BIND | MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID, "")?;
+        }
+    }
     set_thread_groups(&[])?;
     // The id mappings can only be set by a process outside the namespace.
     let mut command = Command::new("/proc/self/exe");
@@ -158,11 +171,6 @@ pub(crate) fn enter(first: u32, mount: Option<OwnedFd>, read_only: bool) -> io::
     let (uid, gid) = (Uid::ROOT, Gid::ROOT);
     set_thread_res_gid(gid, gid, gid)?;
     set_thread_res_uid(uid, uid, uid)?;
-    let Some(mount) = mount else { return Ok(()) };
-    move_mount(mount, "", CWD, MOUNT, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
-    if read_only {
-        mount_remount(MOUNT, MountFlags::BIND | MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID, "")?;
-    }
     Ok(())
 }
 
