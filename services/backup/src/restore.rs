@@ -296,6 +296,7 @@ async fn fetch(
 ) -> Result<(), Failure> {
     let base = common(disk, layers, stored);
     let firmware = firmware::of_backup(repository, &backup.id, disk).await?;
+    let has_files = new_system::backed_up(repository, backup).await?.1.is_container();
     let (reply, changes) = read(repository, backup, &disk.name, base).await?;
     check_space(api, disk, reply.changed_bytes).await?;
     let label = Label {
@@ -316,6 +317,7 @@ async fn fetch(
         pool: disk.pool.clone(),
         volume: disk.volume.clone(),
         label,
+        has_files,
         firmware,
         backing: base.map(|base| base.state.restore_point),
         size_bytes: reply.size_bytes,

@@ -311,11 +311,12 @@ impl DiskChains {
 
     async fn freeze_one(
         &self,
-        (_, pool, volume): &Disk,
+        disk @ (_, pool, volume): &Disk,
         layer: u32,
         back_to: Option<&Name>,
         label: Option<&Label>,
     ) -> Result<(), Failure> {
+        self.check_files(disk).await?;
         let request = FreezeVolumeRequest {
             pool: pool.clone(),
             volume: volume.clone(),

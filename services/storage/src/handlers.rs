@@ -25,6 +25,7 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once_fds::<wire::OpenShare, _>(|own, call| shares::open_share(own.for_call(&call.context), call));
     routes.once_fds::<wire::OpenFirmware, _>(|own, call| firmware::open(own.for_call(&call.context), call.request));
     routes.once::<wire::ReadFirmware, _>(|own, call| firmware::read(own.for_call(&call.context), call.request));
+    routes.once::<wire::TrustVolume, _>(|own, call| volumes::trust(own.for_call(&call.context), call.request));
     routes.once::<wire::ResetTpm, _>(|own, call| firmware::reset_tpm(own.for_call(&call.context), call.request));
     routes.once::<wire::WriteFirmware, _>(|own, call| firmware::write(own.for_call(&call.context), call.request));
     routes.once_fds::<wire::FreezeVolume, _>(|own, call| snapshots::freeze(own.for_call(&call.context), call));

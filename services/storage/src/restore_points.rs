@@ -123,6 +123,8 @@ pub(crate) async fn write(
         volume: request.volume.to_string(),
         layer: new_layer_id().0,
         label: request.label,
+        // Containers have no replicas.
+        has_files: request.has_files && call.caller.node().is_none(),
         backing: request.backing,
         firmware: request.firmware,
         size_bytes: request.size_bytes,

@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use acp_base::{Code, Failure, Name};
+use acp_base::{Code, Failure, Name, Uid};
 use acp_io_daemon::{Call, Caller, Sink};
 use acp_wire_api::{
     Empty,
@@ -11,7 +11,7 @@ use acp_wire_api::{
     storage::{
         CloneVolume, CopyLayers, CopyLayersRequest, CopyVolume, CopyVolumeRequest, CreateVolume, CreateVolumeRequest,
         DeleteVolume, ExpandVolume, OpenVolume, OpenVolumeReply, OpenVolumeRequest, PACK_MAX, ReadFirmwareRequest,
-        VolumeReply,
+        VolumeReply, VolumeRequest,
     },
     worker::{self as worker_api, CopyReply, FileInfo, FileRef, FileRequest},
 };
@@ -34,7 +34,9 @@ pub(crate) async fn create(api: Api, call: Call<CreateVolume>) -> Result<VolumeR
     api.ready_pool(&request.pool).await?;
     let backing = backing(&api, &mut request).await?;
     let owner = |system| VolumeOwner::new(system, request.image.as_ref(), request.snapshot.as_ref());
-    let owner = request.system.map(owner);
+    // A volume without a system gets an owner only for this mark.
+    let system = request.system.or(request.has_files.then_some(Uid::from_u128(0)));
+    let owner = system.map(|system| VolumeOwner { has_files: request.has_files, ..owner(system) });
     let order = worker_api::CreateRequest {
         name: request.volume.to_string(),
         format: request.format.unwrap_or(if request.has_files { DiskFormat::Raw } else { DiskFormat::Qcow2 }),
@@ -252,6 +254,14 @@ pub(crate) async fn open(api: Api, call: Call<OpenVolume>) -> Result<(OpenVolume
     let worker = api.worker(&request.pool);
     let (opened, fds) = api.await_reply(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await?;
     Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))
+}
+
+/// Allows containers to use a volume.
+pub(crate) async fn trust(api: Api, request: VolumeRequest) -> Result<Empty, Failure> {
+    api.ready_pool(&request.pool).await?;
+    check_restored(&api, &api.pool_name(&request.pool), &request.volume)?;
+    let order = FileRequest { file: volume_file(&request.volume) };
+    api.await_reply(&request.pool, api.worker(&request.pool).call::<worker_api::Trust>(order)).await
 }
 
 /// Returns whether the caller is the hypervisor, which may delete volumes that are still in the specs of its systems.

@@ -39,6 +39,7 @@ mod sidecar;
 mod staged;
 mod tool;
 mod transfer;
+mod trust;
 mod volume;
 mod write_check;
 mod writing;
@@ -196,6 +197,7 @@ impl Worker {
         routes.once_fds::<api::OpenFirmware, _>(|own, call| answer(own.open_firmware(call.request)));
         routes.once::<api::ReadFirmware, _>(|own, call| answer(own.read_firmware(call.request)));
         routes.once::<api::ResetTpm, _>(|own, call| answer(own.reset_tpm(call.request.file)));
+        routes.once::<api::Trust, _>(|own, call| answer(own.trust(call.request.file)));
         routes.once::<api::WriteFirmware, _>(|own, call| answer(own.write_firmware(call.request)));
         routes.once_fds::<api::OpenShare, _>(|own, call| answer(own.open_share(call.request)));
         routes.once_fds::<api::Freeze, _>(|own, call| answer(own.freeze(call.request)));

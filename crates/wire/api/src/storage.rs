@@ -66,6 +66,10 @@ interface! {
     /// recovery key. The system must be off.
     Once ResetTpm(VolumeRequest) -> Empty, Write, [], volume pool volume
         => POST resetTpm "/volumes/{pool}/{volume}/reset-tpm" "--yes volume reset-tpm";
+    /// Allows containers to use a volume that was uploaded or copied, or that a virtual machine has used. The kernel of the node
+    /// mounts its ext4 file system, so a crafted one can take over the node.
+    Once TrustVolume(VolumeRequest) -> Empty, Admin, [], volume pool volume
+        => POST trustVolume "/volumes/{pool}/{volume}/trust" "--yes volume trust";
     /// Opens a volume for a system. Returns its layers from top to bottom, with one file descriptor each.
     Once OpenVolume(OpenVolumeRequest) -> OpenVolumeReply, Internal, ["hypervisor"];
     /// Copies a volume with all its snapshots to another pool of this node, and reports the progress. The copy appears

@@ -47,6 +47,8 @@ interface! {
     Once ReadFirmware(ReadFirmwareRequest) -> ReadFirmwareReply, Internal, ["storage"];
     /// Deletes the TPM state of a volume that is not in use.
     Once ResetTpm(FileRequest) -> Empty, Internal, ["storage"];
+    /// Allows containers to use a volume that is not in use.
+    Once Trust(FileRequest) -> Empty, Internal, ["storage"];
     /// Replaces the UEFI variables and the TPM state of a new volume, before a guest uses it.
     Once WriteFirmware(WriteFirmwareRequest) -> Empty, Internal, ["storage"];
     /// Freezes a volume: its content becomes a read-only layer, and a new, empty one on top gets its name.
@@ -340,6 +342,9 @@ pub struct WriteLayerRequest {
     pub layer: u32,
     /// Label of the new layer, with its restore point.
     pub label: Label,
+    /// Whether the layer is from the disk of a container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_files: bool,
     /// Restore point of the volume on which the layer is based; absent: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backing: Option<Uid>,

@@ -193,8 +193,15 @@ impl Round<'_> {
         let source = Arc::new(blocking(move || acp_io_nbd::Client::new(socket, SILENCE)).await.map_err(failed)?);
         let label = Label { replica: Some(ReplicaPart::Incomplete), ..label.clone() };
         let firmware = firmware::of_layer(self.api, disk, label.restore_point).await?;
-        let request =
-            WriteLayerRequest { firmware, pool, volume, label, backing: since, size_bytes: opened.size_bytes };
+        let request = WriteLayerRequest {
+            firmware,
+            pool,
+            volume,
+            label,
+            has_files: false,
+            backing: since,
+            size_bytes: opened.size_bytes,
+        };
         let (_empty, layer) = self.storage_there().bulk().upgrade::<WriteLayer>(request).await?;
         let total: u64 = opened.extents.iter().filter(|extent| !extent.is_zero).map(|extent| extent.bytes).sum();
         let (step, mut done) = (format!("sending disk {}", disk.name), 0);

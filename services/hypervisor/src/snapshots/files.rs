@@ -2,10 +2,14 @@
 //! new layers.
 
 use acp_base::Failure;
-use acp_wire_api::{Empty, vmm::Quiesce};
+use acp_wire_api::{
+    Empty,
+    storage::{OpenVolume, OpenVolumeRequest},
+    vmm::Quiesce,
+};
 use acp_wire_model::snapshot::{Consistency, Label};
 
-use super::{DiskChains, FREEZE_DEADLINE};
+use super::{Disk, DiskChains, FREEZE_DEADLINE};
 use crate::effects::VMM;
 
 impl DiskChains {
@@ -14,6 +18,15 @@ impl DiskChains {
             return self.freeze(&label, None).await;
         }
         self.while_paused(self.freeze(&Label { consistency: Consistency::Files, ..label }, None)).await
+    }
+
+    /// Refuses a volume that the container could not start with. A restore trusts the disks in the backup of a container.
+    pub(super) async fn check_files(&self, (_, pool, volume): &Disk) -> Result<(), Failure> {
+        let mut disks = self.system.spec.disks.0.values().filter(|disk| disk.mount.is_some() && !self.is_running);
+        let Some(disk) = disks.find(|disk| disk.place() == Some((pool, volume))) else { return Ok(()) };
+        let (pool, volume, owner) = (pool.clone(), volume.clone(), Some(disk.owner(self.uid)));
+        let request = OpenVolumeRequest { pool, volume, is_coming: true, made_for: None, owner };
+        self.storage().call_fds::<OpenVolume>(request, Vec::new()).await.map(drop)
     }
 
     /// Performs work while the container is paused and its files are written to its disks.

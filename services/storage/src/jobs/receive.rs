@@ -77,7 +77,7 @@ pub(crate) async fn send_result(received: Result<(), Failure>, mut stream: Upgra
 
 /// Returns the owner of a volume that a job has copied, until a system uses it.
 fn copied_by(job: Uid) -> VolumeOwner {
-    VolumeOwner { system: job, made_from: "copy".to_owned() }
+    VolumeOwner { system: job, made_from: "copy".to_owned(), has_files: false }
 }
 
 /// Returns whether the job has copied the volume already. It may have been interrupted before it could note that.

@@ -72,6 +72,7 @@ impl Worker {
             return inventory.info(&place);
         }
         let layer = inventory::place(layer)?;
+        super::trust::check(&directory, &layer).await?;
         let size = inventory.info(&layer)?.virtual_size_bytes.max(request.size_bytes.unwrap_or(ByteSize(0)));
         check_size(size)?;
         let mut staged = self.copy_layer(&directory, &layer).await?;

@@ -70,6 +70,11 @@ impl StagedFile {
         self.owner = owner;
     }
 
+    /// Returns the system for which the volume is created.
+    pub(super) const fn owner(&self) -> Option<&VolumeOwner> {
+        self.owner.as_ref()
+    }
+
     /// Sets the time limit for replacing a volume. Afterwards another node may use the volume.
     pub(super) const fn set_until(&mut self, until: Option<BootInstant>) {
         self.until = until;

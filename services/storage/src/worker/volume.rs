@@ -29,6 +29,7 @@ use super::{
     shared::Change,
     staged::StagedFile,
     tool::{self, OutputFormat, ResizeError},
+    trust,
 };
 
 /// Properties of a new volume.
@@ -115,7 +116,7 @@ impl Worker {
         let source = inventory::place(&request.source)?;
         let target = PoolFile::Volume(name(&request.target)?);
         let directory = self.directory().await?;
-        let _using = self.use_files().await?;
+        let (_using, owner) = (self.use_files().await?, trust::of_copy(&directory, &source).await?);
         let (layers, format) = {
             let _changing = self.change().await?;
             let inventory = self.inventory(&directory).await?;
@@ -135,9 +136,9 @@ impl Worker {
         tool::convert(layers, &staged, OutputFormat::Disk(format), self.config.copy_limit(), say).await?;
         point("storage-worker.copy.converted")?;
         // Sync before locking the pool, so that other operations do not have to wait.
-        let staged = blocking(move || staged.sync().map(|()| staged)).await?;
-        let changing = self.change().await?;
-        self.put(changing, &directory, staged, target, format).await
+        let mut staged = blocking(move || staged.sync().map(|()| staged)).await?;
+        staged.set_owner(trust::of_copy(&directory, &source).await?.and(owner));
+        self.put(self.change().await?, &directory, staged, target, format).await
     }
 
     /// Enlarges a volume.
@@ -250,10 +251,7 @@ impl Worker {
         }
         let mut files = vec![OwnedFd::from(self.device(written, top.1).await?)];
         if let Some(owner) = request.owner {
-            let opened = directory.clone();
-            let noted = blocking(move || opened.set_owner(&place, &owner)).await;
-            // The pool may be full, which must not prevent a guest from starting.
-            noted.unwrap_or_else(|error| tracing::warn!(%error, "cannot record the owner of a volume"));
+            trust::hand_over(&directory, place, owner).await?;
         }
         point("storage-worker.open.marked")?;
         for (file, format) in open_layers(&directory, &below).await? {
@@ -295,6 +293,7 @@ impl Worker {
         if inventory.files.get(&place).is_some() {
             return Err(WorkerError::Exists { place, difference: "it was created meanwhile".into() });
         }
+        trust::check_new(directory, &inventory, &place, staged.owner()).await?;
         let target = place.clone();
         let _changing = blocking(move || staged.put(&target, format).map(|()| changing)).await?;
         let info = self.look_at(directory, &place).await;

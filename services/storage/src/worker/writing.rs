@@ -41,6 +41,7 @@ struct NewLayer {
     directory: Directory,
     place: PoolFile,
     label: Label,
+    has_files: bool,
     size: ByteSize,
     /// Layer on which the new one is based.
     below: Option<PoolFile>,
@@ -67,7 +68,7 @@ impl Worker {
     }
 
     async fn begin_layer(self, request: WriteLayerRequest) -> Result<NewLayer, WorkerError> {
-        let WriteLayerRequest { volume, layer, label, backing, size_bytes: size, firmware } = request;
+        let WriteLayerRequest { volume, layer, label, backing, size_bytes: size, firmware, has_files } = request;
         let volume = volume::name(&volume)?;
         check_size(size)?;
         if label.is_only_base() && label.base_for.is_empty() {
@@ -106,6 +107,7 @@ impl Worker {
             directory,
             place,
             label,
+            has_files,
             size,
             below,
             staged,
@@ -146,7 +148,7 @@ impl NewLayer {
     }
 
     async fn finish(self) -> Result<(), WorkerError> {
-        let Self { worker, directory, place, label, below, staged, disk, server, _below_is_kept, .. } = self;
+        let Self { worker, directory, place, label, has_files, below, staged, disk, server, _below_is_kept, .. } = self;
         disk.close().await.map_err(failed)?;
         let ended = server.finish().await.and_then(Output::success);
         ended.map_err(|error| tool::failed("writing the layer", error))?;
@@ -159,6 +161,7 @@ impl NewLayer {
             inventory.files.check_layer_above(below)?;
             inventory.check_kept(below)?;
         }
+        super::trust::add_layer(&directory, &inventory, &place, has_files).await?;
         // Until the layer has its label, the lock keeps it from being removed.
         blocking(move || {
             let _changing = changing;

@@ -187,6 +187,7 @@ async fn restore(disk: &Disk, number: usize, backing: Option<usize>, lacks_end: 
         volume: "restored".into(),
         layer,
         label,
+        has_files: false,
         backing,
         size_bytes: SIZE,
         firmware: Vec::new(),
@@ -246,6 +247,7 @@ async fn a_restored_layer_is_complete_or_absent_and_can_be_cloned() {
         volume: "later".into(),
         layer: 1,
         label: Label::for_test("s1"),
+        has_files: false,
         backing: None,
         size_bytes: SIZE,
     };

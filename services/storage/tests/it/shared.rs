@@ -71,7 +71,7 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (dead, next) = (Rig::sharing(directory.path()), Rig::sharing(directory.path()));
     let owner = |system: u128, made_from: &str| {
-        Some(VolumeOwner { system: Uid::from_u128(system), made_from: made_from.to_owned() })
+        Some(VolumeOwner { system: Uid::from_u128(system), made_from: made_from.to_owned(), has_files: false })
     };
     let [own, foreign, otherwise] = [owner(7, ""), owner(8, ""), owner(7, "debian")];
     let make = async |rig: &Rig, owner: &Option<VolumeOwner>| {

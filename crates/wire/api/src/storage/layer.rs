@@ -76,6 +76,9 @@ pub struct WriteLayerRequest {
     pub volume: Name,
     /// Label of the new layer, with its restore point.
     pub label: Label,
+    /// Whether the layer is from the disk of a container.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_files: bool,
     /// Restore point of the volume on which the layer is based; absent: the disk consists of zeros where nothing is
     /// written.
     #[serde(default, skip_serializing_if = "Option::is_none")]

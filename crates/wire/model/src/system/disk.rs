@@ -99,7 +99,8 @@ impl DiskSpec {
 
     /// Returns the owner to record for its volume.
     pub fn owner(&self, system: Uid) -> VolumeOwner {
-        VolumeOwner::new(system, self.image.as_ref(), self.snapshot.as_ref())
+        let owner = VolumeOwner::new(system, self.image.as_ref(), self.snapshot.as_ref());
+        VolumeOwner { has_files: self.mount.is_some(), ..owner }
     }
 
     /// Returns its place in the boot order: first disks with an image, then `root`, then the others by their position.
@@ -118,12 +119,16 @@ pub struct VolumeOwner {
     /// The image or snapshot that the disk was created from; empty: none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub made_from: String,
+    /// Whether the kernel of a node may mount the volume and its snapshots for a container: storage has created the file
+    /// system, and no virtual machine has had it since. An admin can also vouch for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_files: bool,
 }
 
 impl VolumeOwner {
     /// Returns the owner of a volume that is created from this image or snapshot.
     pub fn new(system: Uid, image: Option<&Name>, snapshot: Option<&FrozenVolume>) -> Self {
         let made_from = snapshot.map(ToString::to_string).or_else(|| image.map(ToString::to_string));
-        Self { system, made_from: made_from.unwrap_or_default() }
+        Self { system, made_from: made_from.unwrap_or_default(), has_files: false }
     }
 }
