@@ -109,7 +109,7 @@ async fn declare(
     }
     give_up_missing_devices(api, &mut spec).await?;
     if new.is_isolated {
-        (spec.nics, spec.shares, spec.devices) = Default::default();
+        (spec.nics, spec.shares, spec.devices, spec.depends_on) = Default::default();
         (spec.floating, spec.autostart) = (false, false);
     }
     // The image of a container is a disk without a volume.

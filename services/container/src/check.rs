@@ -16,9 +16,6 @@ use rustix::{
 
 use crate::{children, processes, runc, scratch::DIRECTORY};
 
-/// Interval of checks before the first success, so that a start does not wait for a whole interval.
-const FIRST_EVERY: Duration = Duration::from_millis(500);
-
 /// Maximum length of a check's output in a reason, in bytes.
 const OUTPUT_BYTES_MAX: u64 = 200;
 
@@ -42,7 +39,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Records the result of a check. `age` is the time since the start of the program.
+    /// Records the result of a check. `age` is the time from the start of the program to that of the check.
     pub(crate) fn record(&mut self, check: &HealthCheck, age: Duration, is_passed: bool) -> Verdict {
         self.has_passed |= is_passed;
         let counts = self.has_passed || age >= check.grace;
@@ -54,9 +51,15 @@ impl History {
         }
     }
 
-    /// Returns the time until the next check.
-    pub(crate) fn pause(&self, check: &HealthCheck) -> Duration {
-        if self.has_passed || self.failures > 0 { check.every } else { FIRST_EVERY }
+    /// Returns the time until the next check, for a program that has run for `age`.
+    pub(crate) fn pause(&self, check: &HealthCheck, age: Duration) -> Duration {
+        if self.has_passed || age >= check.grace { check.every } else { check.start_every.min(check.every) }
+    }
+
+    /// Returns whether an unhealthy program is restarted. One that has never been healthy may be importing or recovering
+    /// its data, and a restart would interrupt that.
+    pub(crate) const fn may_restart(&self, check: &HealthCheck) -> bool {
+        check.restarts && self.has_passed
     }
 }
 
@@ -116,16 +119,41 @@ fn execute(words: &[String], timeout: Duration) -> io::Result<()> {
 mod tests {
     use super::{Verdict::*, *};
 
-    #[test]
-    fn only_failures_in_a_row_after_the_start_count() {
+    fn check() -> HealthCheck {
         let seconds = Duration::from_secs;
-        let check = HealthCheck {
+        HealthCheck {
             probe: Probe::Tcp(1),
             every: seconds(30),
             timeout: seconds(5),
             failures: 2,
             grace: seconds(60),
-        };
+            start_every: seconds(5),
+            restarts: true,
+        }
+    }
+
+    #[test]
+    fn a_program_is_restarted_only_on_request_and_after_a_success() {
+        let (mut history, late) = (History::default(), Duration::from_secs(900));
+        assert_eq!([false; 2].map(|is_passed| history.record(&check(), late, is_passed)), [Starting, Unhealthy]);
+        assert!(!history.may_restart(&check()));
+        history.record(&check(), late, true);
+        assert!(history.may_restart(&check()) && !history.may_restart(&HealthCheck { restarts: false, ..check() }));
+    }
+
+    #[test]
+    fn checks_are_frequent_only_in_the_start_period() {
+        let pause = |history: &History, check, age| history.pause(&check, Duration::from_secs(age)).as_secs();
+        let mut history = History::default();
+        assert_eq!([0, 59, 60].map(|age| pause(&history, check(), age)), [5, 5, 30]);
+        assert_eq!(pause(&history, HealthCheck { grace: Duration::ZERO, ..check() }, 0), 30);
+        history.record(&check(), Duration::ZERO, true);
+        assert_eq!(pause(&history, check(), 1), 30);
+    }
+
+    #[test]
+    fn only_failures_in_a_row_after_the_start_count() {
+        let (seconds, check) = (Duration::from_secs, check());
         let verdicts = |results: &[(u64, bool)]| {
             let mut history = History::default();
             results.iter().map(|(age, is_passed)| history.record(&check, seconds(*age), *is_passed)).collect::<Vec<_>>()

@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_wire_model::{container::FINISHED, system::Restart};
+use acp_wire_model::{
+    container::{FINISHED, UNHEALTHY},
+    system::Restart,
+};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -260,7 +263,7 @@ impl Machine {
         state.failed_check.take().or((status != 0).then_some(ended)).map_or(Ok(()), Err)
     }
 
-    /// Ends the running program when that is requested, or when it is unhealthy.
+    /// Ends the running program when that is requested, or when it is to be restarted because it is unhealthy.
     fn end_on_request(&self, bundle: &Bundle, first: &ProcessHandle) {
         let goes_on = |state: &mut State| {
             state.running.is_some() && state.wish == PowerRequest::Run && state.failed_check.is_none()
@@ -287,18 +290,19 @@ impl Machine {
             return;
         };
         let (began, mut history, mut before) = (Instant::now(), History::default(), Verdict::Starting);
-        while rest(history.pause(check)) {
+        while rest(history.pause(check, began.elapsed())) {
+            let age = began.elapsed();
             // A paused program cannot answer, and no command may run in its container.
             let result = (!self.is_paused()).then(|| check::run(check));
             let Some(result) = result.filter(|_| !self.is_paused() && goes_on(&mut self.state())) else { continue };
-            let verdict = history.record(check, began.elapsed(), result.is_ok());
+            let verdict = history.record(check, age, result.is_ok());
             match (std::mem::replace(&mut before, verdict) != verdict, verdict, result) {
                 (true, Verdict::Healthy, _) => self.set_healthy(true, ""),
                 (true, Verdict::Unhealthy, Err(error)) => {
-                    let why = format!("its health check fails ({error})");
+                    let why = format!("{UNHEALTHY} ({error})");
                     console.say(&why);
                     self.set_healthy(false, &why);
-                    if bundle.restart != Restart::Never {
+                    if history.may_restart(check) {
                         self.state().failed_check = Some(why);
                         return self.changed.notify_all();
                     }

@@ -1,6 +1,7 @@
 //! Owner task: the only task that changes the state of the node's systems. Handlers, observers and effects send it
 //! messages. It passes them to the state machines and performs the resulting effects.
 
+mod dependencies;
 mod disk_moves;
 mod disks;
 mod drive;
@@ -162,6 +163,8 @@ pub(crate) enum Message {
     PowerTold { uid: Uid, version: u64, result: Result<PowerIntent, Failure> },
     /// Result of writing the volumes of a floating system to the log.
     VolumesTold { uid: Uid, result: Result<Vec<String>, Failure> },
+    /// Systems of other nodes that containers wait for.
+    Dependencies(dependencies::RemoteSystems),
     /// The node is shutting down.
     NodeEnds,
 }
@@ -198,6 +201,7 @@ pub(crate) struct Owner {
     /// Systems that are declared on this node, and its pools. The specs refer to pools, networks and images by their
     /// IDs, so a rename changes nothing about systems and guests.
     objects: Mirror,
+    remote_systems: dependencies::RemoteSystems,
     leases: leases::Leases,
     notes: AuditQueue,
     arrivals: IncomingMigrations,
@@ -228,6 +232,7 @@ impl Owner {
             entries: setup.entries.into_iter().map(|entry| (entry.uid, entry)).collect(),
             units: None,
             objects: Mirror::new(context.client.clone(), vec![Kind::System, Kind::Pool]).on_node().with_uids(),
+            remote_systems: dependencies::RemoteSystems::new(),
             leases: leases::Leases::default(),
             notes: setup.notes,
             arrivals: setup.arrivals,
@@ -298,6 +303,7 @@ impl Owner {
                 }
             }
             Message::WatchdogReset { uid } => self.notes.tell(uid, "", "the guest hung, and its watchdog reset it"),
+            Message::Dependencies(systems) => self.remote_systems = systems,
             Message::Measured(units) => self.measured(&units),
             Message::CancelJob { uid, job } => self.cancel_job(uid, job),
             Message::SpecMissing { uid } => self.spec_missing(uid),

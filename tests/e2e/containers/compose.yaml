@@ -14,7 +14,8 @@ services:
       test: '[ "$$VERSION" != broken ] && busybox wget -q -O /dev/null http://127.0.0.1:5432/rows'
       interval: 1s
       retries: 2
-    x-acp: {check_grace_s: 4}
+      start_period: 4s
+      start_interval: 1s
   migrate:
     <<: *image
     command: [sh, -c, "busybox wget -q -O /uploads/copy http://db:5432/rows"]

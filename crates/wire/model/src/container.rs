@@ -14,6 +14,23 @@ pub type Seconds = BoundedU32<1, 86_400>;
 /// Reason in the status of a container whose program has ended with status 0.
 pub const FINISHED: &str = "its program has done its work";
 
+/// Part of the reason in the status of a container whose health check has failed too often in a row.
+pub const UNHEALTHY: &str = "its health check fails";
+
+/// Default interval of health checks before the first success, so that a start does not wait for a whole interval.
+const START_EVERY: Duration = Duration::from_millis(500);
+
+/// Directory on a container's disk at `/` with the overlay for its current image. `written` in it has the files.
+pub const LAYER_DIRECTORY: &str = "layer";
+
+/// Directory on the same disk with one directory for each `VOLUME` of its images.
+pub const VOLUMES_DIRECTORY: &str = "volumes";
+
+/// Returns the name of the directory for the `VOLUME` at an absolute path.
+pub fn volume_directory(path: &str) -> String {
+    path.replace('%', "%25").replace('/', "%2F")
+}
+
 /// Signals that can ask a program to end, with their numbers on Linux.
 const STOP_SIGNALS: [(&str, i32); 8] =
     [("HUP", 1), ("INT", 2), ("QUIT", 3), ("KILL", 9), ("USR1", 10), ("USR2", 12), ("TERM", 15), ("WINCH", 28)];
@@ -78,6 +95,34 @@ pub struct TmpfsSpec {
     pub size_bytes: Option<ByteSize>,
 }
 
+/// State of another container that a container waits for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum DependencyCondition {
+    /// The other container has been started.
+    Started,
+    /// Its health check passes. Without one, its program has run for 2 s.
+    #[default]
+    Healthy,
+    /// Its program has ended with status 0.
+    Completed,
+}
+
+/// A container that another one waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DependencySpec {
+    /// The state to wait for. Default: `healthy`.
+    #[serde(default)]
+    pub condition: DependencyCondition,
+    /// Whether to start anyway if the other container fails or does not exist.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
+}
+
 /// Test of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Probe {
@@ -114,10 +159,14 @@ pub struct HealthCheck {
     pub every: Duration,
     /// Time limit of one test.
     pub timeout: Duration,
-    /// Number of failures in a row after which the program is restarted.
+    /// Number of failures in a row after which the container is unhealthy.
     pub failures: u32,
     /// Time after a start in which failures do not count, until the first success.
     pub grace: Duration,
+    /// Interval of the tests during that time.
+    pub start_every: Duration,
+    /// Whether the program is restarted when it becomes unhealthy after a success.
+    pub restarts: bool,
 }
 
 fn seconds(given: Option<Seconds>, default: u32) -> Duration {
@@ -140,9 +189,11 @@ impl SystemSpec {
         Some(HealthCheck {
             probe: Probe::parse(self.check.as_deref()?)?,
             every: seconds(self.check_every_s, 30),
-            timeout: seconds(self.check_timeout_s, 5),
+            timeout: seconds(self.check_timeout_s, 30),
             failures: self.check_failures.map_or(3, BoundedU32::get),
-            grace: seconds(self.check_grace_s, 60),
+            grace: Duration::from_secs(self.check_grace_s.map_or(60, BoundedU32::get).into()),
+            start_every: self.check_start_every_s.map_or(START_EVERY, |given| Duration::from_secs(given.get().into())),
+            restarts: self.restart_unhealthy,
         })
     }
 

@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use serde_json::{Map, Value, json};
 
 /// Beginnings of the fields of a system that only containers have.
-const OF_CONTAINERS: [&str; 18] = [
+const OF_CONTAINERS: [&str; 19] = [
     "command",
     "arguments",
     "env",
@@ -21,6 +21,7 @@ const OF_CONTAINERS: [&str; 18] = [
     "tmpfs",
     "read_only",
     "check",
+    "depends_on",
     "stop_",
     "burst_",
     "hold",
@@ -57,7 +58,8 @@ pub(super) fn forms() -> [Arg; 5] {
 /// Returns the additional option for changing a system.
 pub(super) fn newer_image() -> Arg {
     let image = Arg::new("image").long("image").value_name("IMAGE").value_parser(image);
-    image.help("New image of a container, used from its next start; its own files stay")
+    image
+        .help("New image of a container, used from its next start; its volumes stay, and its other files are set aside")
 }
 
 /// Returns the options for cloud-init.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use acp_base::{Change, Failure, Name};
 use acp_client::Connection;
+use acp_core_system::dependency::{self, Readiness};
 use acp_io_client::Backoff;
 use acp_wire_api::{
     Method,
@@ -16,7 +17,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind, Object,
-    container::FINISHED,
+    container::{DependencyCondition, UNHEALTHY},
     system::{SystemSpec, SystemState, SystemStatus},
 };
 use tokio::time::Instant;
@@ -32,8 +33,8 @@ const PREPARATION_MAX: Duration = Duration::from_secs(600);
 /// Time for ending a container, in addition to the stop time of its program.
 const END_MAX: Duration = Duration::from_secs(30);
 
-/// Number of restarts after which a program is not expected to become healthy. They take 7 s.
-const RESTARTS_MAX: u32 = 3;
+/// Time that a job may take, such as the migration of a large database. `--timeout` changes it.
+const JOB_MAX: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) fn spec_of(system: &Object) -> Result<SystemSpec, Failure> {
     let name = &system.name;
@@ -77,43 +78,74 @@ pub(super) async fn stop(session: &Session, name: &Name) -> Result<(), Failure> 
 
 /// Starts a container and waits until it is healthy or has done its work. Returns its state as the end of a sentence.
 pub(super) async fn start(session: &Session, name: &Name) -> Result<&'static str, Failure> {
-    let (spec, before) = look(session, name).await?;
-    let off_since_ms = before.filter(|status| !is_on(Some(status))).map(|status| status.since_ms);
-    run_job::<StartSystem>(session, name, SystemRequest { name: name.clone() }).await?;
-    let checks = spec.health_check().map(|check| check.grace + (check.every + check.timeout) * check.failures);
-    let until = Instant::now() + session.timeout().unwrap_or(PREPARATION_MAX + checks.unwrap_or_default());
-    let (progress, mut pause) = (Progress::new(), Backoff::new(LOOK_EVERY, LOOK_EVERY));
-    progress.say(&format!("waiting for {name} to become healthy"));
-    loop {
-        let status = look(session, name).await?.1.filter(|status| Some(status.since_ms) != off_since_ms);
-        let why = match status {
-            Some(status) if status.healthy == Some(true) && spec.check.is_some() => {
-                return Ok("is running and healthy");
-            }
-            Some(status) if status.healthy == Some(true) => return Ok("is running"),
-            Some(status) if status.state == SystemState::Stopped && status.reason == FINISHED => {
-                return Ok("has finished");
-            }
-            Some(status) if has_failed(&status) => status.reason,
-            _ if Instant::now() >= until => "it has not become healthy in time".to_owned(),
-            _ => {
-                progress.tick();
-                pause.wait().await;
-                continue;
-            }
-        };
-        let log = if why.contains("acpctl ") {
-            String::new()
-        } else {
-            format!("; to see its output: acpctl system log {name}")
-        };
-        return Err(Failure::precondition(format!("{name} does not work: {why}{log}")).changed(Change::Partial));
-    }
+    launch(session, name).await?;
+    wait_until_ready(session, name).await
 }
 
-fn has_failed(status: &SystemStatus) -> bool {
-    let is_off = matches!(status.state, SystemState::Stopped | SystemState::Failed);
-    is_off
-        || (status.restarts >= RESTARTS_MAX && !status.reason.is_empty())
-        || status.reason.contains("health check fails")
+/// Starts a container. Afterwards its status is that of this run.
+pub(super) async fn launch(session: &Session, name: &Name) -> Result<(), Failure> {
+    let (_spec, before) = look(session, name).await?;
+    let off_since_ms = before.filter(|status| !is_on(Some(status))).map(|status| status.since_ms);
+    run_job::<StartSystem>(session, name, SystemRequest { name: name.clone() }).await?;
+    let is_new = |_spec: &SystemSpec, status: &SystemStatus| match Some(status.since_ms) == off_since_ms {
+        true => Readiness::Pending,
+        false => Readiness::Met,
+    };
+    wait(session, name, DependencyCondition::Started, is_new).await.map(drop)
+}
+
+/// Waits until a container is healthy or has done its work. Returns its state as the end of a sentence.
+pub(super) async fn wait_until_ready(session: &Session, name: &Name) -> Result<&'static str, Failure> {
+    let is_ready = |spec: &SystemSpec, status: &SystemStatus| {
+        // A container without its program is ready for commands.
+        match dependency::is_completed(status) || status.healthy == Some(true) {
+            true => Readiness::Met,
+            false => {
+                let spec = SystemSpec { hold: false, ..spec.clone() };
+                dependency::readiness(DependencyCondition::Healthy, &spec, Some(status))
+            }
+        }
+    };
+    Ok(match wait(session, name, DependencyCondition::Healthy, is_ready).await? {
+        (_spec, status) if dependency::is_completed(&status) => "has finished",
+        (spec, _status) if spec.check.is_some() => "is running and healthy",
+        _ => "is running",
+    })
+}
+
+/// Waits until a container has reached the state that another one depends on.
+pub(super) async fn wait_for(session: &Session, name: &Name, condition: DependencyCondition) -> Result<(), Failure> {
+    wait(session, name, condition, |spec, status| dependency::readiness(condition, spec, Some(status))).await.map(drop)
+}
+
+/// Reads a container until `judge` has a result. Never stops the container.
+async fn wait(
+    session: &Session,
+    name: &Name,
+    condition: DependencyCondition,
+    judge: impl Fn(&SystemSpec, &SystemStatus) -> Readiness,
+) -> Result<(SystemSpec, SystemStatus), Failure> {
+    let (began, goal) = (Instant::now(), dependency::goal(condition));
+    let (progress, mut pause) = (Progress::new(), Backoff::new(LOOK_EVERY, LOOK_EVERY));
+    progress.say(&format!("waiting for {name} {goal}"));
+    let why = loop {
+        let (spec, status) = look(session, name).await?;
+        let limit = session.timeout().unwrap_or_else(|| time_limit(&spec, condition));
+        match status.map(|status| (judge(&spec, &status), status)) {
+            Some((Readiness::Met, status)) => return Ok((spec, status)),
+            Some((Readiness::Failed(why), _status)) => break why,
+            _ if began.elapsed() >= limit => break format!("it has needed more than {} s {goal}", limit.as_secs()),
+            _ => progress.tick(),
+        }
+        pause.wait().await;
+    };
+    let slow = if why.contains(UNHEALTHY) { "; if it is only slow, raise --check-grace (start_period)" } else { "" };
+    let log =
+        if why.contains("acpctl ") { String::new() } else { format!("; to see its output: acpctl system log {name}") };
+    Err(Failure::precondition(format!("{name} does not work: {why}{slow}{log}")).changed(Change::Partial))
+}
+
+fn time_limit(spec: &SystemSpec, condition: DependencyCondition) -> Duration {
+    let checks = spec.health_check().map(|check| check.grace + (check.every + check.timeout) * (check.failures + 1));
+    if condition == DependencyCondition::Completed { JOB_MAX } else { PREPARATION_MAX + checks.unwrap_or_default() }
 }

@@ -60,6 +60,7 @@ impl Owner {
         let pid = self.qemu_pid(uid);
         let node = self.context.node();
         let has_lost_tpm = self.has_lost_tpm(uid);
+        let awaited = self.queue_reason(uid);
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let Some(report) = &entry.report else { return };
         let runs = runs(report.state);
@@ -70,7 +71,7 @@ impl Owner {
             && entry.has_unmade_disks()
             && !entry.made.values().any(Option::is_some);
         let reason = match entry.system.is_queued() {
-            true => "waits for systems that start before it".to_owned(),
+            true => awaited.unwrap_or_else(|| "waits for systems that start before it".to_owned()),
             false if report.state == SystemState::Paused => full_pools::reason(entry, &self.objects),
             false if report.state == SystemState::Running && entry.is_looping && entry.run().is_container() => {
                 looping_container(entry)
@@ -159,6 +160,7 @@ impl Owner {
             }
         }
         self.check_pool_servers(units);
+        self.read_remote_dependencies();
         self.sample_node();
         self.publish_node();
         let unsaved = self.entries.values().filter(|entry| entry.unsaved.is_some());

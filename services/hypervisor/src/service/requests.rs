@@ -6,7 +6,10 @@ use acp_wire_api::jobs::StartedJob;
 use acp_wire_model::system::SystemState;
 
 use super::Owner;
-use crate::{entry::TaskJob, persist::PauseReason};
+use crate::{
+    entry::{Entry, TaskJob},
+    persist::PauseReason,
+};
 
 impl Owner {
     pub(super) fn begin(
@@ -19,6 +22,11 @@ impl Owner {
         if task == Task::Start {
             self.refuse_early(uid)?;
         }
+        // The restart of a system that is off is a start.
+        let starts = |entry: &&Entry| {
+            task == Task::Start || (matches!(task, Task::Shutdown { again: true, .. }) && !entry.system.has_guest())
+        };
+        self.entries.get(&uid).filter(starts).map_or(Ok(()), |entry| self.check_jobs(entry))?;
         let Some(entry) = self.entries.get_mut(&uid) else { return Ok(StartedJob::default()) };
         if let Some(replaced) = cancels {
             let why = format!("system {} was asked to {} meanwhile", entry.name, verb(task));

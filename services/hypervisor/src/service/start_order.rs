@@ -36,7 +36,7 @@ impl Owner {
 
     /// Returns the time until the next group starts, even if the previous one is not ready.
     pub(super) fn until_next_turn(&self, now: BootInstant) -> Option<Duration> {
-        let is_waiting = self.entries.values().any(|entry| entry.system.is_queued());
+        let is_waiting = self.entries.values().any(|entry| self.awaits_turn(entry));
         is_waiting.then(|| (self.turns.started + start_order::TURN_MAX).since(now))
     }
 
@@ -48,16 +48,25 @@ impl Owner {
         }
     }
 
+    /// Returns whether a system waits only for its turn. One that waits for a dependency does not hold up the others.
+    fn awaits_turn(&self, entry: &Entry) -> bool {
+        entry.system.is_queued() && self.unmet_dependency(entry).is_none()
+    }
+
     fn start_next(&mut self) {
-        let numbers = |is_such: fn(&Entry) -> bool| -> BTreeSet<u32> {
+        // Their status shows the state of their dependencies.
+        for uid in self.systems_where(|entry| entry.system.is_queued() && !entry.spec.depends_on.is_empty()) {
+            self.publish_system(uid);
+        }
+        let numbers = |is_such: &dyn Fn(&Entry) -> bool| -> BTreeSet<u32> {
             self.entries.values().filter(|entry| is_such(entry)).map(|entry| entry.spec.start_order()).collect()
         };
-        let waiting = numbers(|entry| entry.system.is_queued());
+        let waiting = numbers(&|entry| self.awaits_turn(entry));
         if waiting.is_empty() {
             return;
         }
         // The next containers often need a database that accepts connections.
-        let on_their_way = numbers(|entry| {
+        let on_their_way = numbers(&|entry| {
             let is_ready = !entry.spec.is_container() || entry.is_healthy == Some(true);
             entry.system.is_starting() || (entry.system.has_guest() && !is_ready)
         });
@@ -66,7 +75,7 @@ impl Owner {
             return;
         };
         self.turns.started = now;
-        for uid in self.systems_where(|entry| entry.system.is_queued() && entry.spec.start_order() == number) {
+        for uid in self.systems_where(|entry| self.awaits_turn(entry) && entry.spec.start_order() == number) {
             self.drive(uid, Input::Turn);
         }
     }

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use acp_base::ByteSize;
+use acp_base::{ByteSize, Name};
 use acp_wire_model::{
+    Kind,
     container::{stop_signal, words},
     image::ImageFormat,
     registry::RegistrySpec,
     resource::CONCEALED,
-    system::{DiskSpec, SystemSpec, SystemType},
+    system::{DiskSpec, Restart, SystemSpec, SystemType},
 };
 
 use super::{
@@ -17,7 +18,7 @@ use super::{
     system::{complete_disk, old_spec},
     text,
 };
-use crate::{refusal::Refusal, state::State};
+use crate::{refusal::Refusal, spec::Spec, state::State};
 
 /// Name of the disk that a system starts from.
 const ROOT: &str = "root";
@@ -37,6 +38,9 @@ const PATH_BYTES_MAX: usize = 255;
 
 /// Maximum size of a command, a variable or a file, in bytes. Larger data belongs on a disk.
 const TEXT_BYTES_MAX: usize = 64 << 10;
+
+/// Maximum number of dependencies: far more than the services of compose files have.
+const DEPENDENCIES_MAX: usize = 64;
 
 /// Paths that cannot be mount points: kernel file systems, and `/dev`, which is created anew at each start.
 const TAKEN: [&str; 3] = ["/proc", "/sys", "/dev"];
@@ -103,6 +107,9 @@ fn admit_program(spec: &SystemSpec) -> Result<(), Refusal> {
     }
     let is_probe = spec.check.is_none() || spec.health_check().is_some();
     check("check", is_probe, "write http:8080/health, tcp:5432, or a command")?;
+    let can_restart = spec.check.is_some() && spec.restart != Some(Restart::Never);
+    let why = "this needs a health check, and a restart policy other than never";
+    check("restart_unhealthy", !spec.restart_unhealthy || can_restart, why)?;
     let is_signal = spec.stop_signal.as_deref().is_none_or(|signal| stop_signal(signal).is_some());
     check("stop_signal", is_signal, "use SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH or SIGKILL")?;
     spec.user.iter().try_for_each(|user| text("user", user))?;
@@ -125,6 +132,26 @@ fn admit_program(spec: &SystemSpec) -> Result<(), Refusal> {
         long_text(&format!("files.{name}.content"), &file.content)?;
         file.owner.iter().try_for_each(|owner| text(&format!("files.{name}.owner"), owner))?;
         check(&format!("files.{name}.mode"), file.permissions().is_some(), "write octal digits, like 640")?;
+    }
+    Ok(())
+}
+
+/// Refuses dependencies on virtual machines, and cycles. The other containers may be created later.
+pub(super) fn admit_dependencies(state: &State, name: &Name, spec: &SystemSpec) -> Result<(), Refusal> {
+    let refuse = |why: String| Err(Refusal::invalid(format!("depends_on: {why}")));
+    if spec.depends_on.0.len() > DEPENDENCIES_MAX {
+        return refuse(format!("a container can have at most {DEPENDENCIES_MAX} dependencies"));
+    }
+    let (mut next, mut seen) = (Vec::from_iter(spec.depends_on.0.keys()), BTreeSet::new());
+    while let Some(other) = next.pop() {
+        if other == name {
+            return refuse(format!("{name} would wait for itself; remove a dependency of the cycle"));
+        }
+        match state.require(Kind::System, other).ok().filter(|_| seen.insert(other)).map(|record| &record.spec) {
+            Some(Spec::System(found)) if found.is_container() => next.extend(found.depends_on.0.keys()),
+            Some(_) => return refuse(format!("{other} is a virtual machine; to start it earlier, use --start-order")),
+            None => {}
+        }
     }
     Ok(())
 }
@@ -219,8 +246,10 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         ("files", !spec.files.is_empty()),
         ("tmpfs", !spec.tmpfs.is_empty()),
         ("read_only", spec.read_only),
-        ("check", spec.check.is_some() || spec.check_failures.is_some()),
-        ("check", spec.check_every_s.or(spec.check_timeout_s).or(spec.check_grace_s).is_some()),
+        ("check", spec.check.is_some() || spec.check_failures.is_some() || spec.check_grace_s.is_some()),
+        ("check", spec.check_every_s.or(spec.check_timeout_s).or(spec.check_start_every_s).is_some()),
+        ("restart_unhealthy", spec.restart_unhealthy),
+        ("depends_on", !spec.depends_on.is_empty()),
         ("stop", spec.stop_signal.is_some() || spec.stop_s.is_some()),
         ("burst", spec.burst_memory || spec.burst_cpus),
         ("layered_disks", spec.layered_disks),

@@ -2,6 +2,7 @@
 
 mod allocation;
 mod cluster;
+mod containers;
 mod fuzz;
 mod golden;
 mod heard;

@@ -1,7 +1,25 @@
-//! Changes of a spec that take effect only after a restart.
+//! Restart policies, and changes of a spec that take effect only after a restart.
+
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
 
 use super::SystemSpec;
 use crate::device::DeviceClass;
+
+/// Restart policy of a container's program.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[zlink(rename_all = "snake_case")]
+pub enum Restart {
+    /// Restart it unless it has ended with status 0.
+    #[default]
+    Failure,
+    /// Always restart it.
+    Always,
+    /// Never restart it: the container is then stopped.
+    Never,
+}
 
 impl SystemSpec {
     /// Lists the differences from the spec of the running guest that need a restart.

@@ -2,6 +2,7 @@
 //!
 //! **Invariant**: every key is translated, has no meaning in ACP, is named in a note, or is refused.
 
+mod dependencies;
 pub(super) mod files;
 mod mounts;
 mod networks;
@@ -274,6 +275,11 @@ impl Translator<'_> {
             "disks": { "root": { "image": self.image(key, service, old.as_ref())? } },
             "start_order": (50 + depth).min(99),
         });
+        if old.as_ref().is_some_and(|old| old.spec["disks"]["root"]["image"] != spec["disks"]["root"]["image"]) {
+            self.note(format!(
+                "service {key}: with its new image, the files that it has written outside its volumes are set aside for 7 days"
+            ));
+        }
         if self.settings.floating {
             spec["floating"] = json!(true);
         }
@@ -281,6 +287,7 @@ impl Translator<'_> {
             spec[NOTES]["description"] = json!(format!("{ORIGIN}{directory}"));
         }
         self.program(key, service, &mut spec)?;
+        self.dependencies(key, service, &mut spec).map_err(|why| format!("depends_on: {why}"))?;
         self.nics(key, service, &mut spec)?;
         let content = self.mounts(key, service, old.as_ref(), &mut spec)?;
         if entries(&service["labels"]).any(|(label, _value)| label.starts_with("traefik.")) {
@@ -305,28 +312,6 @@ impl Translator<'_> {
             .iter()
             .find(is_own)
             .map_or_else(|| json!(self.cluster.node), |old| old.spec["node"].clone())
-    }
-
-    /// Returns the length of the longest chain of dependencies.
-    fn depth(&self, key: &str) -> Result<u32, String> {
-        let mut level = vec![key];
-        for depth in (0..).take(self.services.len()) {
-            let mut next = Vec::new();
-            for (other, how) in level.iter().flat_map(|key| entries(&self.services[*key]["depends_on"])) {
-                if self.services.contains_key(other) {
-                    next.push(other.as_str());
-                } else if how["required"].is_null() || is_true(&how["required"]) {
-                    return Err(format!("depends_on: there is no service {other}, or its --profile is not given"));
-                }
-            }
-            next.sort_unstable();
-            next.dedup();
-            if next.is_empty() {
-                return Ok(depth);
-            }
-            level = next;
-        }
-        Err("depends_on: the services depend on each other in a cycle".to_owned())
     }
 
     /// Returns the name of a service's image. A system keeps its version of the image until it is updated.

@@ -3,10 +3,14 @@
 //! **Invariant**: a container whose disks still lack their first content has `hold` set, so its program cannot see them
 //! half filled. After an interruption, the same command copies the content again.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
-use acp_base::{Failure, Name};
+use acp_base::{Change, Failure, Name};
 use acp_wire_model::Kind;
+use futures_util::future::join_all;
 use serde_json::json;
 
 use super::{
@@ -46,26 +50,43 @@ pub(super) async fn run(session: &mut Session, args: ApplyArgs, files: &[PathBuf
             failure.context(format!("cannot copy the data of {}; repeat the command", service.system))
         })?;
     }
+    start_all(session, &stack.services).await
+}
+
+/// Starts each service when its dependencies allow it, and then waits until all are ready. A failure stops nothing, and
+/// keeps only the services from starting that depend on the failed one.
+async fn start_all(session: &mut Session, services: &[Service]) -> Result<u8, Failure> {
     let mut groups = BTreeMap::<u32, Vec<&Name>>::new();
-    stack.services.iter().for_each(|service| groups.entry(service.depth).or_default().push(&service.system));
-    for group in groups.values() {
-        let states = futures_util::future::join_all(group.iter().map(|name| bring_up(session, name))).await;
-        let mut first = None;
-        for (name, state) in group.iter().zip(states) {
-            match state {
-                Ok(state) if session.out.is_for_people() => {
-                    session.out.writer().text(&format!("system {name} {state}\n"))?
+    services.iter().for_each(|service| groups.entry(service.depth).or_default().push(&service.system));
+    let (mut started, mut skipped, mut failures) = (Vec::new(), BTreeSet::new(), Vec::new());
+    for group in groups.into_values() {
+        let results = join_all(group.iter().map(|name| bring_up(session, name, &skipped))).await;
+        for (name, result) in group.into_iter().zip(results) {
+            match result {
+                Ok(()) => started.push(name),
+                Err(failure) => {
+                    skipped.insert(name);
+                    failures.push(failure.context(format!("{name} was not started")));
                 }
-                Ok(_state) => {}
-                Err(failure) if first.is_some() => error::say(&format!("error: {failure}")),
-                Err(failure) => first = Some(failure),
             }
         }
-        first.map_or(Ok(()), |failure| {
-            Err(failure.context("the services that come later in the start order were left as they are"))
-        })?;
     }
-    Ok(crate::DONE)
+    let states = join_all(started.iter().map(|name| container::wait_until_ready(session, name))).await;
+    for (name, state) in started.iter().zip(states) {
+        match state {
+            Ok(state) if session.out.is_for_people() => {
+                session.out.writer().text(&format!("system {name} {state}\n"))?
+            }
+            Ok(_state) => {}
+            // The failure of a dependency has been reported with the service that needs it.
+            Err(failure) if failures.iter().any(|known| known.message.contains(&failure.message)) => {}
+            Err(failure) => failures.push(failure),
+        }
+    }
+    let Some(last) = failures.pop() else { return Ok(crate::DONE) };
+    failures.iter().for_each(|failure| error::say(&format!("error: {failure}")));
+    error::say("note: the services that were started keep running; to start the others, repeat the command");
+    Err(last.changed(Change::Partial))
 }
 
 /// Copies the first content to the disks of a container, and releases it.
@@ -81,11 +102,22 @@ async fn fill(session: &mut Session, Service { system, content, .. }: &Service) 
     declare::change(session, Kind::System, system, &patch, true).await.map(drop)
 }
 
-/// Starts a container, or restarts it if it has pending changes.
-async fn bring_up(session: &Session, name: &Name) -> Result<&'static str, Failure> {
-    let (_spec, status) = container::look(session, name).await?;
-    if status.is_some_and(|status| !status.pending.is_empty()) {
+/// Waits for the dependencies of a container. Then starts it, or restarts it if it has pending changes. The status of
+/// the `skipped` services is that of an earlier run.
+async fn bring_up(session: &Session, name: &Name, skipped: &BTreeSet<&Name>) -> Result<(), Failure> {
+    let (spec, _status) = container::look(session, name).await?;
+    for (other, wanted) in &spec.depends_on.0 {
+        let met = match skipped.contains(other) {
+            true => Err(Failure::precondition(format!("it depends on {other}, which was not started"))),
+            false => container::wait_for(session, other, wanted.condition).await,
+        };
+        match met {
+            Err(failure) if wanted.optional => error::say(&format!("note: {name} starts anyway: {}", failure.message)),
+            met => met?,
+        }
+    }
+    if container::look(session, name).await?.1.is_some_and(|status| !status.pending.is_empty()) {
         container::stop(session, name).await?;
     }
-    container::start(session, name).await
+    container::launch(session, name).await
 }

@@ -3,7 +3,11 @@
 //! **Invariant**: while a container has a `previous_image`, its snapshot `before-update` contains the data that belongs to
 //! that image. So `--back` also works after an interrupted update.
 
-use std::{cell::RefCell, collections::BTreeMap, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use acp_base::{Change, Code, Failure, Name};
 use acp_io_client::Backoff;
@@ -11,14 +15,14 @@ use acp_wire_api::{
     hypervisor::{RevertSystem, RevertSystemRequest, TakeSnapshot, TakeSnapshotRequest},
     storage::{DeleteSnapshot, DeleteSnapshotRequest},
 };
-use acp_wire_model::{Kind, system::SystemSpec};
+use acp_wire_model::{Kind, container::DependencyCondition, system::SystemSpec};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
     LOOK_EVERY,
     image::{self, Reference},
-    is_on, look, run_job, start, stop,
+    is_on, launch, look, run_job, start, stop, wait_for,
 };
 use crate::{
     args::UpdateArgs,
@@ -32,6 +36,15 @@ const KEEP_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Time for which a program without a health check has to keep running.
 const TRIAL: Duration = Duration::from_secs(10);
+
+/// State that a container has to reach with its new image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Afterwards {
+    StayOff,
+    Run,
+    /// It is a job, such as a migration, that has to complete before another container is updated.
+    Complete,
+}
 
 fn snapshot() -> Name {
     "before-update".parse().expect("it is a name")
@@ -48,20 +61,62 @@ pub(crate) async fn run(session: &mut Session, args: UpdateArgs) -> Result<u8, F
     if names.is_empty() {
         return Err(Failure::not_found("no container matches --where; see: acpctl system list"));
     }
-    let fetched = RefCell::new(BTreeMap::new());
+    let (fetched, failed) = (RefCell::new(BTreeMap::new()), RefCell::new(BTreeSet::new()));
+    let jobs = awaited_jobs(session, &names).await;
     let each = async |session: &mut Session, name: &Name| {
+        failed.borrow_mut().insert(name.clone());
         let (spec, status) = look(session, name).await?;
+        if let Some(job) = jobs_of(&spec).find(|job| !args.back && failed.borrow().contains(*job)) {
+            return Err(Failure::precondition(format!(
+                "it is not updated, because the update of its job {job} has failed"
+            )));
+        }
+        // The container could not be started again otherwise.
+        for (job, wanted) in spec.depends_on.0.iter().filter(|_| is_on(status.as_ref())) {
+            if wanted.condition == DependencyCondition::Completed {
+                let completed = wait_for(session, job, wanted.condition).await;
+                completed
+                    .or_else(|failure| if wanted.optional { Ok(()) } else { Err(failure.changed(Change::None)) })?;
+            }
+        }
         let (image, done) = if args.back {
             back(session, name, &spec, is_on(status.as_ref())).await?
         } else {
             let image = newest(session, name, &spec, args.image.as_deref(), &fetched).await?;
-            let done = update(session, name, &spec, is_on(status.as_ref()), &image).await?;
+            let run = match is_on(status.as_ref()) {
+                _ if jobs.contains(name) => Afterwards::Complete,
+                true => Afterwards::Run,
+                false => Afterwards::StayOff,
+            };
+            let done = update(session, name, &spec, run, &image).await?;
             (image, done)
         };
+        failed.borrow_mut().remove(name);
         session.out.done(&format!("system {name} {done}"), &json!({ "name": name, "image": image }))?;
         Ok(crate::DONE)
     };
     in_turn(session, Kind::System, &names, each).await
+}
+
+/// Lists the jobs that have to complete before a container starts.
+fn jobs_of(spec: &SystemSpec) -> impl Iterator<Item = &Name> {
+    let all = spec.depends_on.0.iter();
+    all.filter(|(_name, wanted)| wanted.condition == DependencyCondition::Completed).map(|(name, _wanted)| name)
+}
+
+/// Returns the jobs that the running ones of these containers depend on, also through other containers. The update of a
+/// container that cannot be read reports that.
+async fn awaited_jobs(session: &Session, names: &[Name]) -> BTreeSet<Name> {
+    let mut jobs = BTreeSet::new();
+    // Dependent containers come last in the start order.
+    for name in names.iter().rev() {
+        if let Ok((spec, status)) = look(session, name).await
+            && (is_on(status.as_ref()) || jobs.contains(name))
+        {
+            jobs.extend(jobs_of(&spec).cloned());
+        }
+    }
+    jobs
 }
 
 /// Returns the image to update to. `fetched` has the images that this command has fetched before.
@@ -99,21 +154,25 @@ async fn change(session: &Session, name: &Name, patch: Value) -> Result<(), Fail
     declare::change(session, Kind::System, name, &patch, true).await.map(drop)
 }
 
-/// Updates a container. One that is off stays off. Returns the result as the end of a sentence.
+/// Updates a container. Returns the result as the end of a sentence.
 async fn update(
     session: &Session,
     name: &Name,
     spec: &SystemSpec,
-    was_on: bool,
+    afterwards: Afterwards,
     image: &str,
 ) -> Result<String, Failure> {
+    let was_on = afterwards == Afterwards::Run;
     let old = spec.image().map_or("", Name::as_str);
     if old == image {
         return Ok(format!("is up to date with image {image}"));
     }
     if !spec.has_own_disk() || !spec.shares.is_empty() {
-        error::say(&format!("note: going back restores only the disks of {name}, not its shares or its other files"));
+        error::say(&format!(
+            "note: going back restores only the disks of {name}, not its shares, nor the volumes of its image unless it has a disk at /"
+        ));
     }
+    error::say(&format!("note: the files that {name} has written outside its volumes are set aside for 7 days"));
     if let Err(failure) = replace_image(session, name, spec, image).await {
         // The change may have been saved nevertheless, and `--back` undoes it then.
         if was_on && let Err(again) = start(session, name).await {
@@ -122,10 +181,12 @@ async fn update(
         return Err(failure.context(format!("cannot update {name}")));
     }
     let undo = format!("to undo this within 7 days: acpctl system update {name} --back");
-    if !was_on {
-        return Ok(format!("uses image {image} from its next start; {undo}"));
-    }
-    let Err(failure) = try_out(session, name, spec).await else { return Ok(format!("runs image {image}; {undo}")) };
+    let (tried, verb) = match afterwards {
+        Afterwards::StayOff => return Ok(format!("uses image {image} from its next start; {undo}")),
+        Afterwards::Run => (try_out(session, name, spec).await, "runs"),
+        Afterwards::Complete => (complete(session, name).await, "has completed with"),
+    };
+    let Err(failure) = tried else { return Ok(format!("{verb} image {image}; {undo}")) };
     let restored = restore(session, name, spec, old, true).await;
     restored.map_err(|again| again.context(format!("{}; going back to image {old} failed too", failure.message)))?;
     let text = format!("the update to image {image} was undone, and image {old} runs again: {}", failure.message);
@@ -147,6 +208,12 @@ async fn replace_image(session: &Session, name: &Name, spec: &SystemSpec, image:
         home.call::<TakeSnapshot>("hypervisor", request).await?;
     }
     change(session, name, json!({ "disks": { "root": { "image": image } }, "previous_image": spec.image() })).await
+}
+
+/// Runs a job to its end.
+async fn complete(session: &Session, name: &Name) -> Result<(), Failure> {
+    launch(session, name).await?;
+    wait_for(session, name, DependencyCondition::Completed).await
 }
 
 /// Starts a container, and fails if its program does not work.

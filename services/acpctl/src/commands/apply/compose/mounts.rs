@@ -3,7 +3,7 @@
 //! | source | becomes |
 //! |---|---|
 //! | a text file, or a small directory of them that is mounted read-only | files of the spec |
-//! | a volume or a directory that one service uses | a disk |
+//! | a volume or a directory that one service uses, or a volume without a name | a disk |
 //! | a volume or a directory that is mounted several times | a share |
 //!
 //! **Invariant**: local content is only copied to a disk or share that this command has created, never over existing data.
@@ -41,7 +41,7 @@ const OF_THE_HOST: [&str; 7] = ["/proc", "/sys", "/dev", "/run", "/var/run", "/v
 
 #[derive(Clone, Debug, PartialEq)]
 enum Source {
-    /// The container's own disk.
+    /// A volume without a name.
     Anonymous,
     Memory(Option<String>),
     Volume(String),
@@ -75,7 +75,7 @@ impl Translator<'_> {
         let mut content = Content::new();
         for mount in self.mounts_of(service) {
             let added = match &mount.source {
-                Source::Anonymous => Ok(()),
+                Source::Anonymous => self.anonymous(&mount.target, old, spec),
                 Source::Memory(size) => tmpfs(&mount.target, size.as_deref(), spec),
                 Source::Volume(volume) => self.volume(key, volume, &mount, old, spec, &mut content),
                 Source::Path(path) => self.path(key, path, &mount, old, spec, &mut content),
@@ -96,6 +96,21 @@ impl Translator<'_> {
             ));
         }
         Ok(content.into_iter().map(|(_name, from, to)| (from, to)).collect())
+    }
+
+    /// Adds a disk for a volume without a name, so that its files stay when the image changes.
+    fn anonymous(&self, target: &str, old: Option<&Object>, spec: &mut Value) -> Result<(), String> {
+        let part = part_name(&format!("at{target}"))?;
+        let disk = &mut spec["disks"][part.as_str()];
+        if !disk.is_null() {
+            return Err(format!("the service already has {part}; give this volume a name"));
+        }
+        *disk = json!({ "mount": target });
+        if old.is_none_or(|old| old.spec["disks"][part.as_str()].is_null()) {
+            disk["size_bytes"] = json!(DISK_SIZE);
+        }
+        self.put_in_pool(disk);
+        Ok(())
     }
 
     /// Gives a disk or a share the pool of the stack.

@@ -23,6 +23,9 @@ const SAME: [(&str, &str); 5] = [
     ("sysctls", "sysctls"),
 ];
 
+/// Keys of `healthcheck`.
+const CHECK_KEYS: [&str; 7] = ["test", "disable", "interval", "timeout", "retries", "start_period", "start_interval"];
+
 impl Translator<'_> {
     pub(super) fn program(&mut self, key: &str, service: &Value, spec: &mut Value) -> Result<(), String> {
         for (key, field) in SAME.into_iter().filter(|(key, _field)| !service[key].is_null() && service[key] != "") {
@@ -62,6 +65,12 @@ impl Translator<'_> {
         spec["init"] = json!(service.get("init").map(is_true));
         spec["stop_s"] = seconds(service, "stop_grace_period")?;
         health_check(&service["healthcheck"], spec).map_err(|why| format!("healthcheck: {why}"))?;
+        let check = &service["healthcheck"];
+        if check.is_object() && check["test"].is_null() && !is_true(&check["disable"]) {
+            self.note(format!(
+                "service {key}: healthcheck is left out, because it has no test; that of the image is not used"
+            ));
+        }
         resources(service, spec)?;
         spec.as_object_mut().into_iter().for_each(|fields| fields.retain(|_field, value| !value.is_null()));
         Ok(())
@@ -106,22 +115,35 @@ fn quoted(words: &[impl AsRef<str>]) -> String {
     words.iter().map(|one| word(one.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
-fn health_check(check: &Value, spec: &mut Value) -> Result<(), String> {
-    spec["check"] = json!(match (check["test"].as_str(), texts(&check["test"]).as_slice()) {
-        _ if is_true(&check["disable"]) => return Ok(()),
-        (None, [] | ["NONE", ..]) => return Ok(()),
+/// Returns the command of a health check, if it has one.
+pub(super) fn health_command(check: &Value) -> Result<Option<String>, String> {
+    Ok(Some(match (check["test"].as_str(), texts(&check["test"]).as_slice()) {
+        _ if is_true(&check["disable"]) => return Ok(None),
+        (None, [] | ["NONE", ..]) => return Ok(None),
         (Some(line), _) => quoted(&["/bin/sh", "-c", line]),
         (None, ["CMD-SHELL", line @ ..]) => quoted(&["/bin/sh", "-c", &line.join(" ")]),
         (None, ["CMD", words @ ..]) => quoted(words),
         (None, _) => return Err("test: the list must begin with CMD, CMD-SHELL or NONE".to_owned()),
-    });
-    spec["check_every_s"] = seconds(check, "interval")?;
-    // Docker's default. It only marks a container, so a short start period never ended a program there.
-    spec["check_timeout_s"] = json!(seconds(check, "timeout")?.as_u64().unwrap_or(30));
-    spec["check_grace_s"] = json!(seconds(check, "start_period")?.as_u64().filter(|seconds| *seconds > 60));
+    }))
+}
+
+/// Translates a health check with Docker's defaults. As in Docker, zero means the default.
+fn health_check(check: &Value, spec: &mut Value) -> Result<(), String> {
+    let is_known = |key: &str| CHECK_KEYS.contains(&key) || key.starts_with("x-");
+    if let Some((key, _value)) = entries(check).find(|(key, _value)| !is_known(key)) {
+        return Err(format!("{key} is unknown; the keys are {}", CHECK_KEYS.join(", ")));
+    }
+    let Some(command) = health_command(check)? else { return Ok(()) };
+    let time = |key: &str, default: u64| {
+        let is_zero = check[key].as_str().is_some_and(|text| text.trim_end_matches(char::is_alphabetic) == "0");
+        seconds(check, key).map(|given| json!(given.as_u64().filter(|_| !is_zero).unwrap_or(default)))
+    };
+    spec["check"] = json!(command);
+    (spec["check_every_s"], spec["check_timeout_s"]) = (time("interval", 30)?, time("timeout", 30)?);
+    (spec["check_grace_s"], spec["check_start_every_s"]) = (time("start_period", 0)?, time("start_interval", 5)?);
     if let Some(text) = check["retries"].as_str() {
         let retries: u32 = text.parse().map_err(|_error| format!("retries: {text:?} is not a number"))?;
-        spec["check_failures"] = json!(retries.clamp(1, 1000));
+        spec["check_failures"] = json!((retries > 0).then_some(retries));
     }
     Ok(())
 }

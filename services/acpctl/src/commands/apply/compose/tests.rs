@@ -77,6 +77,7 @@ secrets: {password: {environment: FROM_FILE}}
         "node": "n1", "type": "container", "start_order": 51, "restart": "never", "autostart": false, "read_only": false,
         "arguments": "sh -c 'echo a'", "env": {"A": "2", "FROM_FILE": "@x"},
         "check": "/bin/sh -c true", "check_every_s": 90, "check_timeout_s": 30, "check_failures": 5,
+        "check_grace_s": 0, "check_start_every_s": 5, "depends_on": {"shop-db": {"condition": "started"}},
         "memory_bytes": 3 << 29, "burst_memory": false, "burst_cpus": true,
         "disks": {"root": {"image": "nginx-1.27"}, "own": {"mount": "/", "size_bytes": 10_u64 << 30}},
         "shares": {"shop-files": {"mount": "/files", "read_only": true}},
@@ -91,6 +92,26 @@ secrets: {password: {environment: FROM_FILE}}
     assert_eq!(spec(&stack, Kind::Network, "shop")["address"], "10.78.2.1/24");
     assert_eq!((stack.services.len(), stack.images.len()), (2, 2));
     assert!(matches!(stack.notes.as_slice(), [note] if note.contains("port 9 is not forwarded")), "{:?}", stack.notes);
+}
+
+#[test]
+fn conditions_timing_and_unnamed_volumes_are_those_of_docker() {
+    let compose = "
+services:
+  db: {image: x, volumes: [/var/cache], healthcheck: {test: x, interval: 0s, start_period: 20s, start_interval: 2s, retries: 0}}
+  job: {image: x}
+  web:
+    image: x
+    depends_on: {db: {condition: service_healthy, required: false}, job: {condition: service_completed_successfully}}
+";
+    let stack = translated(&[("compose.yaml", compose)], &[]).expect("translated");
+    let wanted = json!({"shop-db": {"condition": "healthy", "optional": true}, "shop-job": {"condition": "completed"}});
+    assert_eq!(spec(&stack, Kind::System, "shop-web")["depends_on"], wanted);
+    let db = spec(&stack, Kind::System, "shop-db");
+    let timing =
+        ["check_every_s", "check_grace_s", "check_start_every_s", "check_failures"].map(|field| db[field].as_u64());
+    assert_eq!(timing, [Some(30), Some(20), Some(2), None]);
+    assert_eq!(db["disks"]["at-var-cache"], json!({"mount": "/var/cache", "size_bytes": 10_u64 << 30}));
 }
 
 #[test]
@@ -119,6 +140,14 @@ fn what_cannot_work_is_refused_with_the_alternative() {
         ("a: {image: x, volumes: ['./missing.conf:/a.conf:ro']}", "missing.conf does not exist"),
         ("a: {image: x, network_mode: host}", "use ports"),
         ("a: {image: x, depends_on: [b]}, b: {image: x, depends_on: [a]}", "in a cycle"),
+        ("a: {image: x, depends_on: {b: {condition: service_healthy}}}, b: {image: x}", "b has no health check"),
+        ("a: {image: x, depends_on: {b: {condition: healthy}}}, b: {image: x}", "is no condition"),
+        ("a: {image: x, depends_on: {b: {conditon: service_healthy}}}, b: {image: x}", "the keys are condition"),
+        (
+            "a: {image: x, depends_on: {b: {condition: service_completed_successfully}}}, b: {image: x, restart: always}",
+            "b never completes",
+        ),
+        ("a: {image: x, healthcheck: {test: x, start_time: 5s}}", "start_time is unknown"),
         ("old: {image: x, volumes: ['v:/v']}, b: {image: x, volumes: ['v:/v']}", "it is a disk of shop-old"),
         ("renamed: {image: x, volumes: ['v:/v']}", "acpctl system rename shop-old shop-SERVICE"),
         ("mine: {image: x}", "system shop-mine exists and is not part of this stack"),
