@@ -99,10 +99,17 @@ async fn open(api: &Api, request: &FilesRequest) -> Result<OpenPath, Failure> {
     let found = async {
         let mut fish = Guestfish::start(api, disks).await?;
         let (mut notes, choices) = mounting::mount(&mut fish, request).await?;
-        let wanted = location.as_ref().map_or(&request.path, |location| &location.path);
+        let wanted = location.as_ref().map_or(std::slice::from_ref(&request.path), |location| &location.paths[..]);
         notes.extend(location.as_ref().map(|location| location.note.clone()));
         let choices = if is_mapped { "use a path without symbolic links" } else { &choices };
-        let Some(path) = fish.ask(&format!("realpath {}", quoted(wanted))).await?.pop() else {
+        let mut existing = None;
+        for path in wanted {
+            existing = fish.ask(&format!("realpath {}", quoted(path))).await?.pop();
+            if existing.is_some() {
+                break;
+            }
+        }
+        let Some(path) = existing else {
             let hints: String = notes.iter().map(|note| format!("; {note}")).collect();
             return Err(Failure::not_found(format!("{} does not exist; {choices}{hints}", request.path)));
         };

@@ -22,7 +22,7 @@ use crate::{
     disks::Disks,
     error::{ContainerError, ErrorContext as _},
     image::Image,
-    scratch::{DIRECTORY, RESOLV_CONF, ROOT},
+    scratch::{self, DIRECTORY, RESOLV_CONF, ROOT},
     users::User,
 };
 
@@ -43,7 +43,7 @@ const CAPABILITIES: [&str; 12] = [
 ];
 
 /// Blocked system calls. Programs of images do not need them, and they lead to rarely reviewed parts of the kernel.
-const REFUSED: [&str; 24] = [
+const REFUSED: [&str; 27] = [
     "add_key",
     "bpf",
     "delete_module",
@@ -51,6 +51,7 @@ const REFUSED: [&str; 24] = [
     "fsconfig",
     "fsmount",
     "fsopen",
+    "fspick",
     "init_module",
     "io_uring_enter",
     "io_uring_register",
@@ -59,8 +60,10 @@ const REFUSED: [&str; 24] = [
     "kexec_load",
     "keyctl",
     "mount",
+    "mount_setattr",
     "move_mount",
     "open_by_handle_at",
+    "open_tree",
     "perf_event_open",
     "pivot_root",
     "request_key",
@@ -99,17 +102,18 @@ pub(crate) struct Bundle {
 impl Bundle {
     /// Mounts the files of the container, and writes its configuration.
     pub(crate) fn prepare(
-        instance: &str,
         archive: &OwnedFd,
         container: &Container,
-        disks: &Disks,
+        mut disks: Disks,
         console: &Console,
     ) -> Result<Self, ContainerError> {
         let spec = &container.spec;
         let image = Image::open(archive, console)?;
-        image.mount(disks.own.as_deref().unwrap_or(instance))?;
-        let settings = image.settings()?;
-        let mut config = describe(image.description()?, &settings, container, disks).trying("parse its command")?;
+        image.mount(&disks.own, console)?;
+        let (settings, description) = (image.settings()?, image.description()?);
+        scratch::hide_others()?;
+        disks.add_volumes(&settings, spec).trying("keep the volumes of its image")?;
+        let mut config = describe(description, &settings, container, &disks).trying("parse its command")?;
         if spec.hold {
             config["process"]["args"] = json!([]);
         }
@@ -257,7 +261,7 @@ fn describe(mut said: Value, settings: &Value, container: &Container, disks: &Di
     said["hostname"] = json!(host_name(container));
     if let Some(mounts) = said["mounts"].as_array_mut() {
         // `umoci` mounts a file system in memory with the source "none" for each volume of an image. Data written there
-        // would be lost at each end, so these mounts are removed.
+        // would be lost at each end, so directories on the container's own disk replace these mounts.
         mounts.retain(|mount| mount["type"] != "cgroup" && mount["source"] != "none");
         // Databases and browsers share more memory between their processes than the usual 64 MiB. It counts as the container's.
         let shared = mounts.iter_mut().filter(|mount| mount["destination"] == "/dev/shm");

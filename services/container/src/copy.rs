@@ -17,7 +17,6 @@ use std::{
 
 use acp_wire_model::program::{FileCopy, Frame};
 use nix::sched::{CloneFlags, unshare};
-use rustix::process::Pid;
 use tar::{Archive, Builder};
 
 use crate::{
@@ -32,7 +31,7 @@ const REST_BYTES_MAX: u64 = 1 << 30;
 /// Copies files for the client at the other end of `way`. Uploaded files are on the disks when this returns.
 pub(crate) fn run(container: &RunningContainer, copy: &FileCopy, way: &UnixStream) -> io::Result<()> {
     let inside = || {
-        enter(container.first)?;
+        enter(Path::new(&format!("/proc/{}/root", container.first.as_raw_nonzero())))?;
         let path = Path::new("/").join(&copy.path);
         match copy.is_upload {
             true => {
@@ -60,11 +59,33 @@ fn with_causes(error: &io::Error) -> String {
     causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
-/// Makes the root directory of a process that of this thread.
-fn enter(process: Pid) -> io::Result<()> {
+/// Makes a directory the root directory of this thread.
+fn enter(root: &Path) -> io::Result<()> {
     unshare(CloneFlags::CLONE_FS)?;
-    chroot(format!("/proc/{}/root", process.as_raw_nonzero()))?;
+    chroot(root)?;
     env::set_current_dir("/")
+}
+
+/// Unpacks an archive with its owners in a directory that others may change meanwhile. No link leads out of it, and the
+/// directory itself stays as it is.
+pub(crate) fn unpack_confined(input: impl Read + Send, directory: &Path) -> io::Result<()> {
+    let inside = || {
+        enter(directory)?;
+        let mut archive = Archive::new(input);
+        archive.set_preserve_permissions(true);
+        archive.set_preserve_ownerships(true);
+        for entry in archive.entries()? {
+            let mut entry = entry?;
+            let target = Path::new("/").join(entry.path()?);
+            if target.parent().is_some() {
+                entry.unpack(&target)?;
+            }
+        }
+        // The writer fails if the padding at the end is not read.
+        io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop)
+    };
+    let copied = thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, inside).map(|thread| thread.join()))?;
+    copied.map_err(|_panic| io::Error::other("the copy has crashed"))?
 }
 
 fn pack(path: &Path, way: &UnixStream) -> io::Result<()> {

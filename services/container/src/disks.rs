@@ -1,5 +1,7 @@
 //! Disks of the container: file systems that were mounted before this process lost its privileges. The container does
 //! not see the files that contain them.
+//!
+//! **Invariant**: no link on a disk or a share is resolved in the file system of the host.
 
 use std::{
     fs, io,
@@ -7,18 +9,24 @@ use std::{
         fd::{AsRawFd as _, OwnedFd},
         unix::fs::chown,
     },
-    path::Path,
-    process::Command,
+    path::{Component, Path, PathBuf},
+    process::{Command, Stdio},
 };
 
-use acp_wire_model::container::Container;
+use acp_wire_model::{
+    container::{Container, FileSpec, VOLUMES_DIRECTORY, volume_directory},
+    system::SystemSpec,
+};
 use rustix::{
     fs::{CWD, Mode, OFlags, ResolveFlags, open, openat2, syncfs},
     io::Errno,
-    mount::{MoveMountFlags, move_mount},
+    mount::{MoveMountFlags, mount_bind, move_mount},
+    process::Pid,
 };
+use serde_json::Value;
 
 use crate::{
+    children, copy,
     error::{ContainerError, ErrorContext as _},
     image,
     scratch::DIRECTORY,
@@ -27,21 +35,30 @@ use crate::{
 /// Path of the disk for everything without a disk of its own.
 const EVERYTHING: &str = "/";
 
+/// Paths at which an image cannot have a volume: kernel file systems.
+const OF_THE_KERNEL: [&str; 3] = ["/proc", "/sys", "/dev"];
+
+/// Maximum number of volumes of an image. Each is a mount, and usual images have one or two.
+const VOLUMES_MAX: usize = 64;
+
 /// Mounted disks.
 #[derive(Debug, Default)]
 pub(crate) struct Disks {
-    /// Disk for the files that the container writes outside its other disks. Without one, they are in the node's state
-    /// directory.
-    pub(crate) own: Option<String>,
-    /// The other disks: their paths in the container, and their directories here.
+    /// Directory for the files that the container writes outside its other disks: its disk at `/`, or its part of the
+    /// node's state directory.
+    pub(crate) own: String,
+    /// The other disks and the volumes of the image: their paths in the container, and their directories here.
     pub(crate) others: Vec<(String, String)>,
+    /// Volumes of the image in the same form, whose place a disk or a share has taken. They are its first content.
+    replaced: Vec<(String, String)>,
     /// The shares in the same form, and whether they are read-only.
     pub(crate) shares: Vec<(String, String, bool)>,
 }
 
 impl Disks {
-    /// Attaches the detached mounts, in the order of their paths in the container.
-    pub(crate) fn attach(mounts: &[OwnedFd], container: &Container) -> Result<Self, ContainerError> {
+    /// Attaches the detached mounts, in the order of their paths in the container. `state` is the container's part of the
+    /// node's state directory.
+    pub(crate) fn attach(mounts: &[OwnedFd], container: &Container, state: &str) -> Result<Self, ContainerError> {
         let mut disks = Self::default();
         let shares = container.spec.shares.0.values().filter_map(|share| Some((share.mount.as_ref()?, Some(share))));
         let places = container.mounts.iter().map(|place| (place, None)).chain(shares);
@@ -55,36 +72,122 @@ impl Disks {
                 continue;
             }
             if place == EVERYTHING {
-                disks.own = Some(here);
+                disks.own = here;
                 continue;
             }
             // A subdirectory is used, because the root of the file system contains `lost+found`, which programs could
             // mistake for data.
             disks.others.push((place.clone(), format!("{here}/files")));
         }
-        // Sorts the disks, so that a disk mounted within another one comes after it and is not hidden.
-        disks.others.sort();
+        if disks.own.is_empty() {
+            disks.own = format!("{DIRECTORY}/own");
+            fs::create_dir(&disks.own).trying("create the mount point of its files")?;
+            mount_bind(state, &disks.own).trying("mount the directory of its files")?;
+        }
         Ok(disks)
+    }
+
+    /// Adds a directory for each `VOLUME` in the settings of an image, unless the spec mounts something there. Its files
+    /// are not in the overlay, so they stay when the image changes.
+    pub(crate) fn add_volumes(&mut self, settings: &Value, spec: &SystemSpec) -> io::Result<()> {
+        let paths = volume_paths(settings);
+        if paths.len() > VOLUMES_MAX {
+            return Err(io::Error::other(format!("it has {}; the maximum is {VOLUMES_MAX}", paths.len())));
+        }
+        let mounted: Vec<String> = (self.others.iter().map(|(place, _files)| place.clone()))
+            .chain(self.shares.iter().map(|(place, ..)| place.clone()))
+            .chain(spec.tmpfs.0.values().map(|tmpfs| tmpfs.mount.clone()))
+            .chain(spec.files.0.values().map(FileSpec::absolute_path))
+            .collect();
+        let all = format!("{}/{VOLUMES_DIRECTORY}", self.own);
+        for path in paths {
+            ensure_directory(Path::new(&all))?;
+            let files = format!("{all}/{}", volume_directory(&path));
+            let exists = is_directory(Path::new(&files))?;
+            if mounted.contains(&path) {
+                self.replaced.extend(exists.then_some((path, files)));
+            } else if exists || !mounted.iter().any(|above| below(&path, above).is_some()) {
+                self.others.push((path, files));
+            }
+        }
+        Ok(())
     }
 
     /// Fills each new disk with the container's files at its path, including owners and modes. So programs find the
     /// files of their image and can write to them. An empty disk belongs to the user of the container's program.
     pub(crate) fn fill(&self, root: &str, user: (u32, u32)) -> Result<(), ContainerError> {
-        let mut shown = vec![(EVERYTHING, root)];
-        for (place, files) in &self.others {
-            if !Path::new(files).exists() {
-                // The disk with the longest matching path contains the files that are visible there.
-                let inside = shown.iter().rev().find_map(|(above, files)| Some((*files, below(place, above)?)));
-                let (above, inside) = inside.unwrap_or((root, place));
+        // A disk that is mounted within another one comes after it.
+        let mut others = Vec::from_iter(&self.others);
+        others.sort();
+        let mut shown = Vec::new();
+        for (place, files) in others {
+            if !is_directory(Path::new(files)).trying(format!("use its disk {place}"))? {
+                let (above, inside) = self.covered(&shown, place).unwrap_or((root, place));
                 take_over(above, inside, files, user)
                     .trying(format!("copy the image's files to its new disk {place}"))?;
             }
-            shown.push((place, files));
+            shown.push((place.as_str(), files.as_str()));
         }
         for (place, files, _read_only) in self.shares.iter().filter(|(.., read_only)| !read_only) {
-            fill_share(root, place, files).trying(format!("copy the image's files to its empty share {place}"))?;
+            let (above, inside) = self.covered(&shown, place).unwrap_or((root, place));
+            fill_share(above, inside, files).trying(format!("copy the image's files to its empty share {place}"))?;
         }
         Ok(())
+    }
+
+    /// Returns the volume or the disk with the files that a mount at `place` hides, and their path in it.
+    fn covered<'a>(&'a self, shown: &[(&'a str, &'a str)], place: &'a str) -> Option<(&'a str, &'a str)> {
+        let replaced = self.replaced.iter().find(|(path, _files)| path == place);
+        let replaced = replaced.map(|(_path, files)| (files.as_str(), "."));
+        // The disk with the longest matching path contains the files that are visible there.
+        replaced.or_else(|| shown.iter().rev().find_map(|(above, files)| Some((*files, below(place, above)?))))
+    }
+}
+
+/// Returns the absolute paths of the volumes of an image.
+fn volume_paths(settings: &Value) -> Vec<String> {
+    let absolute = |path: &String| {
+        Path::new(path).components().fold(PathBuf::from(EVERYTHING), |mut done, part| {
+            if part == Component::ParentDir {
+                done.pop();
+            } else {
+                done.push(part);
+            }
+            done.components().collect()
+        })
+    };
+    let paths = settings["Volumes"].as_object().into_iter().flat_map(|volumes| volumes.keys()).map(absolute);
+    let paths = paths.filter(|path| path.parent().is_some() && !OF_THE_KERNEL.iter().any(|own| path.starts_with(own)));
+    let mut paths: Vec<String> = paths.map(|path| path.display().to_string()).collect();
+    paths.sort();
+    paths.dedup();
+    paths
+}
+
+/// Returns whether a directory exists. Anything else in its place is an error, because a link would lead to the host.
+/// Nobody else has the disk mounted, so the answer stays true.
+pub(crate) fn is_directory(path: &Path) -> io::Result<bool> {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => Ok(true),
+        Ok(_other) => Err(io::Error::other(format!(
+            "`{}` on it is a link or a file, not a directory; use another volume",
+            path.file_name().unwrap_or_default().display()
+        ))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Creates a directory unless it exists.
+pub(crate) fn ensure_directory(path: &Path) -> io::Result<()> {
+    if is_directory(path)? { Ok(()) } else { fs::create_dir(path) }
+}
+
+/// Removes the directory of an interrupted attempt, if there is one. Follows no link.
+pub(crate) fn remove_leftover(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 
@@ -118,19 +221,22 @@ fn fill_share(root: &str, inside: &str, share: &str) -> io::Result<()> {
     }
     let is_empty = fs::read_dir(share)?.flatten().all(|entry| entry.file_name() == "lost+found");
     let Some(covered) = open_inside(root, inside).ok().filter(|_| is_empty) else { return Ok(()) };
-    let mut copy = Command::new("find");
-    copy.args([".", "-mindepth", "1", "-maxdepth", "1", "-exec", "cp", "--archive", "-t", share, "{}", "+"]);
-    copy.current_dir(format!("/proc/self/fd/{}", covered.as_raw_fd()));
-    image::run(copy)
+    // Other containers can put links into the share meanwhile, which `cp` would follow on the host.
+    let mut pack = Command::new("tar");
+    pack.args(["--create", "--numeric-owner", "--file=-", "."]).stdout(Stdio::piped());
+    let mut pack = children::spawn(pack.current_dir(format!("/proc/self/fd/{}", covered.as_raw_fd())))?;
+    let unpacked = pack.stdout.take().map_or(Ok(()), |archive| copy::unpack_confined(archive, Path::new(share)));
+    match (unpacked, children::wait(Pid::from_child(&pack))) {
+        (Ok(()), status @ 1..) => Err(io::Error::other(format!("tar has ended with status {status}"))),
+        (unpacked, _status) => unpacked,
+    }
 }
 
 /// Copies the directory `inside` of `root`, and replaces the target in one step. Links are resolved within `root`.
 fn take_over(root: &str, inside: &str, files: &str, (uid, gid): (u32, u32)) -> io::Result<()> {
-    let new = format!("{files}.new");
-    match fs::remove_dir_all(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
+    // No directory of a volume has this ending.
+    let new = format!("{files}%new");
+    remove_leftover(Path::new(&new))?;
     match open_inside(root, inside) {
         Ok(covered) => {
             let mut copy = Command::new("cp");
@@ -151,8 +257,9 @@ fn take_over(root: &str, inside: &str, files: &str, (uid, gid): (u32, u32)) -> i
 mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
+    use serde_json::json;
+
     use super::*;
-    use crate::children;
 
     #[test]
     fn a_new_disk_takes_over_what_it_covers_and_keeps_it() {
@@ -169,7 +276,7 @@ mod tests {
         let others = [("/new/place", "b"), ("/www", "a"), ("/www/inner", "c")];
         let others = others.map(|(place, disk)| (place.to_owned(), path(&format!("{disk}/files")))).into();
         let disks = Disks { others, ..Disks::default() };
-        fs::create_dir(path("a/files.new")).expect("what a crash has left");
+        fs::create_dir(path("a/files%new")).expect("what a crash has left");
         disks.fill(&path("root"), own()).expect("filled");
         assert_eq!(fs::read_to_string(path("a/files/index")).expect("copied"), "hello");
         assert_eq!(fs::metadata(path("a/files")).expect("made").mode() & 0o7777, 0o2750);
@@ -177,5 +284,31 @@ mod tests {
         fs::remove_file(path("a/files/index")).expect("the container may");
         disks.fill(&path("root"), own()).expect("nothing is left to do");
         assert!(!Path::new(&path("a/files/index")).exists(), "what was removed is back");
+
+        fs::remove_dir(path("b/files")).and_then(|()| symlink(path("root"), path("b/files"))).expect("a link");
+        let refused = disks.fill(&path("root"), own()).expect_err("the link leads to the host");
+        assert!(refused.to_string().contains("not a directory"), "{refused}");
+    }
+
+    #[test]
+    fn the_volumes_of_an_image_keep_their_files_also_when_a_disk_replaces_them() {
+        children::reap();
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| directory.path().join(name).to_string_lossy().into_owned();
+        ["root", "own", "a", "b"].iter().for_each(|name| fs::create_dir(path(name)).expect("our own directory"));
+        let settings =
+            json!({ "Volumes": { "/data/": {}, "x/../data": {}, "/srv/db": {}, "/sys/fs/cgroup": {}, "/": {} } });
+        let start = |others: &[(&str, &str)]| {
+            let others = others.iter().map(|(place, disk)| ((*place).to_owned(), path(disk))).collect();
+            let mut disks = Disks { own: path("own"), others, ..Disks::default() };
+            disks.add_volumes(&settings, &SystemSpec::on("n1".parse().expect("a name"))).expect("added");
+            let user = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
+            disks.fill(&path("root"), user).expect("filled");
+            disks.others.into_iter().map(|(place, _files)| place).collect::<Vec<_>>()
+        };
+        assert_eq!(start(&[("/srv", "a/files")]), ["/srv", "/data"], "the disk above a volume keeps its files");
+        fs::write(path("own/volumes/%2Fdata/rows"), "kept").expect("the volume exists");
+        assert_eq!(start(&[("/data", "b/files")]), ["/data", "/srv/db"]);
+        assert_eq!(fs::read_to_string(path("b/files/rows")).expect("copied"), "kept");
     }
 }

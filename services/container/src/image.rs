@@ -24,8 +24,10 @@ use serde_json::{Value, json};
 use crate::{
     children,
     console::Console,
+    disks::ensure_directory,
     error::{ContainerError, ErrorContext as _},
     inherited::rewound,
+    layer,
     scratch::ROOT,
 };
 
@@ -77,12 +79,14 @@ impl Image {
 
     /// Mounts the image's files, with an overlay for the files that this container writes. These are in the directory
     /// `own`.
-    pub(crate) fn mount(&self, own: &str) -> Result<(), ContainerError> {
-        for part in ["written", "work"] {
-            fs::create_dir_all(Path::new(own).join(part)).trying("create the directory for its changes")?;
-        }
-        let below = self.directory.display();
-        let layers = format!("userxattr,lowerdir={below}/bundle/rootfs,upperdir={own}/written,workdir={own}/work");
+    pub(crate) fn mount(&self, own: &str, console: &Console) -> Result<(), ContainerError> {
+        let identity = fs::read(self.directory.join("image.json")).trying("read the settings of its image")?;
+        let layer = layer::select(Path::new(own), &identity, SystemTime::now(), |text| console.say(text));
+        let layer = layer.trying("create the directory for its changes")?;
+        let files = self.directory.join("bundle/rootfs");
+        ensure_directory(&files).trying("use its unpacked image")?;
+        let (files, layer) = (files.display(), layer.display());
+        let layers = format!("userxattr,lowerdir={files},upperdir={layer}/written,workdir={layer}/work");
         let layers = CString::new(layers).map_err(io::Error::from).trying("prepare the mount of its files")?;
         mount("container", ROOT, "overlay", MountFlags::empty(), layers.as_c_str()).trying("mount its files")
     }

@@ -10,6 +10,7 @@ mod error;
 mod exec;
 mod image;
 mod inherited;
+mod layer;
 mod lifecycle;
 mod links;
 mod processes;
@@ -77,7 +78,7 @@ fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Container
     children::reap();
     std::env::set_current_dir(directory).trying(format!("enter {}", directory.display()))?;
     scratch::make()?;
-    let disks = Disks::attach(&mounts, &container)?;
+    let disks = Disks::attach(&mounts, &container, instance)?;
     links::give_rights();
     links::set_parameters(&container.spec.sysctls)?;
     links::set_loopback_up()?;
@@ -87,7 +88,7 @@ fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Container
     let (own, listener) = (Arc::clone(&machine), UnixListener::from(qmp));
     thread::spawn(move || qmp::serve(&own, &listener));
     machine.wait_to_be_let_run();
-    let prepared = Bundle::prepare(instance, &image, &container, &disks, &terminal);
+    let prepared = Bundle::prepare(&image, &container, disks, &terminal);
     let bundle = prepared.inspect_err(|trouble| terminal.say(&trouble.to_string()))?;
     machine.keep(&bundle, &terminal);
     if container.spec.layered_disks {

@@ -19,6 +19,13 @@ pub(crate) const RESOLV_CONF: &str = "/mnt/resolv.conf";
 /// The size is much larger than the few small files.
 const OPTIONS: &std::ffi::CStr = c"mode=0755,size=16m";
 
+/// Hides the working directory, which has the images and the files of all containers, and leaves it. Afterwards no path
+/// leads there, for this process and for `runc`.
+pub(crate) fn hide_others() -> Result<(), ContainerError> {
+    mount("hidden", ".", "tmpfs", MountFlags::RDONLY, c"mode=0").trying("hide the files of other containers")?;
+    std::env::set_current_dir(DIRECTORY).trying("enter its runtime directory")
+}
+
 pub(crate) fn make() -> Result<(), ContainerError> {
     mount("scratch", DIRECTORY, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, OPTIONS)
         .trying("create its runtime directory")?;

@@ -3,15 +3,18 @@
 use std::path::Path;
 
 use acp_base::{Failure, Name};
-use acp_wire_model::system::{DiskSpec, SystemSpec};
+use acp_wire_model::{
+    container::{LAYER_DIRECTORY, VOLUMES_DIRECTORY, volume_directory},
+    system::{DiskSpec, SystemSpec},
+};
 
 /// Location of a container's path.
 #[derive(Debug)]
 pub(super) struct Location<'a> {
     /// Name and spec of the disk that contains it.
     pub(super) disk: (&'a Name, &'a DiskSpec),
-    /// Its path in the file system of that disk.
-    pub(super) path: String,
+    /// Its possible paths in the file system of that disk. The first one that exists counts.
+    pub(super) paths: Vec<String>,
     /// Sentence about the files that the disk has.
     pub(super) note: String,
 }
@@ -25,14 +28,23 @@ pub(super) fn locate<'a>(spec: &'a SystemSpec, path: &str) -> Result<Location<'a
         return Err(Failure::not_found(format!("{path} is on none of the container's disks, which are at {all}")));
     };
     // These are the directories in which `acp-container` keeps the files.
-    let (top, note) = match mount {
+    let (paths, note) = match mount {
         "/" => (
-            "written",
+            in_volumes(Path::new(path)).chain([format!("/{LAYER_DIRECTORY}/written/{}", rest.display())]).collect(),
             format!("only files that the container has written to disk {} are here; its disks are at {all}", disk.0),
         ),
-        _ => ("files", format!("the files below {mount} are from disk {}", disk.0)),
+        _ => (vec![format!("/files/{}", rest.display())], format!("the files below {mount} are from disk {}", disk.0)),
     };
-    Ok(Location { disk, path: format!("/{top}/{}", rest.display()).trim_end_matches('/').to_owned(), note })
+    let paths = paths.iter().map(|path| path.trim_end_matches('/').to_owned()).collect();
+    Ok(Location { disk, paths, note })
+}
+
+/// Lists where a path is if it, or a directory above it, is a `VOLUME` of the image.
+fn in_volumes(path: &Path) -> impl Iterator<Item = String> {
+    path.ancestors().filter(|volume| volume.parent().is_some()).filter_map(move |volume| {
+        let directory = volume_directory(volume.to_str()?.trim_end_matches('/'));
+        Some(format!("/{VOLUMES_DIRECTORY}/{directory}/{}", path.strip_prefix(volume).ok()?.display()))
+    })
 }
 
 #[cfg(test)]
@@ -45,11 +57,13 @@ mod tests {
     fn a_path_is_on_the_disk_with_the_longest_mount_point() {
         let disks = json!({ "root": { "image": "box" }, "own": { "mount": "/" }, "data": { "mount": "/srv/data" } });
         let mut spec: SystemSpec = serde_json::from_value(json!({ "node": "n1", "disks": disks })).expect("a spec");
-        let place =
-            |spec: &SystemSpec, path| locate(spec, path).map(|found| format!("{}:{}", found.disk.0, found.path)).ok();
+        let place = |spec: &SystemSpec, path| {
+            locate(spec, path).map(|found| format!("{}:{}", found.disk.0, found.paths.join(" "))).ok()
+        };
         assert_eq!(place(&spec, "/srv/data/a b").as_deref(), Some("data:/files/a b"));
         assert_eq!(place(&spec, "/srv/data/").as_deref(), Some("data:/files"));
-        assert_eq!(place(&spec, "/srv/database").as_deref(), Some("own:/written/srv/database"));
+        let own = "own:/volumes/%2Fsrv%2Fdatabase /volumes/%2Fsrv/database /layer/written/srv/database";
+        assert_eq!(place(&spec, "/srv/database").as_deref(), Some(own));
         spec.disks.0.retain(|name, _disk| name.as_str() != "own");
         assert_eq!(place(&spec, "/etc"), None);
     }

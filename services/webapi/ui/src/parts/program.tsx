@@ -40,7 +40,7 @@ const editing = (system: Thing): Question =>
 const updating = (system: Thing, disk: Json, images: string[]): Question =>
   ask({
     title: "Change image",
-    about: "The container uses the new image with its next restart. The files that it has written are kept.",
+    about: "The container uses the new image with its next restart. Its volumes are kept. The other files that it has written are set aside for 7 days, and come back with the previous image.",
     fields: { image: { label: "Image", choices: images, value: disk.image } },
     make: ({ image }) => (image === disk.image ? "Select another image. Images are imported under Storage." : change(system, { disks: { [disk.name]: { image } } })),
   });

@@ -1,0 +1,121 @@
+//! Upper layer of the overlay: the files that a container has written outside its volumes.
+//!
+//! **Invariant**: a layer is only mounted above the image that it was created for. So no file of an earlier image hides
+//! one of the current image. The layer of an earlier image is kept for a week, and comes back with that image.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Write as _},
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use acp_wire_model::container::LAYER_DIRECTORY;
+use rustix::fs::{Mode, OFlags, open};
+
+use crate::disks::{ensure_directory, is_directory, remove_leftover};
+
+/// File in a layer with the configuration of its image. That lists the hashes of the image's content, so it identifies
+/// the image on every node and under every name.
+const IMAGE: &str = "image.json";
+
+/// Time for which the layer of an earlier image is kept: as long as the snapshot of an update.
+const KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Returns the directory of the layer for an image in the directory `own`. It has `written` and `work`. `say` tells
+/// the user what happens to other layers.
+pub(crate) fn select(own: &Path, image: &[u8], now: SystemTime, say: impl Fn(&str)) -> io::Result<PathBuf> {
+    let (current, now) = (own.join(LAYER_DIRECTORY), now.duration_since(UNIX_EPOCH).unwrap_or_default());
+    let mut earlier = earlier_layers(own)?;
+    let is_current = is_directory(&current)? && belongs_to(&current, image);
+    let returning = earlier.iter().position(|(_since, layer)| !is_current && belongs_to(layer, image));
+    let returning = returning.map(|at| earlier.remove(at).1);
+    for (_since, layer) in earlier.iter().filter(|(since, _layer)| now.saturating_sub(*since) > KEEP) {
+        say("deleting the files that it had written with an image that was replaced more than 7 days ago");
+        fs::remove_dir_all(layer)?;
+    }
+    if !is_current {
+        let next = returning.clone().map_or_else(|| create(own, image), Ok)?;
+        if is_directory(&current)? {
+            fs::rename(&current, own.join(format!("{LAYER_DIRECTORY}-{}", now.as_millis())))?;
+            say(
+                "its image has changed; the files that it has written outside its volumes are set aside for 7 days, and \
+                 come back with the previous image",
+            );
+        }
+        fs::rename(next, &current)?;
+        File::open(own)?.sync_all()?;
+        if returning.is_some() {
+            say("the files that it had written with this image are back");
+        }
+    }
+    ["written", "work"].into_iter().try_for_each(|part| ensure_directory(&current.join(part)))?;
+    Ok(current)
+}
+
+/// Lists the layers of earlier images, with the times at which they were set aside.
+fn earlier_layers(own: &Path) -> io::Result<Vec<(Duration, PathBuf)>> {
+    let mut layers = Vec::new();
+    for entry in fs::read_dir(own)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let since = name.to_str().and_then(|name| name.strip_prefix(LAYER_DIRECTORY)?.strip_prefix('-')?.parse().ok());
+        if let (Some(since), true) = (since, entry.file_type()?.is_dir()) {
+            layers.push((Duration::from_millis(since), entry.path()));
+        }
+    }
+    Ok(layers)
+}
+
+fn belongs_to(layer: &Path, image: &[u8]) -> bool {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let (Ok(file), mut found) = (open(layer.join(IMAGE), flags, Mode::empty()), Vec::new()) else { return false };
+    File::from(file).take(image.len() as u64 + 1).read_to_end(&mut found).is_ok() && found == image
+}
+
+/// Creates an empty layer under a temporary name.
+fn create(own: &Path, image: &[u8]) -> io::Result<PathBuf> {
+    let new = own.join(format!("{LAYER_DIRECTORY}.new"));
+    remove_leftover(&new)?;
+    fs::create_dir(&new)?;
+    let mut file = File::create_new(new.join(IMAGE))?;
+    file.write_all(image)?;
+    file.sync_all()?;
+    File::open(&new)?.sync_all()?;
+    Ok(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn each_image_has_its_own_layer_for_a_week() {
+        let own = tempfile::tempdir().expect("a directory");
+        let file = |image: &str, day: u64| {
+            let now = UNIX_EPOCH + Duration::from_secs(day * 24 * 3600);
+            select(own.path(), image.as_bytes(), now, |_text| ()).expect("a layer").join("written/file")
+        };
+        fs::write(file("one", 100), "first").expect("written");
+        assert!(file("one", 200).exists(), "a restart keeps the files");
+        assert!(!file("two", 201).exists(), "a file of the old image is visible");
+        fs::write(file("two", 202), "second").expect("written");
+        assert_eq!(fs::read_to_string(file("one", 207)).expect("it is back"), "first");
+        assert!(file("one", 215).exists());
+        assert!(!file("two", 216).exists(), "the layer is kept for ever");
+    }
+
+    #[test]
+    fn links_in_place_of_its_directories_are_refused() {
+        for link in ["layer", "layer/written", "layer/work"] {
+            let (own, host) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+            let select = || select(own.path(), b"one", SystemTime::now(), |_text| ());
+            select().expect("a layer");
+            fs::remove_dir_all(own.path().join(link)).expect("removed");
+            symlink(host.path(), own.path().join(link)).expect("a link");
+            assert!(select().expect_err(link).to_string().contains("not a directory"));
+        }
+    }
+}
