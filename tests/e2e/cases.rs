@@ -110,6 +110,11 @@ pub(crate) fn all() -> Cases {
         case("containers::snapshots_and_backups_are_consistent", containers::protected),
         case("containers::a_compose_stack_runs_unchanged", containers::stack::whole_life),
         case("containers::long_an_update_can_be_undone", containers::stack::updates),
+        case("containers::long_a_health_check_only_reports", containers::parity::checks),
+        case("containers::long_dependencies_are_awaited", containers::parity::dependencies),
+        case("containers::long_a_new_image_runs_no_old_code", containers::parity::new_images),
+        case("containers::long_foreign_disks_are_refused", containers::isolation::foreign_disks),
+        case("containers::long_read_only_mounts_stay_so", containers::isolation::read_only_mounts),
         case("containers::long_a_stack_starts_in_order_with_its_node", containers::stack::reboots),
         case(
             "containers::long_certificates_are_ordered_and_renewed",
@@ -156,6 +161,10 @@ pub(crate) fn all() -> Cases {
         cases.push(case("passthrough::guests_use_devices_one_at_a_time", crate::passthrough::in_a_machine));
         cases.push(case("passthrough::usb_follows_its_guest_to_other_nodes", crate::passthrough::remote_usb));
         cases.push(case("containers::machines_layered_disks_survive_their_server", containers::layered));
+    }
+    // The image is built from Debian's packages: `cargo xtask soak postgres`.
+    if std::env::var_os("ACP_POSTGRES").is_some() {
+        cases.push(case("containers::postgres_finishes_a_slow_first_import", containers::postgres::slow_import));
     }
     if std::env::var_os("ACP_WINDOWS").is_some() {
         cases.push(case("install::windows_boots_from_its_disk", install::windows));

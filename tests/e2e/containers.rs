@@ -1,6 +1,9 @@
 //! Tests of a container: its image from a registry, its address, programs in it, and its end.
 
 pub(crate) mod certificates;
+pub(crate) mod isolation;
+pub(crate) mod parity;
+pub(crate) mod postgres;
 pub(crate) mod stack;
 
 use std::{

@@ -4,6 +4,7 @@
 
 mod debian;
 mod package;
+mod postgres;
 mod switch;
 mod systems;
 pub(crate) mod tools;
@@ -77,6 +78,8 @@ enum SoakKind {
     Devices,
     /// Tests and measures the layered disks of a container, in a virtual machine, once.
     Layers,
+    /// Runs PostgreSQL from a compose file through a slow first import, once.
+    Postgres,
     /// Runs a Debian guest with cloud-init and SSH, and Debian's installer, once.
     Systems,
     /// Installs Windows from `--iso`, and boots it, once.
@@ -277,6 +280,11 @@ pub(crate) fn soak(options: &Soak) -> Result<()> {
             packages::install(packages::TESTS)?;
             backup_worker::build_for(build)?;
             command.env("ACP_MACHINES", "1").args(["--", "containers::machines_"]);
+        }
+        SoakKind::Postgres => {
+            packages::install(packages::TESTS)?;
+            command.env("ACP_POSTGRES", out::step("image of PostgreSQL", postgres::image)?);
+            command.args(["--", "containers::postgres_"]);
         }
         SoakKind::Systems => {
             let disk = out::step("disk of Debian with cloud-init", |note| systems::disk(&systems::CLOUD, note))?;
