@@ -33,9 +33,11 @@ const ERRORS_MAX: usize = 10;
 
 /// Lists complete backups, oldest first.
 pub(crate) fn list(access: &Access) -> Result<Vec<StoredBackup>, WorkerError> {
-    let mut all = access.repository(None)?.get_all_snapshots()?;
-    all.sort_by_key(|file| file.time.timestamp());
-    Ok(all.iter().filter(|file| !snapshot::is_incomplete(file)).filter_map(snapshot::read).collect())
+    let files = access.repository(None)?.get_all_snapshots()?;
+    let mut all: Vec<_> =
+        files.iter().filter(|file| !snapshot::is_incomplete(file)).filter_map(snapshot::read).collect();
+    all.sort_by_key(|backup| (backup.state.sequence, backup.state.taken_ms));
+    Ok(all)
 }
 
 /// Deletes backups by their ids.

@@ -20,6 +20,7 @@ pub(crate) const INCOMPLETE: &str = "new";
 const CLUSTER: &str = "cluster=";
 const SYSTEM: &str = "system=";
 const RESTORE_POINT: &str = "restore-point=";
+const SEQUENCE: &str = "sequence=";
 const SCHEDULE: &str = "schedule=";
 const UNTIL: &str = "until=";
 /// Followed by the name of a disk, a colon and its size in bytes.
@@ -32,6 +33,7 @@ pub(crate) fn create(node: &str, state: &BackedUpState, disks: &[(Name, u64)]) -
     add(CLUSTER, &state.cluster);
     add(SYSTEM, &state.system);
     add(RESTORE_POINT, &state.restore_point);
+    add(SEQUENCE, &state.sequence);
     state.schedule.iter().for_each(|schedule| add(SCHEDULE, schedule));
     state.until_ms.iter().for_each(|until| add(UNTIL, until));
     disks.iter().for_each(|(name, bytes)| add(DISK, &format_args!("{name}:{bytes}")));
@@ -77,6 +79,7 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
         system: system(snapshot)?,
         system_name: snapshot.label.parse().ok()?,
         restore_point: uid(RESTORE_POINT)?,
+        sequence: tag(snapshot, SEQUENCE).and_then(|sequence| sequence.parse().ok()).unwrap_or_default(),
         taken_ms: u64::try_from(snapshot.time.timestamp().as_millisecond()).ok()?,
         until_ms: tag(snapshot, UNTIL).and_then(|until| until.parse().ok()),
         schedule: uid(SCHEDULE),
@@ -88,6 +91,7 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
         disks,
         node: snapshot.hostname.clone(),
         effort,
+        warning: String::new(),
     })
 }
 
@@ -102,6 +106,7 @@ mod tests {
             system: Uid::from_u128(2),
             system_name: "web".parse().expect("a name"),
             restore_point: Uid::from_u128(3),
+            sequence: 5,
             taken_ms: 1_766_448_000_123,
             until_ms: Some(1_766_448_000_124),
             schedule: Some(Uid::from_u128(4)),

@@ -3,7 +3,7 @@
 pub mod import;
 pub mod worker;
 
-use acp_base::{ByteSize, Name, Uid};
+use acp_base::{ByteSize, Failure, Name, Uid};
 use acp_wire_model::resource::Secret;
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
@@ -14,6 +14,18 @@ use import::{ImportMachineRequest, ImportPartRequest, ImportPlan, UploadRequest}
 /// Step of a restore job while its new system already runs.
 pub const STEP_RUNNING: &str = "fetching the disks while the system runs";
 
+/// Returns the name of the snapshot that [`FetchBackup`] creates from the backup with this id.
+///
+/// # Errors
+/// `InvalidArgument` if the text is no id.
+pub fn fetched_snapshot(backup: &str) -> Result<Name, Failure> {
+    let name = backup.get(..FETCHED_DIGITS).and_then(|digits| format!("backup-{digits}").parse().ok());
+    name.ok_or_else(|| Failure::invalid("backup: give the id of a backup, as `acpctl backup list` shows it"))
+}
+
+/// Number of characters of a backup's id in the name of its snapshot.
+const FETCHED_DIGITS: usize = 16;
+
 interface! {
     /// Backups of the systems on this node. Repositories are declared objects; the backups of a system in a repository are
     /// a reported object of kind `backup`.
@@ -21,7 +33,7 @@ interface! {
     /// Backs up a system now. The backup is kept until you delete it, or for the given time.
     Once CreateBackup(CreateBackupRequest) -> StartedJob, Operate, [], backup repository system
         => POST createBackup "/backups/{repository}/{system}/create" "backup create";
-    /// Lists the complete backups of a system, oldest first.
+    /// Lists the complete backups of a system, in the order in which they were made.
     Once ListBackups(BackupsRequest) -> ListBackupsReply, Read, [], backup repository system
         => GET listBackups "/backups/{repository}/{system}";
     /// Restores a backup. If the system exists, its disks are restored in place, and their current state is kept as
@@ -31,6 +43,10 @@ interface! {
     /// Returns what a restore would do with each disk. Changes nothing.
     Once PlanRestore(RestoreBackupRequest) -> RestorePlan, Read, [], backup repository system
         => POST planRestore "/backups/{repository}/{system}/plan";
+    /// Fetches a backup of a system whose node has failed to this node. The data is kept for a day, and the system does
+    /// not change until you take it over.
+    Once FetchBackup(FetchBackupRequest) -> StartedJob, Admin, [], backup repository system
+        => POST fetchBackup "/backups/{repository}/{system}/fetch";
     /// Deletes a backup.
     Once DeleteBackup(DeleteBackupRequest) -> crate::Empty, Write, [], backup repository system
         => POST deleteBackup "/backups/{repository}/{system}/delete" "--yes backup delete";
@@ -82,13 +98,29 @@ pub struct BackupsRequest {
     pub repository: Name,
     /// The system.
     pub system: Name,
+    /// Id of the other cluster that has made the backups, or its beginning or end; absent: this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+}
+
+/// See [`FetchBackup`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct FetchBackupRequest {
+    /// The repository.
+    pub repository: Name,
+    /// The system.
+    pub system: Name,
+    /// Id of the backup.
+    pub backup: String,
 }
 
 /// See [`ListBackups`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ListBackupsReply {
-    /// Oldest first.
+    /// In the order in which they were made.
     pub backups: Vec<worker::StoredBackup>,
 }
 
@@ -104,6 +136,9 @@ pub struct RestoreBackupRequest {
     /// Beginning of the backup's id or time, like `2026-12-20`; absent: the newest backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
+    /// Id of the other cluster that has made the backups, or its beginning or end; absent: this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
     /// The only disk to restore, by its name in the spec; absent: all disks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<Name>,
@@ -141,6 +176,12 @@ pub struct RestorePlan {
     pub is_new: bool,
     /// All disks of the system and of the backup.
     pub disks: Vec<PlannedDisk>,
+    /// The node of the system, if it has failed. This node then has to fetch the backup and take the system over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_node: Option<Name>,
+    /// Data that the backup does not contain, and other warnings, as sentences.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// Part of a [`RestorePlan`].
@@ -185,6 +226,9 @@ pub struct DeleteBackupRequest {
     /// Beginning of the backup's id or time, like `2026-12-20`. If it fits several backups, only the newest of them is
     /// deleted.
     pub at: String,
+    /// Id of the other cluster that has made the backups, or its beginning or end; absent: this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
 }
 
 /// A replica.
@@ -211,6 +255,9 @@ pub struct FilesRequest {
     /// Beginning of the backup's id or time, like `2026-12-20`; absent: the newest backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<String>,
+    /// Id of the other cluster that has made the backups, or its beginning or end; absent: this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
     /// The snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<Name>,
@@ -273,6 +320,9 @@ pub struct BackedUpState {
     pub system_name: Name,
     /// Restore point: identifies the content of the disks on every node and repository.
     pub restore_point: Uid,
+    /// Position among the backups of its cluster in the repository. Unlike the time, it does not depend on a clock.
+    #[serde(default)]
+    pub sequence: u64,
     /// Time of the state in milliseconds since 1970.
     pub taken_ms: u64,
     /// Time at which the backup is deleted automatically, in milliseconds since 1970; absent: its schedule decides, or

@@ -25,7 +25,9 @@ pub use domain::{
     AskRelayRequest, DatagramRoute, Domain, DomainLink, DomainPeer, RejectedDatagrams, RelayPosition, RelayReply,
     RelayRequest,
 };
-pub use failover::{DisarmRequest, Failover, FloatingSystem, PromoteReplicaRequest, UnheardNode, VouchRequest};
+pub use failover::{
+    DisarmRequest, Failover, FloatingSystem, PromoteReplicaRequest, TakeOverSystemRequest, UnheardNode, VouchRequest,
+};
 pub use history::{GetAtReply, GetAtRequest, ListAtReply, ListAtRequest, PastObject, UndoRequest};
 pub use log::{LogEntry, ReadLogReply, ReadLogRequest, VerifyLogReply};
 pub use maintenance::{
@@ -167,6 +169,10 @@ interface! {
     /// lost. The caller confirms that the failed node is off; otherwise the system runs twice. Start the system afterwards.
     Once PromoteReplica(PromoteReplicaRequest) -> Empty, Admin, [], cluster
         => POST promoteReplica "/replicas/{target}/{system}/promote";
+    /// Assigns a system whose node has failed to a node that has fetched a backup of it. Changes since the backup are
+    /// lost. The caller confirms that the failed node is off; otherwise the system runs twice. Start the system afterwards.
+    Once TakeOverSystem(TakeOverSystemRequest) -> Empty, Admin, [], cluster
+        => POST takeOverSystem "/systems/{name}/take-over";
     /// Returns the identity of the node, its log position and statistics.
     Once GetStatus(Empty) -> Status, Read, [], node => GET getDatabase "/database";
 }

@@ -39,7 +39,7 @@ interface! {
     /// Takes a snapshot of all disks as the base of a backup or a replica. Replies when it is taken. Then its layers can
     /// be read until the caller ends the call, or until the call fails because something else needs the system.
     Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
-    /// Records whether another node has a replica of a system. Such a system needs a quorum to start by itself.
+    /// Records whether a system has a replica on another node, or a backup. Such a system needs a quorum to start by itself.
     Once NoteReplica(NoteReplicaRequest) -> Empty, Internal, ["backup"];
     /// Makes a running system copy the data that its disks still read from a backup, and reports the progress. The last
     /// reply says that all data is on disk.
@@ -152,9 +152,10 @@ pub struct TakeRestorePointRequest {
 pub struct NoteReplicaRequest {
     /// Id of the system.
     pub system: Uid,
-    /// Id of the other node.
-    pub node: Uid,
-    /// Whether it has a replica.
+    /// Id of the other node; absent: the copy is a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<Uid>,
+    /// Whether the copy exists.
     pub exists: bool,
 }
 

@@ -96,7 +96,7 @@ interface! {
     Once DeleteSnapshot(DeleteSnapshotRequest) -> Empty, Write, ["hypervisor"], snapshot system snapshot
         => DELETE deleteSnapshot "/systems/{name}/snapshots/{snapshot}" "--yes snapshot delete";
     /// Lists the frozen layers of a system that have a label, with their restore points.
-    Once ListLayers(ListLayersRequest) -> ListLayersReply, Internal, ["backup", "hypervisor", "node"];
+    Once ListLayers(ListLayersRequest) -> ListLayersReply, Internal, ["backup", "cluster", "hypervisor", "node"];
     /// Opens a frozen layer for reading, and lists the parts of the disk that have changed since another restore point.
     /// The reply contains a socket that is connected to an NBD server with the disk as its default export. While the
     /// socket is open, no file that the layer depends on is merged.

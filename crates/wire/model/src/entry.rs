@@ -105,8 +105,8 @@ pub enum Action {
         /// Term of its last lease, if it is floating and has had one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         term: Option<u64>,
-        /// Restore point of a replica on the new node, from which the system gets its disks; absent: the disks were
-        /// migrated or are shared. With a replica, the entry is rejected while the current node is online.
+        /// Restore point of a replica or a fetched backup on the new node, from which the system gets its disks; absent:
+        /// the disks were migrated or are shared. With it, the entry is rejected while the current node is online.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         replica: Option<Uid>,
         /// The reason, as a sentence.

@@ -13,6 +13,15 @@ use crate::{
 
 pub use location::{Location, S3Location, SftpLocation};
 
+/// Tag of a repository with the day on which somebody has last saved the cluster's configuration, like `2026-12-20`.
+pub const CONFIGURATION_SAVED: &str = "config-saved";
+
+/// Tag of a share, an image or a system that needs no backup.
+pub const NO_BACKUP: &str = "no-backup";
+
+/// Time by which a backup or a replica may be ahead of a clock before its time counts as wrong.
+pub const CLOCK_TOLERANCE_MS: u64 = 300_000;
+
 /// Spec of a repository.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -109,9 +118,18 @@ pub struct BackupStatus {
     pub system: Name,
     /// Id of the system.
     pub system_uid: Uid,
+    /// Id of the other cluster that has made these backups; absent: this cluster has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<Uid>,
+    /// Name of the system in the backups, if they are listed under its id because the name is taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former_name: Option<Name>,
+    /// Sequence number of the backup that was made last.
+    #[serde(default)]
+    pub sequence: u64,
     /// Number of complete backups.
     pub backups: u32,
-    /// Time of the newest complete backup in milliseconds since 1970; absent: there is none.
+    /// Time of the backup that was made last, in milliseconds since 1970; absent: there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_ms: Option<u64>,
     /// Data that the newest backup has read from the disks.

@@ -76,10 +76,10 @@ pub(crate) fn minute_of_day(at: &str) -> Option<u32> {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ScheduleStatus {
-    /// Time of the last snapshot there, in milliseconds since 1970.
+    /// Time of the last snapshot, backup or transfer there, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_ms: Option<u64>,
-    /// Why a snapshot could not be taken, as a sentence; empty if there was no problem.
+    /// Why the schedule cannot do its job, as a sentence; empty if there was no problem.
     #[serde(default)]
     pub reason: String,
     /// Latest applied version of the spec.

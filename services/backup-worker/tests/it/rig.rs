@@ -291,6 +291,7 @@ impl Rig {
             system: Uid::from_u128(2),
             system_name: "web".parse().expect("a name"),
             restore_point: Uid::from_u128(self.taken.into()),
+            sequence: self.taken.into(),
             taken_ms: 1_766_448_000_000 + u64::from(self.taken) * 1_000,
             until_ms: None,
             schedule: None,

@@ -115,6 +115,9 @@ pub struct StoredBackup {
     /// Effort of this backup.
     #[serde(default)]
     pub effort: BackupEffort,
+    /// Why its time cannot be trusted, as a sentence; empty if it can.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub warning: String,
 }
 
 /// Effort of a backup.

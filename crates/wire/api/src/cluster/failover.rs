@@ -37,6 +37,19 @@ pub struct PromoteReplicaRequest {
     pub restore_point: Option<Uid>,
 }
 
+/// See [`TakeOverSystem`](super::TakeOverSystem).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TakeOverSystemRequest {
+    /// The system.
+    pub name: Name,
+    /// The node that has fetched the backup.
+    pub target: Name,
+    /// Id of the backup.
+    pub backup: String,
+}
+
 /// See [`GetFailover`](super::GetFailover).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
