@@ -1,9 +1,12 @@
 //! Retention: which snapshots or backups of a system are deleted.
 //!
-//! **Invariants**: the newest complete one is never deleted. Those that are incomplete, and those with a time in the
-//! future, are neither counted nor deleted: they may be in progress, or come from a clock that was ahead.
+//! **Invariants**: the newest complete one is never deleted. Incomplete ones are neither counted nor deleted, because they
+//! may be in progress. A time in the future never displaces another snapshot or backup.
 
-use std::cmp::Reverse;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use acp_base::WallTime;
 use acp_wire_model::keep::Keep;
@@ -43,6 +46,32 @@ pub fn expired<T>(keep: &Keep, now: WallTime, mut all: Vec<RestorePoint<T>>) -> 
     };
     let old = (0..).zip(all).filter(|(at, point)| !is_kept((*at, point)));
     old.map(|(_at, point)| point.id).collect()
+}
+
+/// Returns the backups that exceed the retention, the last one first. `all` is in the order in which they were made.
+///
+/// The order decides which backups are the last ones, and which one represents its period. Times only assign backups to
+/// periods. A retention with periods keeps backups from the future, because the present clock may be the wrong one.
+pub fn expired_in_order<T>(keep: &Keep, now: WallTime, mut all: Vec<RestorePoint<T>>) -> Vec<T> {
+    all.retain(|point| point.is_complete);
+    let last = usize::try_from(keep.last.max(1)).unwrap_or(usize::MAX);
+    let mut kept: BTreeSet<usize> = (all.len().saturating_sub(last)..all.len()).collect();
+    let periods: [(u32, Period); 4] =
+        [(keep.daily, day), (keep.weekly, week), (keep.monthly, month), (keep.yearly, year)];
+    for (count, period) in periods.into_iter().filter(|(count, _period)| *count > 0) {
+        let mut last_of_period = BTreeMap::new();
+        for (at, point) in all.iter().enumerate() {
+            if point.taken > now {
+                kept.insert(at);
+            } else {
+                last_of_period.insert(period(point.taken), (point.taken, at));
+            }
+        }
+        let mut found: Vec<(WallTime, usize)> = last_of_period.into_values().collect();
+        found.sort_by_key(|found| Reverse(*found));
+        kept.extend(found.into_iter().zip(0..count).map(|((_taken, at), _number)| at));
+    }
+    all.into_iter().enumerate().rev().filter(|(at, _point)| !kept.contains(at)).map(|(_at, point)| point.id).collect()
 }
 
 /// Returns the day as in `2026-12-21`, in UTC.
@@ -126,6 +155,25 @@ mod tests {
         assert_eq!(expired(&Keep::newest(2), noon(21), all.clone()), Vec::<i64>::new());
         all[0].is_complete = false;
         assert_eq!(expired(&Keep::newest(1), noon(21), all), Vec::<i64>::new(), "the only complete one");
+    }
+
+    #[test]
+    fn a_wrong_clock_does_not_decide_which_backups_are_kept() {
+        let old = |keep: &str, now, days: &[i64]| {
+            expired_in_order(&keep.parse().expect("a retention"), noon(now), points(days.iter().copied()))
+        };
+        // The clock was ahead for the first backup, and its time has come or has not.
+        assert_eq!(old("2", 21, &[25, 19, 20, 21]), [19, 25]);
+        assert_eq!(old("2", 26, &[25, 19, 20, 21]), [19, 25]);
+        assert_eq!(old("daily=2", 21, &[25, 19, 20, 21]), [19]);
+        assert_eq!(old("weekly=1", 27, &[26, 22, 23]), [22, 26]);
+        // The clock is years behind for the last backup.
+        assert_eq!(old("daily=3", -900, &[19, 20, 21, -900]), Vec::<i64>::new());
+        assert_eq!(old("daily=3", 21, &[19, 20, 21, -900]), Vec::<i64>::new());
+        for keep in ["3", "daily=3", "last=1,daily=3,weekly=3,monthly=2,yearly=2"] {
+            let by_time = expired(&keep.parse().expect("a retention"), noon(21), points(-400..=21));
+            assert_eq!(old(keep, 21, &Vec::from_iter(-400..=21)), by_time, "{keep} with a correct clock");
+        }
     }
 
     proptest! {

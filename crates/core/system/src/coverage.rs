@@ -1,0 +1,103 @@
+//! Coverage: the data that a backup leaves out, and the systems that a schedule cannot protect.
+
+use acp_base::{Name, listed};
+use acp_wire_model::{schedule::ScheduleSpec, system::SystemSpec};
+
+/// Maximum number of systems that a sentence names.
+const NAMED_MAX: usize = 5;
+
+/// Returns the data of a system that is not in its backups, as sentences. `local_image` is the image of a container, unless
+/// it can be downloaded again.
+pub fn omissions(spec: &SystemSpec, local_image: Option<&Name>) -> Vec<String> {
+    let shares = spec.shares.0.keys().map(|share| format!("the files of share {share} are not in the backup"));
+    let image = local_image.map(|image| {
+        format!("image {image} is not in the backup, and cannot be downloaded again: keep its file elsewhere")
+    });
+    let own_files = (spec.is_container() && !spec.has_own_disk() && !spec.read_only)
+        .then(|| "files that the container writes outside of its disks are not in the backup".to_owned());
+    shares.chain(image).chain(own_files).collect()
+}
+
+/// Returns whether a schedule does something for a system.
+pub fn applies_to(schedule: &ScheduleSpec, system: &SystemSpec) -> bool {
+    system.has_volumes() && (schedule.replicate.is_none() || !(system.is_container() || system.floating))
+}
+
+/// Returns the names and patterns of a filter that is a list of several of them.
+pub fn listed_names(filter: &str) -> Vec<&str> {
+    let is_list = filter.contains(',') && !filter.contains([' ', '=', '>', '<']);
+    filter.split(',').filter(|name| is_list && !name.is_empty()).collect()
+}
+
+/// Explains why a schedule does nothing at all. `systems` are those of the whole cluster that match its filter.
+pub fn idle_reason(name: &Name, schedule: &ScheduleSpec, systems: &[(String, SystemSpec)]) -> Option<String> {
+    if systems.iter().any(|(_name, system)| applies_to(schedule, system)) {
+        return None;
+    }
+    let why = match systems.first() {
+        None => format!("its filter {} matches no system", schedule.systems),
+        Some((system, spec)) if !spec.has_volumes() => format!("{system} has no volumes"),
+        Some((system, spec)) if spec.is_container() => format!("{system} is a container, which cannot have replicas"),
+        Some((system, _spec)) => format!("{system} is floating, and fails over without a replica"),
+    };
+    Some(format!("does nothing: {why}; to change that: acpctl schedule set {name} --systems FILTER"))
+}
+
+/// Explains which systems of a node a schedule skips, although they have data. `has_repository` says whether the node has
+/// the repository of the schedule.
+pub fn skip_reason(schedule: &ScheduleSpec, systems: &[(String, SystemSpec)], has_repository: bool) -> Option<String> {
+    let names = |is_skipped: fn(&SystemSpec) -> bool| {
+        let skipped = systems.iter().filter(|(_name, spec)| spec.has_volumes() && is_skipped(spec));
+        let skipped: Vec<&String> = skipped.map(|(name, _spec)| name).collect();
+        (!skipped.is_empty()).then(|| listed(&skipped, NAMED_MAX))
+    };
+    match (&schedule.backup, &schedule.replicate) {
+        (Some(repository), _) if !has_repository => {
+            let (names, node) = (names(|_spec| true)?, &systems.first()?.1.node);
+            Some(format!(
+                "does not back up {names}: repository {repository} is not on node {node}; to change that: acpctl repository \
+                 set {repository} --nodes NODES"
+            ))
+        }
+        (None, Some(_nodes)) => {
+            let names = names(|spec| spec.is_container() && !spec.floating)?;
+            Some(format!("does not replicate {names}: containers cannot have replicas; back them up instead"))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn system(name: &str, mut spec: Value) -> (String, SystemSpec) {
+        spec["node"] = json!("n1");
+        (name.to_owned(), serde_json::from_value(spec).expect("a spec"))
+    }
+
+    #[test]
+    fn a_schedule_says_what_it_cannot_do() {
+        let disks = json!({"data": {"pool": "default", "volume": "data"}});
+        let (web, proxy) = (system("web", json!({"disks": disks})), system("proxy", json!({})));
+        let app = system("app", json!({"type": "container", "disks": disks}));
+        let schedule = |spec| serde_json::from_value::<ScheduleSpec>(spec).expect("a spec");
+        let backup = schedule(json!({"systems": "wbe-*", "backup": "far"}));
+        let replicate = schedule(json!({"systems": "*", "replicate": ["n2"]}));
+        let name = "nightly".parse().expect("a name");
+        let (only_app, mixed) = ([app.clone()], [app, web, proxy.clone()]);
+        for (found, expected) in [
+            (idle_reason(&name, &backup, &[]), "wbe-* matches no system"),
+            (idle_reason(&name, &backup, &[proxy]), "proxy has no volumes"),
+            (idle_reason(&name, &replicate, &only_app), "app is a container"),
+            (skip_reason(&replicate, &mixed, true), "does not replicate app:"),
+            (skip_reason(&backup, &mixed, false), "repository far is not on node n1"),
+        ] {
+            assert!(found.as_ref().is_some_and(|found| found.contains(expected)), "{expected}: {found:?}");
+        }
+        assert_eq!((idle_reason(&name, &replicate, &mixed), skip_reason(&backup, &mixed, true)), (None, None));
+        assert_eq!((listed_names("web,db-*"), listed_names("name=a,b").len()), (vec!["web", "db-*"], 0));
+    }
+}

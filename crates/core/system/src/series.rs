@@ -1,0 +1,225 @@
+//! Series: the backups of one system of one cluster. Decides which series a name means.
+//!
+//! **Invariants**: without `--from`, a name never means the backups of another cluster. The order of backups never depends
+//! on a clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use acp_base::{Failure, Name, Uid, WallTime};
+use acp_wire_api::backup::worker::StoredBackup;
+use acp_wire_model::repository::CLOCK_TOLERANCE_MS;
+
+/// Minimum number of characters that select a cluster by a part of its id.
+const CLUSTER_CHARS_MIN: usize = 4;
+
+/// The backups of one system of one cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Series {
+    /// Id of the other cluster that has made them; absent: they belong to this cluster.
+    pub from: Option<Uid>,
+    /// Id of the system.
+    pub system: Uid,
+    /// Name of the system in the last backup.
+    pub name: Name,
+    /// The backups, in the order in which they were made. There is at least one.
+    pub backups: Vec<StoredBackup>,
+}
+
+/// Returns the key by which backups are ordered. The time only orders backups that two nodes have made at once.
+pub const fn order(backup: &StoredBackup) -> (u64, u64) {
+    (backup.state.sequence, backup.state.taken_ms)
+}
+
+/// Returns the sequence number for a new backup of a system. `all` contains the backups of the whole repository, so that
+/// the number also orders systems that had the same name one after the other.
+pub fn next_sequence(all: &[StoredBackup], cluster: Uid, system: Uid) -> u64 {
+    let own = all.iter().filter(|backup| backup.state.cluster == cluster || backup.state.system == system);
+    own.map(|backup| backup.state.sequence).max().unwrap_or_default().saturating_add(1)
+}
+
+/// Groups the backups of a repository, the series with the last backup at the end. `exists` says whether this cluster has
+/// a system.
+///
+/// A node that joins or leaves a cluster keeps the ids of its systems. The backups that such a system had before its first
+/// one in this cluster belong to this cluster, too.
+pub fn group(mut all: Vec<StoredBackup>, cluster: Uid, exists: impl Fn(Uid) -> bool) -> Vec<Series> {
+    all.sort_by_key(order);
+    let mut first_own = BTreeMap::new();
+    for backup in all.iter().filter(|backup| backup.state.cluster == cluster) {
+        first_own.entry(backup.state.system).or_insert_with(|| order(backup));
+    }
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for backup in all {
+        let system = backup.state.system;
+        let is_adopted = first_own.get(&system).map_or_else(|| exists(system), |first| order(&backup) < *first);
+        let from = Some(backup.state.cluster).filter(|from| *from != cluster && !is_adopted);
+        groups.entry((from, system)).or_default().push(backup);
+    }
+    let series = groups.into_iter().filter_map(|((from, system), backups)| {
+        Some(Series { from, system, name: backups.last()?.state.system_name.clone(), backups })
+    });
+    let mut series: Vec<Series> = series.collect();
+    series.sort_by_key(|series| series.backups.last().map(order));
+    series
+}
+
+/// Returns the cluster whose id begins or ends with a text.
+///
+/// # Errors
+/// `NotFound` or `InvalidArgument` with the candidates, unless exactly one cluster fits.
+pub fn find_cluster(clusters: &BTreeSet<Uid>, text: &str) -> Result<Uid, Failure> {
+    let fits = |cluster: &&Uid| {
+        let id = cluster.to_string();
+        text.len() >= CLUSTER_CHARS_MIN && (id.starts_with(text) || id.ends_with(text))
+    };
+    let known = clusters.iter().map(Uid::to_string).collect::<Vec<_>>().join(", ");
+    match clusters.iter().filter(fits).collect::<Vec<_>>()[..] {
+        [cluster] => Ok(*cluster),
+        [] if clusters.is_empty() => Err(Failure::not_found("from: the repository has no backups of other clusters")),
+        [] => {
+            Err(Failure::not_found(format!("from: the repository has backups of these other clusters only: {known}")))
+        }
+        _ => Err(Failure::invalid(format!("from: {text} fits several clusters; give one of these ids: {known}"))),
+    }
+}
+
+/// The name of a system in a request.
+#[derive(Clone, Copy, Debug)]
+pub struct SeriesName<'a> {
+    /// The repository, for messages.
+    pub repository: &'a Name,
+    /// Name or id of the system.
+    pub system: &'a Name,
+    /// The other cluster, as the user has written it.
+    pub from: Option<&'a str>,
+}
+
+/// Returns the id of the system that a name means, and its backups. `systems` has the names of this cluster's systems.
+///
+/// # Errors
+/// `NotFound` if the name means no backups, although the user may expect some. The message says where they are.
+pub fn select(
+    all: &[Series],
+    systems: &BTreeMap<Uid, Name>,
+    wanted: SeriesName<'_>,
+) -> Result<(Uid, Vec<StoredBackup>), Failure> {
+    let SeriesName { repository, system, from } = wanted;
+    let is_meant = |uid: Uid, name: &Name| name == system || system.as_str().parse().is_ok_and(|id: Uid| id == uid);
+    let named = |from: Option<Uid>| all.iter().filter(move |one| one.from == from && is_meant(one.system, &one.name));
+    let found = |series: &Series| (series.system, series.backups.clone());
+    let clusters: BTreeSet<Uid> = all.iter().filter_map(|series| series.from).collect();
+    if let Some(text) = from {
+        let cluster = find_cluster(&clusters, text)?;
+        let missing = || format!("repository {repository} has no backup of a system {system} of cluster {cluster}");
+        return named(Some(cluster)).next_back().map(found).ok_or_else(|| Failure::not_found(missing()));
+    }
+    let present = systems.iter().find(|(uid, name)| is_meant(**uid, name)).map(|(uid, _name)| *uid);
+    if let Some(series) = all.iter().find(|series| series.from.is_none() && Some(series.system) == present) {
+        return Ok(found(series));
+    }
+    let deleted = named(None).rfind(|series| !systems.contains_key(&series.system));
+    let renamed = named(None).find_map(|series| systems.get(&series.system));
+    let others = clusters.iter().filter(|cluster| named(Some(**cluster)).next().is_some());
+    let others: Vec<String> = others.map(|cluster| format!("--from {cluster}")).collect();
+    Err(Failure::not_found(match (present, deleted, renamed) {
+        (None, Some(series), _) => return Ok(found(series)),
+        (Some(_), Some(Series { system: earlier, .. }), _) => format!(
+            "the present system {system} has no backups yet; those of an earlier system with this name are in \
+             {repository}/{earlier}: acpctl backup restore {repository}/{earlier} --as NAME"
+        ),
+        (None, None, Some(name)) => {
+            format!("system {system} is called {name} now; its backups are {repository}/{name}")
+        }
+        _ if !others.is_empty() => format!(
+            "repository {repository} has no backup of a system {system} of this cluster; for those of another cluster, add {}",
+            others.join(" or ")
+        ),
+        (Some(uid), None, _) => return Ok((uid, Vec::new())),
+        (None, None, None) => format!("repository {repository} has no backup of a system {system}"),
+    }))
+}
+
+/// Sets the warning of each backup whose time contradicts the clock, or the order in which the backups were made.
+pub fn mark_wrong_times(backups: &mut [StoredBackup], now: WallTime) {
+    let mut earliest_later = u64::MAX;
+    for backup in backups.iter_mut().rev() {
+        let taken_ms = backup.state.taken_ms;
+        if taken_ms > now.0.saturating_add(CLOCK_TOLERANCE_MS) {
+            "its time is in the future: a clock was wrong".clone_into(&mut backup.warning);
+        } else if taken_ms > earliest_later.saturating_add(CLOCK_TOLERANCE_MS) {
+            "a later backup has an earlier time: a clock was wrong".clone_into(&mut backup.warning);
+        }
+        earliest_later = earliest_later.min(taken_ms);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+    const OWN: Uid = Uid::from_u128(0xaaaa);
+    const OTHER: Uid = Uid::from_u128(0xbbbb);
+
+    fn backup(cluster: Uid, system: u128, sequence: u64, hour: u64) -> StoredBackup {
+        let state = json!({
+            "cluster": cluster, "system": Uid::from_u128(system), "system_name": "db", "restore_point": OWN,
+            "sequence": sequence, "taken_ms": hour * HOUR_MS,
+        });
+        serde_json::from_value(json!({"id": format!("{system}.{sequence}"), "state": state, "disks": {}}))
+            .expect("a backup")
+    }
+
+    /// Returns the ids of the backups that `db` means in a cluster with these systems.
+    fn meant(all: &[StoredBackup], systems: &[(u128, &str)], from: Option<&str>) -> Result<String, String> {
+        let name = |text: &str| text.parse::<Name>().expect("a name");
+        let systems: BTreeMap<_, _> = systems.iter().map(|(uid, text)| (Uid::from_u128(*uid), name(text))).collect();
+        let series = group(all.to_vec(), OWN, |system| systems.contains_key(&system));
+        let found = select(&series, &systems, SeriesName { repository: &name("nas"), system: &name("db"), from });
+        let (_system, backups) = found.map_err(|failure| failure.message)?;
+        Ok(backups.into_iter().map(|backup| backup.id).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn a_name_means_the_system_of_this_cluster() {
+        let all = [backup(OWN, 1, 1, 1), backup(OTHER, 2, 9, 2)];
+        assert_eq!(meant(&all, &[(1, "db")], None).as_deref(), Ok("1.1"));
+        assert_eq!(meant(&all, &[], None).as_deref(), Ok("1.1"));
+        assert_eq!(meant(&all, &[(1, "db")], Some("bbbb")).as_deref(), Ok("2.9"));
+        for systems in [&[][..], &[(3, "db")]] {
+            assert!(meant(&all[1..], systems, None).is_err_and(|text| text.ends_with(&format!("--from {OTHER}"))));
+        }
+        for wrong in ["", "b", "aaaa"] {
+            assert!(meant(&all, &[], Some(wrong)).is_err_and(|text| text.ends_with(&OTHER.to_string())), "{wrong}");
+        }
+        let three = [backup(OTHER, 2, 1, 1), backup(Uid::from_u128(0xc_bbbb), 3, 1, 1)];
+        assert!(meant(&three, &[], Some("bbbb")).is_err_and(|text| text.contains("fits several")));
+    }
+
+    #[test]
+    fn the_former_name_of_a_system_does_not_mean_its_backups() {
+        let said = meant(&[backup(OWN, 1, 1, 1)], &[(1, "ledger")], None).expect_err("it was renamed");
+        assert!(said.ends_with("nas/ledger"), "{said}");
+    }
+
+    #[test]
+    fn a_system_keeps_its_backups_when_its_node_joins() {
+        let all = [backup(OTHER, 1, 1, 1), backup(OWN, 1, 2, 2), backup(OTHER, 1, 3, 3)];
+        assert_eq!(meant(&all[..1], &[(1, "db")], None).as_deref(), Ok("1.1"));
+        assert_eq!(meant(&all, &[(1, "db")], None).as_deref(), Ok("1.1 1.2"), "it has left again for the third");
+    }
+
+    #[test]
+    fn backups_are_ordered_without_the_clock() {
+        let mut all = [backup(OWN, 1, 1, 1), backup(OWN, 1, 2, 27), backup(OWN, 1, 3, 3), backup(OWN, 2, 4, 2)];
+        assert_eq!(meant(&all, &[(1, "db")], None).as_deref(), Ok("1.1 1.2 1.3"));
+        assert_eq!(meant(&all, &[], None).as_deref(), Ok("2.4"), "the system that had the name last");
+        assert_eq!(next_sequence(&all, OWN, Uid::from_u128(1)), 5);
+        for (hour, warning) in [(30, "a later backup"), (4, "its time is in the future")] {
+            mark_wrong_times(&mut all[..3], WallTime(hour * HOUR_MS));
+            assert!(all[1].warning.starts_with(warning) && all[0].warning.is_empty() && all[2].warning.is_empty());
+        }
+    }
+}
