@@ -3,12 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Name, Uid};
+use acp_client::Connection;
+use acp_core_system::series::{self, Series};
 use acp_io_client::{Client, Reporter, ServiceClient};
 use acp_io_daemon::Context;
 use acp_io_jobs::Jobs;
 use acp_wire_api::{
     Empty,
-    backup::worker::{Forget, ForgetRequest},
+    backup::worker::{Forget, ForgetRequest, StoredBackup},
     cluster::{Get, GetRequest, GetStatus, ListRequest, Selector, SelectorOp},
 };
 use acp_wire_model::{Kind, Object, system::SystemSpec};
@@ -141,6 +143,21 @@ impl Api {
     /// Returns the id of the cluster.
     pub(crate) async fn cluster(&self) -> Result<Uid, Failure> {
         self.service("cluster").call::<GetStatus>(Empty {}).await.map(|status| status.cluster)
+    }
+
+    /// Groups backups by their clusters and systems. Also returns the names of all systems of this cluster.
+    pub(crate) async fn series(&self, all: Vec<StoredBackup>) -> Result<(Vec<Series>, BTreeMap<Uid, Name>), Failure> {
+        let request =
+            ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index: None, here: Some(true) };
+        let systems = self.service("cluster").list(request).await?.into_iter();
+        let systems: BTreeMap<Uid, Name> =
+            systems.filter_map(|system| Some((system.uid, system.name.parse().ok()?))).collect();
+        Ok((series::group(all, self.cluster().await?, |system| systems.contains_key(&system)), systems))
+    }
+
+    /// Returns the nodes that are known to be offline.
+    pub(crate) async fn offline(&self) -> Vec<Name> {
+        Connection::over(self.client().clone(), self.context.node(), STARTING_LIMIT).nodes().offline().await
     }
 
     /// Lists the systems on this node that match these conditions.

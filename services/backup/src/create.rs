@@ -6,6 +6,7 @@
 use std::{os::fd::OwnedFd, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
+use acp_core_system::series::next_sequence;
 use acp_io_daemon::{new_uid, wall_now};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
@@ -14,7 +15,7 @@ use acp_wire_api::{
         BackedUpState,
         worker::{Backup, BackupDisk, BackupRequest, StoredBackup},
     },
-    hypervisor::TakeRestorePointRequest,
+    hypervisor::{NoteReplica, NoteReplicaRequest, TakeRestorePointRequest},
     jobs::StartedJob,
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, OPEN_LAYER_MAX, OpenLayer, OpenLayerRequest, SetBase,
@@ -94,10 +95,24 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     repository.end_occupied().await?;
     repository.open().await?;
     let system = System::find(api, order.system).await?;
-    let stored = repository.list(Some(order.system)).await?;
+    let mut stored = repository.list(None).await?;
+    let sequence = next_sequence(&stored, api.cluster().await?, order.system);
+    stored.retain(|backup| backup.state.system == order.system);
+    // As soon as there is a backup, another node can take the system over while this one is off.
+    let note = NoteReplicaRequest { system: order.system, node: None, exists: true };
+    api.service("hypervisor").call::<NoteReplica>(note).await?;
     let layers = api.service("storage").call::<ListLayers>(ListLayersRequest { system: order.system }).await?.layers;
-    let attempt =
-        Attempt { api, job, order, repository: &repository, system, stored, layers, restore_point: new_uid() };
+    let attempt = Attempt {
+        api,
+        job,
+        order,
+        repository: &repository,
+        system,
+        stored,
+        layers,
+        restore_point: new_uid(),
+        sequence,
+    };
     let done = attempt.run().await;
     // The new restore point replaces the last one as the base of the next backup. If the backup has failed, the last one stays.
     let base = if done.is_ok() { Some(attempt.restore_point) } else { attempt.last_base() };
@@ -173,6 +188,7 @@ struct Attempt<'a> {
     stored: Vec<StoredBackup>,
     layers: Vec<FrozenLayer>,
     restore_point: Uid,
+    sequence: u64,
 }
 
 impl Attempt<'_> {
@@ -220,6 +236,7 @@ impl Attempt<'_> {
             system: self.order.system,
             system_name: self.system.name.clone(),
             restore_point: self.restore_point,
+            sequence: self.sequence,
             taken_ms,
             until_ms: self.order.until_ms,
             schedule: self.order.schedule,
@@ -262,7 +279,7 @@ impl Attempt<'_> {
     /// Returns the restore point on which the next backup can be based if this one has failed.
     fn last_base(&self) -> Option<Uid> {
         let bases = self.system.disks.iter().filter_map(|disk| common(disk, &self.layers, &self.stored));
-        bases.max_by_key(|backup| backup.state.taken_ms).map(|backup| backup.state.restore_point)
+        bases.max_by_key(|backup| backup.state.sequence).map(|backup| backup.state.restore_point)
     }
 
     /// Deletes unused data of a full repository, so that one large system does not prevent the backups of all others. This

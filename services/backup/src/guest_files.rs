@@ -120,7 +120,7 @@ async fn sources(api: &Api, request: &FilesRequest) -> Result<(SystemSpec, Vec<(
     let (spec, mut disks): (_, Vec<(Name, Source)>) = match (&request.repository, &request.snapshot) {
         (Some(repository), None) => {
             let repository = api.repository(repository).await?;
-            let (_system, all) = backups(api, &repository, &request.system).await?;
+            let (_system, all) = backups(api, &repository, &request.system, request.from.as_deref()).await?;
             let backup = find(&all, request.at.as_deref().unwrap_or_default(), &request.system)?;
             let source = |disk: &Name| Source::Backup {
                 repository: repository.uid,
@@ -130,7 +130,7 @@ async fn sources(api: &Api, request: &FilesRequest) -> Result<(SystemSpec, Vec<(
             let disks = backup.disks.0.keys().map(|disk| (disk.clone(), source(disk))).collect();
             (backed_up(&repository, backup).await?.1, disks)
         }
-        (None, Some(snapshot)) if request.at.is_none() => {
+        (None, Some(snapshot)) if request.at.is_none() && request.from.is_none() => {
             let object = api.system(request.system.as_str()).await?;
             let spec =
                 object.spec_as().map_err(|error| Failure::internal(format!("system {}: {error}", object.name)))?;
@@ -144,7 +144,11 @@ async fn sources(api: &Api, request: &FilesRequest) -> Result<(SystemSpec, Vec<(
             let missing = || Failure::not_found(format!("there is no snapshot {}/{snapshot}", request.system));
             (spec, Some(sources.collect::<Vec<_>>()).filter(|sources| !sources.is_empty()).ok_or_else(missing)?)
         }
-        _ => return Err(Failure::invalid("give either a repository, optionally with a time, or a snapshot")),
+        _ => {
+            return Err(Failure::invalid(
+                "give either a repository, optionally with a time and a cluster, or a snapshot",
+            ));
+        }
     };
     disks.sort_by_key(|(name, _source)| (!name.as_str().ends_with("root"), name.clone()));
     Ok((spec, disks))

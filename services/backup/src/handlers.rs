@@ -9,23 +9,29 @@ use acp_wire_api::{
     Empty,
     backup::{
         BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, DeleteReplica,
-        DiscardUpload, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, PlanImport, PlanRestore, ReadFiles,
-        RestoreBackup, StartImport, SyncReplica, UploadImportPart,
+        DiscardUpload, FetchBackup, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, PlanImport, PlanRestore,
+        ReadFiles, RestoreBackup, StartImport, SyncReplica, UploadImportPart,
     },
     jobs::StartedJob,
 };
+use acp_wire_model::system::SystemSpec;
 use serde_json::Value;
 
 use crate::{
     api::Api,
+    coverage::omissions,
     create, guest_files, import, instant,
-    plan::plan,
+    plan::{notes, plan},
     replication, restore,
     selection::{Selection, backups, find},
+    takeover,
 };
 
 /// Stands for all backups of a system in `DeleteBackup`. The retention keeps at least one, also of a deleted system.
 const ALL: &str = "all";
+
+const NO_CONFIGURATION: &str =
+    "the cluster's configuration is not in the backup; to save it: acpctl cluster backup FILE";
 
 pub(crate) fn routes(router: &mut Router, api: &Api) {
     let mut routes = router.with(api);
@@ -33,6 +39,7 @@ pub(crate) fn routes(router: &mut Router, api: &Api) {
     routes.once::<ListBackups, _>(|api, call| list(api, call.request));
     routes.once::<RestoreBackup, _>(restore_backup);
     routes.once::<PlanRestore, _>(|api, call| plan(api, call.request));
+    routes.once::<FetchBackup, _>(fetch_backup);
     routes.once::<DeleteBackup, _>(|api, call| delete(api, call.request));
     routes.once::<ListFiles, _>(|api, call| guest_files::list(api, call.request));
     routes.upgrade::<ReadFiles, _, _, _>(|api, call| guest_files::read(api, call.request));
@@ -74,19 +81,39 @@ pub(crate) async fn resume(api: Api, job: JobHandle, detail: Value) {
 async fn create_backup(api: Api, request: CreateBackupRequest) -> Result<StartedJob, Failure> {
     let repository = api.repository(&request.repository).await?;
     let system = api.system(request.system.as_str()).await?;
+    let spec: SystemSpec =
+        system.spec_as().map_err(|error| Failure::internal(format!("system {}: {error}", system.name)))?;
+    if !spec.has_volumes() {
+        let text =
+            format!("system {} cannot be backed up, because it has no volumes: add a disk for its data", system.name);
+        return Err(Failure::precondition(text));
+    }
+    let mut notes = omissions(&api, &spec).await?;
+    notes.push(NO_CONFIGURATION.to_owned());
     let until_ms = request.keep_ms.map(|keep| wall_now().0.saturating_add(keep));
     let order = create::JobDetail { repository: repository.uid, system: system.uid, schedule: None, until_ms };
-    create::start(&api, &repository, &request.system, order)
+    create::start(&api, &repository, &request.system, order).map(|started| StartedJob { notes, ..started })
 }
 
 async fn list(api: Api, request: BackupsRequest) -> Result<ListBackupsReply, Failure> {
     let repository = api.repository(&request.repository).await?;
-    backups(&api, &repository, &request.system).await.map(|(_system, backups)| ListBackupsReply { backups })
+    let (_system, backups) = backups(&api, &repository, &request.system, request.from.as_deref()).await?;
+    Ok(ListBackupsReply { backups })
 }
 
 async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJob, Failure> {
     let (by, request) = (call.caller.actor(), call.request);
-    let Selection { repository, backup, new } = Selection::find(&api, &request).await?;
+    let selection = Selection::find(&api, &request).await?;
+    let notes = notes(&api, &selection).await?;
+    let Selection { repository, backup, new, failed_node } = selection;
+    if let Some(node) = failed_node {
+        let (name, here) = (&request.system, api.context.node());
+        return Err(Failure::precondition(format!(
+            "system {name} is on node {node}, which is offline; fetch the backup and take the system over instead: acpctl \
+             backup restore {}/{name} --on {here}",
+            repository.name
+        )));
+    }
     let order = restore::JobDetail {
         repository: repository.uid,
         system: backup.state.system,
@@ -95,6 +122,33 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJo
         restart: request.restart || request.start,
         start: request.start,
         new,
+        is_takeover: false,
+        by,
+    };
+    restore::start(&api, &repository, &request.system, order).map(|started| StartedJob { notes, ..started })
+}
+
+async fn fetch_backup(api: Api, call: Call<FetchBackup>) -> Result<StartedJob, Failure> {
+    let (by, request) = (call.caller.actor(), call.request);
+    let repository = api.repository(&request.repository).await?;
+    let (system, backups) = backups(&api, &repository, &request.system, None).await?;
+    let backup = find(&backups, &request.backup, &request.system)?;
+    if takeover::failed_node(&api, &repository, system).await?.is_none() {
+        return Err(Failure::precondition(format!(
+            "system {} is on this node already: restore it instead",
+            request.system
+        )));
+    }
+    takeover::check(&api, backup).await?;
+    let order = restore::JobDetail {
+        repository: repository.uid,
+        system,
+        backup: backup.id.clone(),
+        disk: None,
+        restart: false,
+        start: false,
+        new: None,
+        is_takeover: true,
         by,
     };
     restore::start(&api, &repository, &request.system, order)
@@ -102,8 +156,12 @@ async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJo
 
 async fn delete(api: Api, request: DeleteBackupRequest) -> Result<Empty, Failure> {
     let repository = api.repository(&request.repository).await?;
-    let (_system, backups) = backups(&api, &repository, &request.system).await?;
+    let (_system, backups) = backups(&api, &repository, &request.system, request.from.as_deref()).await?;
     let backups: Vec<String> = match request.at.as_str() {
+        "" => return Err(Failure::invalid("at: give the beginning of a backup's id or time, or `all`")),
+        ALL if backups.is_empty() => {
+            return Err(Failure::not_found(format!("there is no backup of system {}", request.system)));
+        }
         ALL => backups.into_iter().map(|backup| backup.id).collect(),
         at => vec![find(&backups, at, &request.system)?.id.clone()],
     };

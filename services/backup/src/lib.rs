@@ -2,6 +2,7 @@
 
 mod api;
 mod config;
+mod coverage;
 mod create;
 mod deleted_disks;
 mod disk_socket;
@@ -20,9 +21,11 @@ mod plan;
 mod replication;
 mod repository;
 mod restore;
+mod schedule_status;
 mod schedules;
 mod selection;
 mod service;
+mod takeover;
 
 use std::os::unix::fs::DirBuilderExt as _;
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{Failure, WallTime};
-use acp_core_system::retention::{RestorePoint, expired};
+use acp_core_system::retention::{RestorePoint, expired_in_order};
 use acp_io_daemon::wall_now;
 use acp_wire_api::{
     Empty,
@@ -63,7 +63,7 @@ impl Record {
     }
 
     /// Returns the ids of the backups that exceed the retention. Damaged ones are deleted at the same time as others, but do
-    /// not count: they would replace good ones.
+    /// not count: they would replace good ones. `own` is in the order in which the backups were made.
     pub(crate) fn exceeding(&self, keep: &Keep, now: WallTime, own: &[&StoredBackup]) -> Vec<String> {
         let old = |are_damaged_counted: bool| {
             let points = own.iter().map(|backup| RestorePoint {
@@ -71,7 +71,7 @@ impl Record {
                 is_complete: are_damaged_counted || !self.is_damaged(backup),
                 id: *backup,
             });
-            expired(keep, now, points.collect())
+            expired_in_order(keep, now, points.collect())
         };
         let damaged = old(true).into_iter().filter(|backup| self.is_damaged(backup));
         old(false).into_iter().chain(damaged).map(|backup| backup.id.clone()).collect()

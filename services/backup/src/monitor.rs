@@ -7,6 +7,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Name, Uid};
+use acp_core_system::series::Series;
 use acp_io_daemon::{Pace, wall_settled};
 use acp_wire_api::{
     backup::worker::{OpenReply, StoredBackup},
@@ -40,7 +41,7 @@ struct BackupDays {
 impl BackupDays {
     fn of(own: &[StoredBackup]) -> Self {
         let taken: BTreeSet<u64> = own.iter().map(|backup| backup.state.taken_ms / DAY_MS).collect();
-        let last = taken.last().copied().unwrap_or_default();
+        let last = own.last().map(|backup| backup.state.taken_ms / DAY_MS).unwrap_or_default();
         let day = |back| if taken.contains(&last.saturating_sub(back)) { '#' } else { '-' };
         Self { days: (0..DAYS).rev().map(day).collect() }
     }
@@ -82,91 +83,106 @@ pub(crate) async fn run(
 /// Removes the reports and the worker of a deleted repository.
 pub(crate) async fn clear(api: Api, repository: Arc<Repository>) {
     api.reporter.remove(Kind::Repository, repository.uid);
-    for system in by_system(&repository.listed().unwrap_or_default()).into_keys().chain(repository.failed_systems()) {
-        api.reporter.remove(Kind::Backup, object_uid(repository.uid, system));
-    }
+    repository.set_reported(BTreeSet::new()).into_iter().for_each(|uid| api.reporter.remove(Kind::Backup, uid));
     if let Err(failure) = repository.forget().await {
         tracing::warn!(repository = %repository.name, %failure, "cannot stop the worker of a deleted repository; it may still run");
     }
 }
 
+/// Backups that this node reports as one object.
+struct Listing<'a> {
+    /// Name under which commands find them.
+    name: Name,
+    system: Uid,
+    /// Absent: the system has no backup yet, and an attempt has failed.
+    series: Option<&'a Series>,
+}
+
 async fn look(api: &Api, repository: &Arc<Repository>) -> Result<OpenReply, Failure> {
     let opened = repository.open().await?;
-    let before = by_system(&repository.listed().unwrap_or_default());
     let mut backups = repository.list(None).await?;
-    if remove_expired(api, repository, &backups).await? {
+    let (mut series, mut systems) = api.series(backups.clone()).await?;
+    if remove_expired(api, repository, &series).await? {
         backups = repository.list(None).await?;
+        (series, systems) = api.series(backups.clone()).await?;
     }
-    let found = by_system(&backups);
-    let here = api.systems(Vec::new()).await?.into_iter();
-    let here: BTreeMap<Uid, Name> = here.filter_map(|system| Some((system.uid, system.name.parse().ok()?))).collect();
-    let (mut shown, record) = (here.clone(), repository.record());
-    shown.retain(|system, _name| found.contains_key(system) || !repository.failure(*system).is_empty());
-    shown.extend(others(api, repository, &found, &here).await?);
-    for gone in before.keys().chain(found.keys()).chain(here.keys()).filter(|system| !shown.contains_key(system)) {
-        api.reporter.remove(Kind::Backup, object_uid(repository.uid, *gone));
-    }
-    for (system, name) in shown {
-        let own = found.get(&system).map(Vec::as_slice).unwrap_or_default();
-        let newest = own.last();
+    let (record, mut reported) = (repository.record(), BTreeSet::new());
+    for Listing { name, system, series } in listings(api, repository, &series, &systems).await? {
+        let own = series.map(|series| series.backups.as_slice()).unwrap_or_default();
+        let (newest, from) = (own.last(), series.and_then(|series| series.from));
         let effort = newest.map(|newest| newest.effort).unwrap_or_default();
         let status = BackupStatus {
             repository: repository.name.clone(),
             system: name.clone(),
             system_uid: system,
+            from,
+            former_name: series.map(|series| series.name.clone()).filter(|_name| name.as_str() == system.to_string()),
+            sequence: newest.map(|newest| newest.state.sequence).unwrap_or_default(),
             backups: u32::try_from(own.len()).unwrap_or(u32::MAX),
             taken_ms: newest.map(|newest| newest.state.taken_ms),
             read_bytes: effort.read_bytes,
             stored_bytes: effort.stored_bytes,
             damaged: record.damaged(own),
-            reason: repository.failure(system),
+            reason: if from.is_none() { repository.failure(system) } else { String::new() },
         };
-        let uid = object_uid(repository.uid, system);
+        let uid = object_uid(repository.uid, system, from);
         let name = format!("{}/{name}", repository.name);
         api.reporter.put(Kind::Backup, uid, Some(name.clone()), Facet::Status, &status);
         api.reporter.put(Kind::Backup, uid, Some(name), Facet::Stats, &BackupDays::of(own));
+        reported.insert(uid);
     }
+    let before = repository.set_reported(reported.clone());
+    before.difference(&reported).for_each(|uid| api.reporter.remove(Kind::Backup, *uid));
     maintenance::begin(api, repository, &backups);
     Ok(opened)
 }
 
-/// Returns the systems whose backups this node reports although no node has them: they were deleted, or belong to another
-/// cluster. The node that has created the newest backup reports them; if there is no such node, the first one with the
-/// repository. If a name is used again, the id replaces it.
-async fn others(
+/// Returns the backups that this node reports: those of its own systems, and a part of those that no online node has.
+///
+/// The latter belong to deleted systems, to other clusters, or to offline nodes. The node that has made the last backup
+/// reports them; if that is not possible, the first online node with the repository. If a name is taken, the id replaces
+/// it. This cluster's backups get their names first.
+async fn listings<'a>(
     api: &Api,
     repository: &Repository,
-    found: &BTreeMap<Uid, Vec<StoredBackup>>,
-    here: &BTreeMap<Uid, Name>,
-) -> Result<BTreeMap<Uid, Name>, Failure> {
-    let mut unknown = Vec::new();
-    for (system, newest) in found.iter().filter_map(|(system, backups)| Some((*system, backups.last()?))) {
-        if !here.contains_key(&system) && !api.exists(&system.to_string()).await? {
-            unknown.push((system, newest));
-        }
-    }
-    if unknown.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let request = ListRequest { kind: Some(Kind::Node), selectors: Vec::new(), min_index: None, here: Some(true) };
-    let nodes = api.service("cluster").list(request).await?.into_iter().map(|node| node.name);
-    let has_it =
-        |node: &String| repository.spec.nodes.as_ref().is_none_or(|nodes| nodes.iter().any(|one| one.as_str() == node));
-    let mut nodes: Vec<String> = nodes.filter(has_it).collect();
+    all: &'a [Series],
+    systems: &BTreeMap<Uid, Name>,
+) -> Result<Vec<Listing<'a>>, Failure> {
+    let list = async |kind| {
+        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, here: Some(true) };
+        api.service("cluster").list(request).await
+    };
+    let (here, mut found) = (api.context.node(), Vec::new());
+    let mut nodes: Vec<Name> = list(Kind::Node).await?.iter().filter_map(|node| node.name.parse().ok()).collect();
+    let offline = if nodes.len() > 1 { api.offline().await } else { Vec::new() };
+    nodes.retain(|node| !offline.contains(node) && repository.spec.nodes.as_ref().is_none_or(|all| all.contains(node)));
     nodes.sort();
-    unknown.sort_by_key(|(_system, newest)| std::cmp::Reverse(newest.state.taken_ms));
-    let (mut shown, mut names) = (BTreeMap::new(), Vec::new());
-    for (system, newest) in unknown {
-        let name = &newest.state.system_name;
-        let is_taken = names.contains(&name) || api.exists(name.as_str()).await?;
-        names.push(name);
-        let reporter = nodes.iter().find(|node| **node == newest.node).or(nodes.first());
-        if reporter.is_some_and(|node| *node == api.context.node().as_str()) {
-            let by_id = || system.to_string().parse().map_err(|error| Failure::internal(format!("{system}: {error}")));
-            shown.insert(system, if is_taken { by_id()? } else { name.clone() });
-        }
+    let is_reporter = |series: &Series| {
+        let maker = series.backups.last().map(|last| last.node.as_str());
+        nodes.iter().find(|node| Some(node.as_str()) == maker).or(nodes.first()) == Some(&here)
+    };
+    let own: BTreeMap<Uid, &Series> =
+        all.iter().filter(|one| one.from.is_none()).map(|one| (one.system, one)).collect();
+    for object in list(Kind::System).await? {
+        let (system, series) = (object.uid, own.get(&object.uid).copied());
+        let (Some(name), Some(node)) = (systems.get(&system), object.spec["node"].as_str()) else { continue };
+        let is_reported = match node == here.as_str() {
+            true => series.is_some() || !repository.failure(system).is_empty(),
+            false => !nodes.iter().any(|one| one.as_str() == node) && series.is_some_and(is_reporter),
+        };
+        found.extend(is_reported.then(|| Listing { name: name.clone(), system, series }));
     }
-    Ok(shown)
+    let mut others: Vec<&Series> =
+        all.iter().rev().filter(|series| series.from.is_some() || !systems.contains_key(&series.system)).collect();
+    others.sort_by_key(|series| series.from.is_some());
+    let mut taken: BTreeSet<&Name> = systems.values().collect();
+    for series in others {
+        let system = series.system;
+        let by_id = || system.to_string().parse().map_err(|error| Failure::internal(format!("{system}: {error}")));
+        let name = if taken.insert(&series.name) { series.name.clone() } else { by_id()? };
+        found.extend(is_reporter(series).then_some(Listing { name, system, series: Some(series) }));
+    }
+    Ok(found)
 }
 
 fn report(api: &Api, repository: &Repository, looked: Result<&OpenReply, String>) {
@@ -185,37 +201,23 @@ fn report(api: &Api, repository: &Repository, looked: Result<&OpenReply, String>
 
 /// Deletes the backups of this cluster whose time is over, but never the newest good one of a system. Returns whether there
 /// were any.
-async fn remove_expired(api: &Api, repository: &Repository, backups: &[StoredBackup]) -> Result<bool, Failure> {
+async fn remove_expired(api: &Api, repository: &Repository, all: &[Series]) -> Result<bool, Failure> {
     let Some(now) = wall_settled().filter(|_now| !repository.spec.append_only) else { return Ok(false) };
-    let is_over = |backup: &&StoredBackup| backup.state.until_ms.is_some_and(|until| until < now.0);
-    let (systems, record) = (by_system(backups).into_values(), repository.record());
-    let older = systems.flat_map(|mut own| {
-        let newest = own.iter().rposition(|backup| !record.is_damaged(backup));
-        own.remove(newest.unwrap_or(own.len() - 1));
-        own
-    });
-    let older: Vec<StoredBackup> = older.filter(|backup| is_over(&backup)).collect();
-    if older.is_empty() {
-        return Ok(false);
+    let (record, mut backups) = (repository.record(), Vec::new());
+    for series in all.iter().filter(|series| series.from.is_none()) {
+        let newest = series.backups.iter().rfind(|backup| !record.is_damaged(backup)).or(series.backups.last());
+        let older = series.backups.iter().filter(|backup| Some(*backup) != newest);
+        let expired = older.filter(|backup| backup.state.until_ms.is_some_and(|until| until < now.0));
+        backups.extend(expired.map(|backup| backup.id.clone()));
     }
-    let cluster = api.cluster().await?;
-    let own = older.into_iter().filter(|backup| backup.state.cluster == cluster);
-    let backups: Vec<String> = own.map(|backup| backup.id).collect();
     if backups.is_empty() {
         return Ok(false);
     }
     api.forget(repository, backups).await.map(|()| true)
 }
 
-fn by_system(backups: &[StoredBackup]) -> BTreeMap<Uid, Vec<StoredBackup>> {
-    let mut found = BTreeMap::<_, Vec<_>>::new();
-    for backup in backups {
-        found.entry(backup.state.system).or_default().push(backup.clone());
-    }
-    found
-}
-
 /// Returns the id of the reported object for the backups of a system. It is the same on every node.
-fn object_uid(repository: Uid, system: Uid) -> Uid {
-    Uid::from_u128(repository.as_u128() ^ system.as_u128().rotate_left(64))
+fn object_uid(repository: Uid, system: Uid, from: Option<Uid>) -> Uid {
+    let from = from.map_or(0, |from| from.as_u128().rotate_left(32));
+    Uid::from_u128(repository.as_u128() ^ system.as_u128().rotate_left(64) ^ from)
 }

@@ -2,6 +2,7 @@
 //! the repository have.
 
 use acp_base::{Name, Uid};
+use acp_core_system::series::order;
 use acp_wire_api::{backup::worker::StoredBackup, storage::FrozenLayer};
 
 /// Disk of a system.
@@ -33,7 +34,7 @@ pub(crate) fn common<'a>(disk: &Disk, layers: &[FrozenLayer], stored: &'a [Store
         };
         layers.iter().any(is_it)
     };
-    stored.iter().filter(is_there).max_by_key(|backup| backup.state.taken_ms)
+    stored.iter().filter(is_there).max_by_key(|backup| order(backup))
 }
 
 /// Returns whether the disk has a layer with this restore point.
@@ -65,13 +66,14 @@ pub(crate) mod tests {
             system: Uid::from_u128(7),
             system_name: name("web"),
             restore_point: Uid::from_u128(restore_point),
+            sequence: u64::try_from(restore_point).expect("small"),
             taken_ms: u64::try_from(restore_point).expect("small"),
             until_ms: None,
             schedule: None,
         };
         let disks: Named<ByteSize> = disks.iter().map(|disk| (name(disk), ByteSize(1024))).collect();
-        let (node, effort) = Default::default();
-        StoredBackup { id: restore_point.to_string(), state, disks, node, effort }
+        let (node, effort, warning) = Default::default();
+        StoredBackup { id: restore_point.to_string(), state, disks, node, effort, warning }
     }
 
     #[test]

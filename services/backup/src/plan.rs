@@ -1,6 +1,6 @@
 //! Shows what a restore would do with each disk.
 
-use acp_base::{ByteSize, Failure, Name};
+use acp_base::{ByteSize, Failure, Name, WallTime};
 use acp_wire_api::{
     backup::{DiskAction, PlannedDisk, RestoreBackupRequest, RestorePlan},
     storage::{ListLayers, ListLayersRequest},
@@ -8,11 +8,28 @@ use acp_wire_api::{
 
 use crate::{
     api::Api,
+    coverage::omissions,
     deleted_disks::DeletedDisks,
+    new_system::backed_up,
     parents::{common, has_layer},
     restore::read,
     selection::Selection,
+    takeover,
 };
+
+/// Returns what a restore does not bring back, and why the time of its backup cannot be trusted.
+pub(crate) async fn notes(api: &Api, selection: &Selection) -> Result<Vec<String>, Failure> {
+    let Selection { repository, backup, .. } = selection;
+    let mut notes = match backed_up(repository, backup).await {
+        Ok((_object, spec)) => omissions(api, &spec).await?,
+        // The disks may still be intact, and a restore in place needs nothing else.
+        Err(failure) => vec![format!("cannot tell what the backup leaves out: {}", failure.message)],
+    };
+    if !backup.warning.is_empty() {
+        notes.push(format!("backup of {}: {}", WallTime(backup.state.taken_ms), backup.warning));
+    }
+    Ok(notes)
+}
 
 pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<RestorePlan, Failure> {
     let selection = Selection::find(&api, &request).await?;
@@ -24,8 +41,17 @@ pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<Rest
         reason: reason.to_owned(),
     };
     let mut disks = Vec::new();
-    if selection.new.is_some() {
+    let taken_over = match &selection.failed_node {
+        Some(_node) => Some(takeover::check(&api, backup).await?.1),
+        None => None,
+    };
+    if selection.new.is_some() || taken_over.is_some() {
         for disk in backup.disks.0.keys() {
+            if taken_over.as_ref().is_some_and(|present| present.iter().all(|one| one.name != *disk)) {
+                let text = "the system no longer has it; restore it with --disk afterwards";
+                disks.push(planned(disk, DiskAction::Skip, ByteSize(0), text));
+                continue;
+            }
             let (reply, _changes) = read(&selection.repository, backup, disk, None).await?;
             disks.push(planned(disk, DiskAction::Create, reply.changed_bytes, "it is created from the backup"));
         }
@@ -72,5 +98,6 @@ pub(crate) async fn plan(api: Api, request: RestoreBackupRequest) -> Result<Rest
     }
     let system = selection.new.as_ref().map_or(&request.system, |new| &new.name).clone();
     let (id, taken_ms, is_new) = (backup.id.clone(), backup.state.taken_ms, selection.new.is_some());
-    Ok(RestorePlan { backup: id, taken_ms, system, is_new, disks })
+    let notes = notes(&api, &selection).await?;
+    Ok(RestorePlan { backup: id, taken_ms, system, is_new, disks, failed_node: selection.failed_node, notes })
 }

@@ -149,7 +149,10 @@ pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<Empty, F
 
 /// Tells the hypervisor whether a replica exists.
 async fn note(api: &Api, Pair { system, node }: Pair, exists: bool) -> Result<(), Failure> {
-    api.service("hypervisor").call::<NoteReplica>(NoteReplicaRequest { system, node, exists }).await.map(drop)
+    api.service("hypervisor")
+        .call::<NoteReplica>(NoteReplicaRequest { system, node: Some(node), exists })
+        .await
+        .map(drop)
 }
 
 /// Returns the id and the name of a node.

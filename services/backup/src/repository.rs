@@ -1,7 +1,7 @@
 //! A repository of this node, and its worker.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{
         Arc,
@@ -11,6 +11,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Name, Uid, WallTime};
+use acp_core_system::series::order;
 use acp_io_client::{ServiceClient, Unit};
 use acp_io_daemon::{Context, wall_now};
 use acp_wire_api::{
@@ -64,6 +65,8 @@ pub(crate) struct Shared {
     is_occupied: AtomicBool,
     /// Complete backups at the last look; `None` before the first one.
     listed: Mutex<Option<Vec<StoredBackup>>>,
+    /// Ids of the objects of kind `backup` that this node reports.
+    reported: Mutex<BTreeSet<Uid>>,
     /// Systems whose last backup has failed or was cancelled.
     failures: Mutex<BTreeMap<Uid, LastFailure>>,
 }
@@ -165,13 +168,14 @@ impl Repository {
         removed.map_err(|error| Failure::unavailable(format!("cannot delete {}: {error}", self.path().display())))
     }
 
-    /// Lists the complete backups, oldest first.
+    /// Lists the complete backups, in the order in which they were made.
     pub(crate) async fn list(&self, system: Option<Uid>) -> Result<Vec<StoredBackup>, Failure> {
         let mut replies = self.worker().stream::<List>(ListRequest { system }).await?.bounded();
         let mut backups = Vec::new();
         while let Some(reply) = replies.next().await {
             backups.extend(reply?.backups);
         }
+        backups.sort_by_key(order);
         if system.is_none() {
             *self.shared.listed.lock() = Some(backups.clone());
         }
@@ -210,9 +214,9 @@ impl Repository {
         self.shared.failures.lock().get(&system).map(|failure| failure.reason.clone()).unwrap_or_default()
     }
 
-    /// Returns the systems whose last backup has failed or was cancelled.
-    pub(crate) fn failed_systems(&self) -> Vec<Uid> {
-        self.shared.failures.lock().keys().copied().collect()
+    /// Records which objects this node reports for the backups. Returns the previous ones.
+    pub(crate) fn set_reported(&self, objects: BTreeSet<Uid>) -> BTreeSet<Uid> {
+        std::mem::replace(&mut *self.shared.reported.lock(), objects)
     }
 
     /// Returns when the last backup of a system has failed or was cancelled.

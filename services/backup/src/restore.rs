@@ -34,6 +34,7 @@ use crate::{
     parents::{Disk, common, has_layer},
     repository::Repository,
     selection::NewSystem,
+    takeover,
 };
 
 pub(crate) const VERB: &str = "backup-restore";
@@ -78,6 +79,9 @@ pub(crate) struct JobDetail {
     pub(crate) start: bool,
     /// The system to create; absent: the existing one is restored in place.
     pub(crate) new: Option<NewSystem>,
+    /// Whether the backup is only fetched, so that this node can take the system over.
+    #[serde(default)]
+    pub(crate) is_takeover: bool,
     /// User who requested the restore.
     pub(crate) by: String,
 }
@@ -110,6 +114,9 @@ pub(crate) async fn run(api: Api, job: JobHandle, order: JobDetail) {
     if let (Err(_), Some(new)) = (&result, &order.new) {
         new_system::discard(&api, &order, new).await;
     }
+    if order.is_takeover {
+        takeover::release(&api, order.repository, order.system).await;
+    }
     job.finish(result);
 }
 
@@ -141,6 +148,8 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
             return instant::run(api, job, order, new, true).await;
         }
         created?;
+    } else if order.is_takeover {
+        takeover::fetch(api, job, &repository, backup).await?;
     } else {
         restore_in_place(api, job, &repository, order, backup, &stored).await?;
     }

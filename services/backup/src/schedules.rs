@@ -11,11 +11,15 @@ use acp_wire_api::backup::worker::StoredBackup;
 use acp_wire_model::{
     Kind, Object,
     object::DeclaredObject,
-    schedule::ScheduleSpec,
+    schedule::{ScheduleSpec, ScheduleStatus},
     system::{SystemSpec, SystemState, SystemStatus},
 };
 
-use crate::{api::Api, create};
+use crate::{
+    api::Api,
+    create,
+    schedule_status::{ScheduleReports, Statuses},
+};
 
 /// Interval between two checks.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -27,9 +31,43 @@ const RETRY_MS: u64 = 40 * 60_000;
 pub(crate) async fn run(api: Api) {
     let mut schedules = Mirror::new(api.client().clone(), vec![Kind::Schedule]);
     let mut rounds = api.context.reconciler("scheduled backups", Pace::every(PERIOD).retry(PERIOD, PERIOD));
+    let mut reports = ScheduleReports::default();
     while rounds.due_on(&mut schedules).await {
-        rounds.done(start_due(&api, &schedules.all()).await);
+        let all = schedules.all();
+        let started = start_due(&api, &all).await;
+        let reported = statuses(&api, &all).await.map(|statuses| reports.replace(&api, &statuses));
+        rounds.done(started.and(reported));
     }
+}
+
+/// Returns the time of the last backup of each schedule on this node, and its first problem.
+async fn statuses(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Result<Statuses, Failure> {
+    let (repositories, mut statuses) = (api.repositories().await?, Statuses::new());
+    for schedule in schedules {
+        let is_it = |name: &Name| schedule.spec.backup.as_ref() == Some(name);
+        let Some(repository) = repositories.values().find(|repository| is_it(&repository.name)) else { continue };
+        // The hypervisor reports a filter that cannot be read.
+        let Ok(filter) = conditions(Kind::System, &schedule.spec.systems) else { continue };
+        let (systems, stored) = (api.systems(filter).await?, repository.listed());
+        let is_own = |backup: &&StoredBackup| {
+            backup.state.schedule == Some(schedule.uid)
+                && systems.iter().any(|system| system.uid == backup.state.system)
+        };
+        let taken_ms = stored.iter().flatten().rfind(is_own).map(|backup| backup.state.taken_ms);
+        let mut failures = systems.iter().map(|system| (&system.name, repository.failure(system.uid)));
+        let reason = match failures.find(|(_system, failure)| !failure.is_empty()) {
+            Some((system, failure)) => format!("the last backup of {system} failed: {failure}"),
+            None if stored.is_none() && !systems.is_empty() => {
+                format!(
+                    "makes no backups until repository {0} can be read; see: acpctl repository show {0}",
+                    repository.name
+                )
+            }
+            None => String::new(),
+        };
+        statuses.insert(schedule.uid, ScheduleStatus { taken_ms, reason, observed: schedule.version });
+    }
+    Ok(statuses)
 }
 
 async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Result<(), Failure> {
@@ -39,15 +77,17 @@ async fn start_due(api: &Api, schedules: &[DeclaredObject<ScheduleSpec>]) -> Res
         // A schedule can include systems of nodes without the repository. Those are backed up as soon as their node has it.
         let Some(repository) = repositories.values().find(|repository| repository.name == *name) else { continue };
         let Some(stored) = repository.listed() else { continue };
-        for system in api.systems(conditions(Kind::System, &schedule.spec.systems)?).await? {
-            let own = stored.iter().filter(|backup| backup.state.system == system.uid);
-            let own = own.filter(|backup| backup.state.schedule == Some(schedule.uid));
+        // A filter that cannot be read must not stop the other schedules. The hypervisor reports it.
+        let Ok(filter) = conditions(Kind::System, &schedule.spec.systems) else { continue };
+        for system in api.systems(filter).await? {
+            let mut own = stored.iter().filter(|backup| backup.state.system == system.uid);
+            // Only the backup that was made last counts. If its time is in the future, the next one is due.
+            let previous = own.rfind(|backup| backup.state.schedule == Some(schedule.uid));
             let now = wall_now();
-            let newest = last(now, own.clone().map(|backup| WallTime(backup.state.taken_ms)));
+            let newest = last(now, previous.iter().map(|backup| WallTime(backup.state.taken_ms)));
             // A disk can be added while the system is off.
             let has_all = |backup: &StoredBackup| has_all_disks(backup, &system);
-            let unchanged_since =
-                newest.filter(|_newest| own.max_by_key(|backup| backup.state.taken_ms).is_some_and(has_all));
+            let unchanged_since = newest.filter(|_newest| previous.is_some_and(has_all));
             // Counted from its end: it may have waited for hours until others were done.
             let has_failed = repository.failed_at(system.uid).is_some_and(|failed| now.0.abs_diff(failed.0) < RETRY_MS);
             if has_failed || !is_due(&schedule.spec, now, newest) || !can_change(&system, unchanged_since) {

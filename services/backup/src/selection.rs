@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Failure, Name, Uid, WallTime};
-use acp_io_daemon::new_uid;
+use acp_core_system::series::{SeriesName, mark_wrong_times, select};
+use acp_io_daemon::{new_uid, wall_now};
 use acp_wire_api::backup::{RestoreBackupRequest, worker::StoredBackup};
 use serde::{Deserialize, Serialize};
 
-use crate::{api::Api, repository::Repository};
+use crate::{api::Api, repository::Repository, takeover};
 
 /// A system that a restore creates. It has a new id, because parts of the deleted system with the old one may still exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,17 +30,19 @@ pub(crate) struct Selection {
     pub(crate) backup: StoredBackup,
     /// The system to create; absent: the existing one is restored in place.
     pub(crate) new: Option<NewSystem>,
+    /// The node of the existing system, if it has failed and this node can take the system over.
+    pub(crate) failed_node: Option<Name>,
 }
 
 impl Selection {
     pub(crate) async fn find(api: &Api, request: &RestoreBackupRequest) -> Result<Self, Failure> {
         let repository = api.repository(&request.repository).await?;
-        let (system, backups) = backups(api, &repository, &request.system).await?;
+        let (system, backups) = backups(api, &repository, &request.system, request.from.as_deref()).await?;
         let backup = find(&backups, request.at.as_deref().unwrap_or_default(), &request.system)?.clone();
-        let exists = api.exists(&system.to_string()).await?;
+        let exists = request.from.is_none() && api.exists(&system.to_string()).await?;
         let name = match &request.r#as {
             None if exists => None,
-            None => Some(backup.state.system_name.clone()),
+            None => backups.last().map(|last| last.state.system_name.clone()),
             Some(name) => Some(name.clone()),
         };
         let new = name.map(|name| NewSystem {
@@ -64,45 +67,30 @@ impl Selection {
             let text = format!("there is already a system {}: choose another name with --as", new.name);
             return Err(Failure::new(Code::AlreadyExists, text));
         }
-        Ok(Self { repository, backup, new })
+        let failed_node = if new.is_none() { takeover::failed_node(api, &repository, system).await? } else { None };
+        if failed_node.is_some() && request.disk.is_some() {
+            return Err(Failure::invalid("disk: a system whose node has failed needs all its disks; omit --disk"));
+        }
+        Ok(Self { repository, backup, new, failed_node })
     }
 }
 
-/// Returns the id of a system and its backups, oldest first. The system may have been deleted, or belong to another cluster.
-/// Then it can also be named by its id.
+/// Returns the id of a system and its backups, in the order in which they were made. The system may have been deleted. With
+/// `from`, it belongs to that other cluster.
 pub(crate) async fn backups(
     api: &Api,
     repository: &Repository,
     system: &Name,
+    from: Option<&str>,
 ) -> Result<(Uid, Vec<StoredBackup>), Failure> {
     repository.open().await?;
-    let found = api.system(system.as_str()).await;
-    let mut backups = repository.list(None).await?;
-    let uid = match found {
-        Ok(system) => system.uid,
-        Err(failure) if failure.code == Code::NotFound => {
-            let is_it = |backup: &&StoredBackup| {
-                backup.state.system_name == *system || backup.state.system.to_string() == system.as_str()
-            };
-            let missing =
-                || Failure::not_found(format!("repository {} has no backup of a system {system}", repository.name));
-            backups.iter().rfind(is_it).map(|backup| backup.state.system).ok_or_else(missing)?
-        }
-        Err(failure) => return Err(failure),
-    };
-    let earlier = backups.iter().rfind(|backup| backup.state.system_name == *system && backup.state.system != uid);
-    let earlier = earlier.map(|backup| backup.state.system);
-    backups.retain(|backup| backup.state.system == uid);
-    match earlier.filter(|_earlier| backups.is_empty()) {
-        None => Ok((uid, backups)),
-        Some(earlier) => Err(Failure::not_found(format!(
-            "the present system {system} has no backups yet; those of an earlier system with this name are in {0}/{earlier}: acpctl backup restore {0}/{earlier} --as NAME",
-            repository.name
-        ))),
-    }
+    let (series, systems) = api.series(repository.list(None).await?).await?;
+    let (uid, mut backups) = select(&series, &systems, SeriesName { repository: &repository.name, system, from })?;
+    mark_wrong_times(&mut backups, wall_now());
+    Ok((uid, backups))
 }
 
-/// Finds the newest backup whose id or time begins with this text.
+/// Finds the last backup whose id or time begins with this text.
 pub(crate) fn find<'a>(backups: &'a [StoredBackup], at: &str, system: &Name) -> Result<&'a StoredBackup, Failure> {
     let is_it = |backup: &&StoredBackup| {
         backup.id.starts_with(at) || WallTime(backup.state.taken_ms).to_string().starts_with(at)

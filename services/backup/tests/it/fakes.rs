@@ -7,7 +7,7 @@ use acp_io_daemon::{Context, Router};
 use acp_wire_api::{
     Empty, Interface, Method,
     backup::worker::{self, BackupReply, BackupRequest, ListReply, OpenReply, StoredBackup},
-    hypervisor::{self, RevertSystem, TakeRestorePoint},
+    hypervisor::{self, NoteReplica, RevertSystem, TakeRestorePoint},
     jobs::StartedJob,
     storage::{
         self, FrozenLayer, ListLayers, ListLayersReply, NameSnapshot, NameSnapshotReply, OpenLayer, OpenLayerReply,
@@ -63,6 +63,13 @@ impl Fakes {
 
     pub(crate) fn stored(&self) -> Vec<StoredBackup> {
         self.state.lock().backups.clone()
+    }
+
+    /// Changes the content of the repository, as another cluster or a wrong clock would. It is listed by time.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Vec<StoredBackup>)) {
+        let mut state = self.state.lock();
+        change(&mut state.backups);
+        state.backups.sort_by_key(|backup| backup.state.taken_ms);
     }
 
     pub(crate) fn take_parents(&self) -> Vec<Option<String>> {
@@ -129,9 +136,10 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
 }
 
 fn start_hypervisor(run: &Path, state: &Arc<Mutex<State>>) -> Context {
-    let methods = [TakeRestorePoint::NAME, RevertSystem::NAME];
+    let methods = [TakeRestorePoint::NAME, RevertSystem::NAME, NoteReplica::NAME];
     let context = Context::for_test("hypervisor", run, played(hypervisor::interface(), &methods));
     let mut router = Router::new();
+    router.once::<NoteReplica, _, _>(|_call| std::future::ready(Ok(Empty {})));
     router.once::<RevertSystem, _, _>(|_call| std::future::ready(Ok(StartedJob::default())));
     let own = Arc::clone(state);
     router.stream::<TakeRestorePoint, _, _>(move |_call, sink| {
@@ -147,13 +155,19 @@ fn start_hypervisor(run: &Path, state: &Arc<Mutex<State>>) -> Context {
 }
 
 fn start_worker(run: &Path, state: &Arc<Mutex<State>>) -> Context {
-    let methods = [worker::Open::NAME, worker::List::NAME, worker::Backup::NAME, worker::Prune::NAME];
+    let methods =
+        [worker::Open::NAME, worker::List::NAME, worker::Backup::NAME, worker::Prune::NAME, worker::Forget::NAME];
     let mut context = Context::for_test("backup-worker", run, played(worker::interface(), &methods));
     context.instance = Some("nas".to_owned());
     fs::create_dir_all(run.join("backup-worker")).expect("a directory for sockets");
     let mut router = Router::new();
     router.once::<worker::Open, _, _>(|_call| {
         std::future::ready(Ok(OpenReply { id: "1".to_owned(), is_new: false, free_bytes: Some(ByteSize(7)) }))
+    });
+    let own = Arc::clone(state);
+    router.once::<worker::Forget, _, _>(move |call| {
+        own.lock().backups.retain(|backup| !call.request.backups.contains(&backup.id));
+        std::future::ready(Ok(Empty {}))
     });
     let own = Arc::clone(state);
     router.once::<worker::Prune, _, _>(move |_call| {
@@ -189,7 +203,7 @@ fn back_up(state: &mut State, request: BackupRequest) -> BackupReply {
     let disks: Named<ByteSize> = request.disks.iter().map(|disk| (disk.name.clone(), ByteSize(1 << 20))).collect();
     let id = request.state.restore_point.to_string();
     let (node, effort) = ("test".to_owned(), worker::BackupEffort::default());
-    let done = StoredBackup { id, state: request.state, disks, node, effort };
+    let done = StoredBackup { id, state: request.state, disks, node, effort, warning: String::new() };
     state.backups.push(done.clone());
     BackupReply { percent: 100, done: Some(done), error: None }
 }

@@ -14,7 +14,7 @@ use acp_dev_wait::{seen, wait_for_async};
 use acp_io_client::ServiceClient;
 use acp_io_daemon::{Context, Daemon as _};
 use acp_wire_api::{
-    backup::{BackupsRequest, CreateBackup, CreateBackupRequest, ListBackups, RestoreBackup},
+    backup::{BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, ListBackups, RestoreBackup},
     jobs::{Cancel, Get, JobRequest},
 };
 use acp_wire_model::{Kind, job::JobState, object::Facet};
@@ -119,7 +119,7 @@ async fn each_backup_continues_from_the_newest_state_that_both_sides_have() {
     assert_eq!(world.fakes.prunes(), 1, "others may fit after unused data was deleted");
     world.back_up().await.expect("the repository has space again");
     assert_eq!(world.fakes.take_parents().last(), Some(&Some(second.id.clone())));
-    let request = BackupsRequest { repository: name("nas"), system: name("web") };
+    let request = BackupsRequest { repository: name("nas"), system: name("web"), from: None };
     let listed = world.client().call::<ListBackups>(request.clone()).await.expect("listed");
     assert_eq!(listed.backups.len(), 3);
 
@@ -149,4 +149,85 @@ async fn a_restore_does_not_wait_for_a_backup_and_a_cancelled_one_does_not_preve
     let before = world.workers.load(Ordering::Relaxed);
     world.back_up().await.expect("the next backup");
     assert_eq!(world.workers.load(Ordering::Relaxed), before + 1, "the occupied worker was replaced");
+}
+
+#[tokio::test]
+async fn backups_of_another_cluster_are_marked_and_need_its_id() {
+    let world = World::start().await;
+    world.back_up().await.expect("a backup");
+    let other = Uid::from_u128(0xfeed);
+    world.fakes.change(|backups| {
+        let mut foreign = backups[0].clone();
+        (foreign.id, foreign.state.cluster, foreign.state.system) = ("foreign".to_owned(), other, other);
+        foreign.state.taken_ms += 1_000;
+        backups.push(foreign);
+    });
+    world.cluster.delete(Kind::System, "web");
+    let delete = async |from: Option<&str>| {
+        let request = json!({"repository": "nas", "system": "web", "at": "all", "from": from});
+        world.client().call::<DeleteBackup>(serde_json::from_value(request).expect("a request")).await
+    };
+    delete(None).await.expect("deleted");
+    assert_eq!(Vec::from_iter(world.fakes.stored().into_iter().map(|backup| backup.id)), ["foreign"]);
+    let failure = delete(None).await.expect_err("only those of the other cluster are left");
+    assert!(failure.message.ends_with(&format!("--from {other}")), "{failure}");
+    let is_marked =
+        async || seen(world.cluster.slot(Kind::Backup, "nas/web", Facet::Status), |it| it["from"] == json!(other));
+    wait_for_async("the backups to be marked", LIMIT, is_marked).await.expect("marked");
+    delete(Some("feed")).await.expect("deleted");
+    assert_eq!(world.fakes.stored(), []);
+}
+
+#[tokio::test]
+async fn a_backup_from_the_future_does_not_hide_later_ones() {
+    let world = World::start().await;
+    world.back_up().await.expect("a backup");
+    world.fakes.change(|backups| backups[0].state.taken_ms += 25 * 3_600_000);
+    world.back_up().await.expect("a backup");
+    let last = world.fakes.stored()[1].clone();
+    world.fakes.change(|_backups| {});
+    let request = BackupsRequest { repository: name("nas"), system: name("web"), from: None };
+    let listed = world.client().call::<ListBackups>(request).await.expect("listed").backups;
+    assert!(listed[0].warning.contains("in the future") && listed[1] == last, "{listed:?}");
+    let status = || world.cluster.slot(Kind::Backup, "nas/web", Facet::Status);
+    let is_told = async || seen(status(), |status| status["backups"] == 2 && status["taken_ms"] == last.state.taken_ms);
+    wait_for_async("the last backup to be reported", LIMIT, is_told).await.expect("reported");
+}
+
+#[tokio::test]
+async fn a_backup_names_what_it_leaves_out() {
+    let world = World::start().await;
+    world.cluster.declare(Kind::Share, "uploads", json!({}));
+    world.cluster.change(Kind::System, "web", |spec| spec["shares"] = json!({"uploads": {}}));
+    let request = CreateBackupRequest { repository: name("nas"), system: name("web"), keep_ms: None };
+    let notes = world.client().call::<CreateBackup>(request).await.expect("it begins").notes;
+    assert!(
+        notes[0].contains("share uploads are not in the backup") && notes[1].contains("configuration"),
+        "{notes:?}"
+    );
+    world.cluster.declare(Kind::System, "proxy", json!({"node": "test"}));
+    let failure = world.begin("proxy").await.expect_err("there is nothing to store");
+    assert!(failure.message.contains("it has no volumes"), "{failure}");
+}
+
+#[tokio::test]
+async fn a_schedule_reports_its_last_backup_and_its_failure() {
+    let world = World::start().await;
+    world.cluster.delete(Kind::System, "db");
+    world.cluster.declare(Kind::Schedule, "nightly", json!({"systems": "web", "backup": "nas"}));
+    let is_stored = async || seen(world.fakes.stored(), |stored| !stored.is_empty());
+    let taken_ms = wait_for_async("the scheduled backup", LIMIT, is_stored).await.expect("stored")[0].state.taken_ms;
+    world.fakes.fail(Failure::unavailable("the server is away"));
+    let fails =
+        async || seen(world.back_up().await, |done| done.as_ref().is_err_and(|it| it.code == Code::Unavailable));
+    wait_for_async("a backup to fail", LIMIT, fails).await.expect("it ends").expect_err("it fails");
+    // A change starts the next round at once.
+    world.cluster.change(Kind::Schedule, "nightly", |spec| spec["keep"] = json!("3"));
+    let is_told = async || {
+        let status = world.cluster.slot(Kind::Schedule, "nightly", Facet::Status);
+        seen(status, |it| {
+            it["taken_ms"] == taken_ms && it["reason"] == "the last backup of web failed: the server is away"
+        })
+    };
+    wait_for_async("the status of the schedule", LIMIT, is_told).await.expect("reported");
 }

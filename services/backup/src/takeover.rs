@@ -1,0 +1,132 @@
+//! Restores a system whose node has failed: this node fetches a backup as a snapshot of the system.
+//!
+//! The cluster service then assigns the system to this node, with the entry that also promotes replicas. That needs the
+//! rights of an admin, so the caller requests it. The system keeps its id, its name and its addresses.
+//!
+//! **Invariant**: the system does not change before all its disks are in the pools of this node.
+
+use acp_base::{Failure, Name, Uid};
+use acp_io_daemon::wall_now;
+use acp_io_jobs::JobHandle;
+use acp_wire_api::{
+    backup::{BackedUpState, fetched_snapshot, worker::StoredBackup},
+    cluster::{Get, GetRequest},
+    storage::{NameSnapshot, NameSnapshotRequest, SetBase, SetBaseRequest},
+};
+use acp_wire_model::{Kind, image::is_downloadable, resource::Resource as _, system::SystemSpec};
+
+use crate::{api::Api, parents::Disk, repository::Repository, restore::fetch_all};
+
+/// Time after which the snapshot is deleted. By then, the disks of the system have their own layers above it.
+const SNAPSHOT_MS: u64 = 24 * 3_600_000;
+
+async fn declared(api: &Api, system: Uid) -> Result<(Name, SystemSpec), Failure> {
+    let object = api.system(&system.to_string()).await?;
+    let unreadable = |error: &dyn std::fmt::Display| Failure::internal(format!("system {}: {error}", object.name));
+    Ok((
+        object.name.parse().map_err(|error| unreadable(&error))?,
+        object.spec_as().map_err(|error| unreadable(&error))?,
+    ))
+}
+
+/// Returns the node of a system if it has failed, or `None` if the system is on this node. Fails if it is on another node
+/// from which it cannot be taken over.
+pub(crate) async fn failed_node(api: &Api, repository: &Repository, system: Uid) -> Result<Option<Name>, Failure> {
+    let (name, SystemSpec { node, floating, .. }) = declared(api, system).await?;
+    let command = format!("acpctl backup restore {}/{name}", repository.name);
+    if node == api.context.node() {
+        Ok(None)
+    } else if !api.offline().await.contains(&node) {
+        Err(Failure::precondition(format!(
+            "system {name} is on node {node}, which is not known to be offline; to restore it there: {command}; for a copy, \
+             add --as NAME"
+        )))
+    } else if floating {
+        Err(Failure::precondition(format!(
+            "system {name} is floating, so its disks have not failed with node {node}; start it on another node first: \
+             acpctl system start {name}"
+        )))
+    } else {
+        Ok(Some(node))
+    }
+}
+
+/// Returns the name of the system and the disks to fetch. Fails if the system could not run on this node from the backup.
+pub(crate) async fn check(api: &Api, backup: &StoredBackup) -> Result<(Name, Vec<Disk>), Failure> {
+    let (system, mut spec) = declared(api, backup.state.system).await?;
+    let here = api.context.node();
+    let refuse = |why: String| Failure::precondition(format!("{here} cannot take over system {system}: {why}"));
+    let mut names = Vec::new();
+    spec.names(&mut |kind, name| names.push((kind, name.clone())));
+    for (kind, name) in names.into_iter().filter(|(kind, _name)| !matches!(kind, Kind::Image | Kind::Mapping)) {
+        let found = api.find(kind, name.as_str()).await?;
+        let nodes = found.as_ref().map(|found| found.spec["nodes"].as_array());
+        if !nodes.is_some_and(|nodes| nodes.is_none_or(|nodes| nodes.iter().any(|node| node == here.as_str()))) {
+            return Err(refuse(format!(
+                "{kind} {name} is not on this node; choose another node, or add this one to it"
+            )));
+        }
+    }
+    if let Some(name) = spec.image().filter(|_image| spec.is_container()) {
+        let request = GetRequest { here: Some(true), ..GetRequest::named(Kind::Image, name) };
+        let image = api.service("cluster").call::<Get>(request).await?.object.spec;
+        let is_lost =
+            image["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|node| node == spec.node.as_str()));
+        if is_lost && !image["source"].as_str().is_some_and(is_downloadable) {
+            return Err(refuse(format!(
+                "only {} has image {name}; import the same file again: acpctl --node {here} image import {name} FILE",
+                spec.node
+            )));
+        }
+    }
+    let mut disks = Vec::new();
+    for (name, (pool, volume)) in spec.disks.0.iter().filter_map(|(name, disk)| Some((name, disk.place()?))) {
+        let found = api.find(Kind::Pool, pool.as_str()).await?;
+        let found = found.ok_or_else(|| Failure::not_found(format!("pool {pool} was deleted")))?;
+        if !backup.disks.0.contains_key(name) {
+            return Err(refuse(format!(
+                "the backup does not contain disk {name}; to continue without it: acpctl system set {system} --unset \
+                 disk.{name} --no-wait"
+            )));
+        } else if found.spec["shared"] == true {
+            return Err(refuse(format!(
+                "disk {name} is in the shared pool {pool}, and is not overwritten; for a copy of the system, add --as NAME"
+            )));
+        } else if api.find(Kind::Volume, &format!("{pool}/{volume}")).await?.is_some() {
+            return Err(refuse(format!(
+                "it has another volume {pool}/{volume}; to make room: acpctl --node {here} volume move {pool}/{volume} {pool}/NAME"
+            )));
+        }
+        let pool = found.uid.to_string().parse().map_err(|error| Failure::internal(format!("pool {pool}: {error}")))?;
+        disks.push(Disk { name: name.clone(), pool, volume: volume.clone() });
+    }
+    if disks.is_empty() {
+        return Err(refuse("it no longer has any disk of the backup; for a copy, add --as NAME".to_owned()));
+    }
+    Ok((system, disks))
+}
+
+/// Fetches all disks, and makes them a snapshot of the system.
+pub(crate) async fn fetch(
+    api: &Api,
+    job: &JobHandle,
+    repository: &Repository,
+    backup: &StoredBackup,
+) -> Result<(), Failure> {
+    let ((name, disks), system) = (check(api, backup).await?, backup.state.system);
+    // The layers have a restore point of their own, because a replica on this node may contain that of the backup.
+    let restore_point = Uid::from_u128(!backup.state.restore_point.as_u128());
+    let backup = &StoredBackup { state: BackedUpState { restore_point, ..backup.state.clone() }, ..backup.clone() };
+    fetch_all(api, job, repository, &disks, (system, &name), backup, &[]).await?;
+    let (snapshot, until_ms) = (fetched_snapshot(&backup.id)?, Some(wall_now().0 + SNAPSHOT_MS));
+    let request = NameSnapshotRequest { system, restore_point, snapshot, until_ms };
+    api.service("storage").call::<NameSnapshot>(request).await.map(drop)
+}
+
+/// Releases the fetched layers. Only those of a complete snapshot stay.
+pub(crate) async fn release(api: &Api, repository: Uid, system: Uid) {
+    let request = SetBaseRequest { system, base_for: repository, restore_point: None };
+    if let Err(failure) = api.service("storage").call::<SetBase>(request).await {
+        tracing::warn!(%system, %failure, "cannot release the layers of a fetched backup");
+    }
+}
