@@ -21,6 +21,7 @@ pub(crate) mod secrets;
 mod shares;
 mod status;
 mod switch;
+mod takeover;
 mod upgrade;
 mod watch;
 
@@ -156,6 +157,7 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::Arm, _>(failover::arm);
     routes.once::<api::Vouch, _>(failover::vouch);
     routes.once::<api::PromoteReplica, _>(promotion::promote);
+    routes.once::<api::TakeOverSystem, _>(takeover::take_over);
     routes.stream::<api::List, _>(list::list);
     routes.stream::<api::ListAt, _>(history::list_at);
     routes.stream::<api::Watch, _>(watch::watch);

@@ -114,6 +114,8 @@ pub(crate) struct Entry {
     pub(crate) said: String,
     /// Whether the system has run since its last exit was counted.
     pub(crate) has_run: bool,
+    /// Whether this process has seen the system run.
+    pub(crate) was_running: bool,
     /// Whether the current change completes a task that a user requested.
     pub(crate) was_asked: bool,
     /// Time at which the current start began, for the metrics.
@@ -212,6 +214,7 @@ impl Entry {
             used: ByteSize(0),
             said: String::new(),
             has_run: false,
+            was_running: false,
             was_asked: false,
             start_began: None,
             leased: record.leased,

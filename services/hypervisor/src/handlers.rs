@@ -82,6 +82,7 @@ impl Handlers {
         routes.stream::<TakeRestorePoint, _>(|this, call, sink| this.take_restore_point(call.request, sink));
         routes.once::<NoteReplica, _>(|this, call| async move {
             let NoteReplicaRequest { system, node, exists } = call.request;
+            let node = node.unwrap_or(crate::replicas::BACKUPS);
             persist_change(&this.owner, system, RecordChange::Replica(node, exists)).await.map(|()| Empty {})
         });
         routes.stream::<FetchDisks, _>(|this, call, sink| {

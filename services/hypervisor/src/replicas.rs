@@ -29,8 +29,17 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum time that a start waits for the list of schedules.
 const SCHEDULES_MAX: Duration = Duration::from_secs(2);
 
-/// Lets a system with a replica start by itself only if a quorum confirms that it is still on this node. While this node was
-/// off, an operator may have started it from the replica.
+/// Stands for the backups of a system in the list of the nodes with its replicas. Any node can continue from them.
+pub(crate) const BACKUPS: Uid = Uid::from_u128(0);
+
+/// Returns the copies that a start has to consider. Backups only count until the system has run, because a takeover needs
+/// this node to be off. So a guest that crashes is restarted without a quorum.
+pub(crate) fn to_check(copies: &[Uid], was_running: bool) -> Vec<Uid> {
+    copies.iter().copied().filter(|copy| !was_running || *copy != BACKUPS).collect()
+}
+
+/// Lets a system with a replica or a backup start by itself only if a quorum confirms that it is still on this node. While
+/// this node was off, an operator may have started it from that copy.
 pub(crate) async fn check_not_promoted(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<(), Failure> {
     let name = &system.name;
     let confirmed = async {
@@ -43,7 +52,7 @@ pub(crate) async fn check_not_promoted(client: &Client, system: &Subject, disks:
         Ok(false) => Ok(()),
         Ok(true) => Err(Failure::unavailable(format!("system {name} is on another node by now"))),
         Err(failure) => Err(Failure::unavailable(format!(
-            "it may be running from its replica on another node, and the cluster cannot be asked ({}); if it is not: \
+            "it may be running from its replica or backup on another node, and the cluster cannot be asked ({}); if it is not: \
              acpctl system start {name}",
             failure.message
         ))),
@@ -68,21 +77,25 @@ fn is_promoted(spec: &SystemSpec) -> bool {
     })
 }
 
-/// Returns whether another node may have a replica: by the record, the restore points, a promotion, or a schedule.
+/// Returns whether another node may have a replica or can read a backup: by the record, the restore points, a promotion, or a schedule.
 async fn may_have_replica(client: &Client, system: &Subject, disks: &[OpenDisk]) -> Result<bool, Failure> {
     if is_promoted(&system.spec) {
         return Ok(true);
     }
     let cluster = client.service("cluster");
-    for base in system.replicas.iter().chain(disks.iter().flat_map(|disk| &disk.bases)) {
+    let list =
+        |kind, selectors| cluster.list(ListRequest { kind: Some(kind), selectors, min_index: None, here: Some(true) });
+    if system.replicas.contains(&BACKUPS) && !list(Kind::Repository, Vec::new()).await?.is_empty() {
+        return Ok(true);
+    }
+    let nodes = system.replicas.iter().filter(|node| **node != BACKUPS);
+    for base in nodes.chain(disks.iter().flat_map(|disk| &disk.bases)) {
         match cluster.call::<Get>(GetRequest { here: Some(true), ..GetRequest::of(Kind::Node, *base) }).await {
             Ok(_node) => return Ok(true),
             Err(failure) if failure.code == Code::NotFound => {}
             Err(failure) => return Err(failure),
         }
     }
-    let list =
-        |kind, selectors| cluster.list(ListRequest { kind: Some(kind), selectors, min_index: None, here: Some(true) });
     // Other systems must be able to start while the cluster service restarts.
     let schedules =
         timeout(SCHEDULES_MAX, list(Kind::Schedule, Vec::new())).await.ok().and_then(Result::ok).unwrap_or_default();

@@ -55,7 +55,7 @@ pub(super) async fn promote(app: Arc<App>, call: Call<PromoteReplica>) -> Result
 }
 
 /// Checks that the target has no other volumes with the names of the system's disks.
-async fn check_volumes(app: &App, name: &Name, target: &Name) -> Result<(), Failure> {
+pub(super) async fn check_volumes(app: &App, name: &Name, target: &Name) -> Result<(), Failure> {
     let system = app.database.get_as(Kind::System, key(Some(name.to_string()), None, None)?, false).await?;
     let spec = system.view.to_object(boot_now()).spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default();
     for (pool, volume) in spec.values().filter_map(DiskSpec::place) {

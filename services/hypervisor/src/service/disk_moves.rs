@@ -226,7 +226,7 @@ fn obstacle(entry: &Entry) -> Option<String> {
         format!("an earlier move is still being cleaned up; see: acpctl system show {name}")
     } else if let Some(snapshot) = &entry.reverts {
         format!("a revert was interrupted; to complete it: acpctl system revert {name} {snapshot}")
-    } else if !entry.replicas.is_empty() {
+    } else if entry.replicas.iter().any(|node| *node != crate::replicas::BACKUPS) {
         format!("its replicas would stay in the old pool; delete them first: acpctl replica delete NODE/{name}")
     } else {
         return None;

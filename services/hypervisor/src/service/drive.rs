@@ -126,7 +126,7 @@ impl Owner {
             made: entry.made.clone(),
             memory: self.store.memory(uid),
             reverts: entry.reverts.clone(),
-            replicas: entry.replicas.clone(),
+            replicas: crate::replicas::to_check(&entry.replicas, entry.was_running),
             verdict: self.verdict.clone(),
         };
         let act = StepContext {

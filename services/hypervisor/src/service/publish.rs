@@ -31,7 +31,7 @@ impl Owner {
             tracing::info!(system = %entry.name, state = ?report.state, reason = report.reason, "system changed");
         }
         match report.state {
-            SystemState::Running | SystemState::Paused => entry.has_run = true,
+            SystemState::Running | SystemState::Paused => (entry.has_run, entry.was_running) = (true, true),
             SystemState::Stopping => {}
             _ if std::mem::take(&mut entry.has_run) => {
                 if let Some(exit) = report.exit {

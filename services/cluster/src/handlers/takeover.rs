@@ -1,0 +1,52 @@
+//! Handler that lets a system continue from a backup after its node has failed.
+
+use std::sync::Arc;
+
+use acp_base::{Failure, WallTime};
+use acp_io_daemon::{Call, boot_now};
+use acp_wire_api::{
+    Empty,
+    backup::fetched_snapshot,
+    cluster::{TakeOverSystem, TakeOverSystemRequest},
+    storage::{FrozenLayer, ListLayers, ListLayersRequest},
+};
+use acp_wire_model::{Kind, entry::Action, system::SystemSpec};
+
+use super::{App, objects::key, promotion::check_volumes};
+
+pub(super) async fn take_over(app: Arc<App>, call: Call<TakeOverSystem>) -> Result<Empty, Failure> {
+    let TakeOverSystemRequest { name, target, backup } = call.request.clone();
+    let snapshot = fetched_snapshot(&backup)?;
+    app.reach(Some(app.hubs.read_index().await?)).await?;
+    let found = app.database.get_as(Kind::System, key(Some(name.to_string()), None, None)?, true).await?;
+    let system = found.view.to_object(boot_now());
+    let spec: SystemSpec = system.spec_as().map_err(|error| Failure::internal(format!("system {name}: {error}")))?;
+    let node = target.clone();
+    let to = app.database.look(move |state| state.find(Kind::Node, node.as_str()).map(|node| node.uid)).await?;
+    let to = to.ok_or_else(|| Failure::not_found(format!("there is no node {target}")))?;
+    // The pools are asked, because their reports may not have arrived yet.
+    let storage = app.maintainer.client.on(Some(&target).filter(|target| **target != app.here())).service("storage");
+    let mut layers = storage.call::<ListLayers>(ListLayersRequest { system: system.uid }).await?.layers;
+    layers.retain(|layer| layer.label.snapshot.as_ref() == Some(&snapshot) && layer.label.replica.is_none());
+    let missing = |what: &str| {
+        Failure::precondition(format!(
+            "{target} has not fetched {what} of {name}: acpctl backup restore REPOSITORY/{name} --on {target}"
+        ))
+    };
+    let label = &layers.first().ok_or_else(|| missing("this backup"))?.label;
+    for (disk, (pool, volume)) in spec.disks.0.iter().filter_map(|(disk, spec)| Some((disk, spec.place()?))) {
+        let is_it = |layer: &FrozenLayer| {
+            let is_there = layer.volume == *volume && layer.pool.to_string() == pool.as_str();
+            is_there && layer.label.restore_point == label.restore_point
+        };
+        if !layers.iter().any(is_it) {
+            return Err(missing(&format!("disk {disk}")));
+        }
+    }
+    check_volumes(&app, &name, &target).await?;
+    let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;
+    let why = format!("its node has failed; it continues from the backup of {}", WallTime(label.taken_ms));
+    let (version, replica) = (system.version, Some(label.restore_point));
+    let action = Action::Move { system: system.uid, from, to, version, term: None, replica, why };
+    app.propose(&call, &action).await.map(|_written| Empty {})
+}
