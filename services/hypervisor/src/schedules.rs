@@ -6,13 +6,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use acp_base::{Code, Failure, Name, Uid, WallTime};
 use acp_client::conditions;
 use acp_core_storeplan::has_room;
 use acp_core_system::{
+    coverage,
     retention::{RestorePoint, expired},
     schedule,
 };
@@ -44,8 +45,8 @@ const PERIOD: Duration = Duration::from_secs(30);
 /// little late.
 const FAILURES_MAX: u32 = 3;
 
-/// Time for which a schedule may match no system before that counts as a problem: a system may have been renamed.
-const IDLE_MAX: Duration = Duration::from_secs(600);
+/// Maximum number of names in a filter that are checked one by one.
+const NAMES_CHECKED_MAX: usize = 64;
 
 /// IDs of a schedule and a system.
 type Pair = (Uid, Uid);
@@ -62,8 +63,6 @@ pub(crate) struct Schedules {
     failures: BTreeMap<Pair, u32>,
     /// Schedules whose last snapshot of a system needed the layer of an older one.
     limited: BTreeSet<Pair>,
-    /// Time since when a schedule has matched no system of the cluster.
-    idle: BTreeMap<Uid, Instant>,
 }
 
 /// Snapshots and volumes that the storage service reports on this node.
@@ -86,9 +85,9 @@ struct ScheduledSystem {
     disks: Vec<DiskSpec>,
 }
 
-/// Returns whether a system can have snapshots.
-fn has_volumes(system: &Object) -> bool {
-    system.spec_as::<SystemSpec>().is_ok_and(|spec| spec.has_volumes())
+/// Returns the names and specs of systems.
+fn specs(systems: &[Object]) -> Vec<(String, SystemSpec)> {
+    systems.iter().filter_map(|system| Some((system.name.clone(), system.spec_as().ok()?))).collect()
 }
 
 impl Schedules {
@@ -100,7 +99,6 @@ impl Schedules {
             taken: BTreeMap::new(),
             failures: BTreeMap::new(),
             limited: BTreeSet::new(),
-            idle: BTreeMap::new(),
         }
     }
 
@@ -121,7 +119,6 @@ impl Schedules {
             }
             self.taken.retain(|(schedule, _), _| present.contains(schedule));
             self.limited.retain(|(schedule, _)| present.contains(schedule));
-            self.idle.retain(|schedule, _| present.contains(schedule));
             if let Err(failure) = self.round(&all).await {
                 tracing::debug!(%failure, "cannot check which snapshots are due");
             }
@@ -133,7 +130,12 @@ impl Schedules {
         let (backups, schedules): (Vec<_>, Vec<_>) =
             schedules.iter().partition(|schedule| !schedule.spec.takes_snapshots());
         for schedule in backups {
-            let status = ScheduleStatus { observed: schedule.version, ..ScheduleStatus::default() };
+            let reason = match self.systems(schedule).await {
+                Ok(systems) => self.obstacle(schedule, &systems).await?,
+                Err(failure) if failure.code == Code::InvalidArgument => failure.message,
+                Err(failure) => return Err(failure),
+            };
+            let status = ScheduleStatus { taken_ms: None, reason, observed: schedule.version };
             self.reporter.put(Kind::Schedule, schedule.uid, None, Facet::Status, &status);
         }
         if schedules.is_empty() {
@@ -150,8 +152,10 @@ impl Schedules {
         }
         for (schedule, systems) in found {
             let reason = match systems {
-                Ok(systems) if systems.iter().any(has_volumes) => self.keep(schedule, &systems, &disks, &wanted).await,
-                Ok(_none) => self.idle(schedule).await?,
+                Ok(systems) => match self.keep(schedule, &systems, &disks, &wanted).await {
+                    trouble if trouble.is_empty() => self.obstacle(schedule, &systems).await?,
+                    trouble => trouble,
+                },
                 Err(failure) => failure.message,
             };
             let taken = self.taken.iter().filter(|((of, _), _)| *of == schedule.uid).map(|(_, taken)| taken.0);
@@ -251,21 +255,38 @@ impl Schedules {
         self.list(Kind::System, selectors).await
     }
 
-    /// Explains why a schedule matches no system with volumes in the cluster; empty if it does, or if it is new.
-    async fn idle(&mut self, schedule: &DeclaredObject<ScheduleSpec>) -> Result<String, Failure> {
-        let systems = self.list(Kind::System, conditions(Kind::System, &schedule.spec.systems)?).await?;
-        if systems.iter().any(has_volumes) {
-            self.idle.remove(&schedule.uid);
-            return Ok(String::new());
+    /// Explains why a schedule does not protect what its filter names; empty if it does. `here` are its systems on this node.
+    async fn obstacle(&self, schedule: &DeclaredObject<ScheduleSpec>, here: &[Object]) -> Result<String, Failure> {
+        let (name, spec, here) = (&schedule.name, &schedule.spec, specs(here));
+        if !here.iter().any(|(_name, system)| coverage::applies_to(spec, system))
+            && let Some(reason) = coverage::idle_reason(name, spec, &specs(&self.anywhere(&spec.systems).await?))
+        {
+            return Ok(reason);
         }
-        let name = &schedule.name;
-        let change = format!("to change that: acpctl schedule set {name} --systems FILTER");
-        if let Some(system) = systems.first() {
-            return Ok(format!("takes no snapshots: {} has no volumes; {change}", system.name));
+        for part in coverage::listed_names(&spec.systems).into_iter().take(NAMES_CHECKED_MAX) {
+            if self.anywhere(part).await?.is_empty() {
+                return Ok(format!(
+                    "{part} in its filter matches no system; to change that: acpctl schedule set {name} --systems FILTER"
+                ));
+            }
         }
-        // The systems may be created after the schedule.
-        let is_new = self.idle.entry(schedule.uid).or_insert_with(Instant::now).elapsed() < IDLE_MAX;
-        Ok(if is_new { String::new() } else { format!("takes no snapshots: no system matches its filter; {change}") })
+        let mut has_repository = true;
+        if let Some(repository) = &spec.backup {
+            let node = self.context.node();
+            let is_here = |found: &Object| {
+                found.spec["nodes"].as_array().is_none_or(|nodes| nodes.iter().any(|one| one == node.as_str()))
+            };
+            let all = self.list(Kind::Repository, Vec::new()).await?;
+            has_repository = all.iter().filter(|found| found.name == repository.as_str()).all(is_here);
+        }
+        Ok(coverage::skip_reason(spec, &here, has_repository).unwrap_or_default())
+    }
+
+    /// Lists the systems of the whole cluster that match a filter.
+    async fn anywhere(&self, filter: &str) -> Result<Vec<Object>, Failure> {
+        let selectors = conditions(Kind::System, filter)?;
+        let request = ListRequest { kind: Some(Kind::System), selectors, min_index: None, here: Some(false) };
+        self.context.client.service("cluster").list(request).await
     }
 
     /// Returns the schedule's snapshots of a system, and whether the next one is due. None is due if the system has
