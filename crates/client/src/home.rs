@@ -5,8 +5,13 @@
 
 use acp_base::{Failure, Name};
 use acp_io_client::{ServiceClient, find_declared};
-use acp_wire_api::cluster::{Get, GetRequest};
-use acp_wire_model::{Kind, Object};
+use acp_wire_api::{
+    Empty,
+    cluster::{Get, GetRequest, GetStatus},
+};
+use acp_wire_model::{Kind, Object, object::Facet};
+
+use crate::Connection;
 
 /// Name of the service that answers the lookup.
 pub const CLUSTER: &str = "cluster";
@@ -27,6 +32,42 @@ pub async fn of_system(cluster: &ServiceClient, name: &Name) -> Result<Name, Fai
 pub async fn of_system_now(cluster: &ServiceClient, name: &Name) -> Result<Name, Failure> {
     let request = GetRequest { linearizable: true, ..GetRequest::named(Kind::System, name) };
     node_of(name, &cluster.call::<Get>(request).await?.object)
+}
+
+/// Returns whether a system is on a node that is known to be offline.
+pub async fn is_offline(acp: &Connection, system: &Name) -> bool {
+    let Ok(cluster) = acp.service(CLUSTER) else { return false };
+    let Ok(home) = of_system(&cluster, system).await else { return false };
+    acp.nodes().offline().await.contains(&home)
+}
+
+/// Returns the node that reads the backups of a system, or `None` for the node of the connection.
+///
+/// Every online node with the repository can do that. The node of the system comes first, and then one that reports the
+/// backups, because a directory can have other content on each node.
+pub async fn of_backups(acp: &Connection, repository: &Name, system: &Name) -> Option<Name> {
+    let cluster = acp.service(CLUSTER).ok()?;
+    let here = cluster.call::<GetStatus>(Empty {}).await.ok()?.node;
+    let get = async |kind, name: String| {
+        let request = GetRequest { here: Some(false), ..GetRequest::named(kind, name) };
+        cluster.call::<Get>(request).await.ok().map(|reply| reply.object)
+    };
+    let reporters = |object: &Object| -> Vec<Name> {
+        let slots = object.slots.iter().filter(|slot| slot.facet == Facet::Status);
+        slots.filter_map(|slot| slot.node()?.parse().ok()).collect()
+    };
+    let found = get(Kind::Repository, repository.to_string()).await?;
+    let mut nodes =
+        Vec::from_iter(get(Kind::System, system.to_string()).await.and_then(|it| node_of(system, &it).ok()));
+    nodes.extend(get(Kind::Backup, format!("{repository}/{system}")).await.iter().flat_map(reporters));
+    nodes.push(here.clone());
+    nodes.extend(reporters(&found));
+    nodes.retain(|node| found.spec["nodes"].as_array().is_none_or(|all| all.iter().any(|one| one == node.as_str())));
+    if nodes.first() != Some(&here) {
+        let offline = acp.nodes().offline().await;
+        nodes.retain(|node| !offline.contains(node));
+    }
+    nodes.into_iter().next().filter(|node| *node != here)
 }
 
 fn node_of(name: &Name, object: &Object) -> Result<Name, Failure> {

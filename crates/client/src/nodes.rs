@@ -63,15 +63,20 @@ impl<'a> Nodes<'a> {
     /// # Errors
     /// `FailedPrecondition` if the node is offline.
     pub async fn check_online(self, name: &Name) -> Result<(), Failure> {
-        let offline = NodeFilter { online: Some(false), ..NodeFilter::default() };
-        let asked = self.connection.timeout(PRESENCE_LIMIT);
-        let offline = asked.nodes().presence(offline).await.map(|reply| reply.nodes).unwrap_or_default();
-        match offline.iter().any(|node| node.node.name == *name && node.for_ms.is_some()) {
+        match self.offline().await.contains(name) {
             true => Err(Failure::precondition(format!(
                 "node {name} is offline; to see which nodes are online: acpctl node list"
             ))),
             false => Ok(()),
         }
+    }
+
+    /// Returns the nodes that are known to be offline; none if the control plane does not answer.
+    pub async fn offline(self) -> Vec<Name> {
+        let offline = NodeFilter { online: Some(false), ..NodeFilter::default() };
+        let asked = self.connection.timeout(PRESENCE_LIMIT);
+        let offline = asked.nodes().presence(offline).await.map(|reply| reply.nodes).unwrap_or_default();
+        offline.into_iter().filter(|node| node.for_ms.is_some()).map(|node| node.node.name).collect()
     }
 
     /// Watches the members that match the filter: reports the current ones first, then each change.

@@ -80,6 +80,8 @@ const BACKUP: Columns = &[
     ("BACKUPS", "/status/backups"),
     ("READ", "/status/read_bytes"),
     ("STORED", "/status/stored_bytes"),
+    ("FROM", "/status/from"),
+    ("WAS", "/status/former_name"),
     REASON,
 ];
 
@@ -111,6 +113,7 @@ const LISTS: [(&str, Columns); 11] = [
             ("STORED", "/effort/stored_bytes"),
             ("UNTIL", "/state/until_ms"),
             ("ID", "/id"),
+            ("WARNING", "/warning"),
         ],
     ),
     (

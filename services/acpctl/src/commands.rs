@@ -82,7 +82,7 @@ pub(crate) async fn run(session: &mut Session, command: Command) -> Result<u8, F
         Command::Volume(verb) => volume::run(session, verb).await,
         Command::Network(NetworkVerb::Doctor) => doctor::run(session).await,
         Command::Repository(RepositoryVerb::Key { name }) => backup::key(session, &name).await,
-        Command::Backup(BackupVerb::List { name, which }) => backup::list(session, name, &which).await,
+        Command::Backup(BackupVerb::List { name, from, which }) => backup::list(session, name, from, &which).await,
         Command::Backup(BackupVerb::Restore(arguments)) => backup::restore(session, arguments).await,
         Command::Backup(BackupVerb::Files(arguments)) => backup::files::run(session, arguments).await,
         Command::Backup(BackupVerb::Test(arguments)) => backup::boot_test::run(session, arguments).await,

@@ -5,7 +5,7 @@ use std::{str::FromStr, sync::Arc};
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_client::{Connection, Fields, JOB_LIMIT, conditions, home};
 use acp_io_client::{Client, ServiceClient};
-use acp_wire_api::{Method, MethodDescription, cluster::Selector, jobs::StartedJob};
+use acp_wire_api::{Method, MethodDescription, backup::ListBackups, cluster::Selector, jobs::StartedJob};
 use acp_wire_model::{Kind, Object};
 use axum::body::Bytes;
 use serde::de::DeserializeOwned;
@@ -148,6 +148,9 @@ impl Call {
             if fields.insert((*field).to_owned(), text.into()).is_some() {
                 return Err(Failure::invalid(format!("the body: {field}: the path contains it already")));
             }
+        }
+        if M::NAME == ListBackups::NAME {
+            fields.extend(self.query::<String>("from")?.map(|from| ("from".to_owned(), from.into())));
         }
         decode(Value::Object(fields)).map_err(|failure| {
             let rest = failure.message.strip_prefix("the body: ").map(str::to_owned).unwrap_or_default();

@@ -8,9 +8,11 @@ use std::{
     sync::Arc,
 };
 
-use acp_base::Failure;
+use acp_base::{Failure, Name};
+use acp_client::home;
 use acp_wire_api::{
     Empty, Method, MethodDescription, Visitor,
+    backup::{CreateBackup, FetchBackup, ListBackups, PlanRestore, RestoreBackup},
     jobs::StartedJob,
     routing::{Placement, placement},
 };
@@ -26,8 +28,9 @@ use utoipa::{
 
 use crate::{
     call::Call,
-    limits::BODY_BYTES_MAX,
+    limits::{BODY_BYTES_MAX, HOME_LIMIT},
     operation::{BodySpec, Operation, Verb},
+    parameter::FROM_CLUSTER,
     response::{
         AcceptedResponse, ApiResponse, CreatedResponse, JSON, List, NoContent, OkResponse, Reply, ResponseSpec,
         Schemas, json, list_schema, reference,
@@ -41,6 +44,7 @@ pub(crate) struct DerivedOperations(pub(crate) Vec<Operation>);
 impl Visitor for DerivedOperations {
     fn visit<M: Method<Request: Clone + ToSchema, Reply: ToSchema>>(&mut self) {
         let operation = Operation::of::<M, _, _, _>(respond::<M>);
+        let operation = if M::NAME == ListBackups::NAME { operation.takes(&[&FROM_CLUSTER]) } else { operation };
         self.0.push(if list::<M>().is_some() { operation.paged() } else { operation });
     }
 }
@@ -134,12 +138,32 @@ fn location<M: Method>(call: &Call, request: &M::Request) -> String {
     call.href(&[path].into_iter().chain(names).collect::<Vec<_>>().join("/"))
 }
 
+/// Directs a request about existing backups to a node that can answer it. Returns `false` if it goes to the node of its
+/// system, like other requests.
+async fn go_to_backups<M: Method>(call: &mut Call, request: &M::Request) -> bool {
+    if call.node.is_some() || noun::<M>() != "backup" || M::NAME == CreateBackup::NAME {
+        return false;
+    }
+    let fields = serde_json::to_value(request).unwrap_or_default();
+    let name = |field: &str| fields[field].as_str()?.parse::<Name>().ok();
+    let (Some(repository), Some(system)) = (name("repository"), name("system")) else { return false };
+    let acp = call.acp().timeout(HOME_LIMIT);
+    if [RestoreBackup::NAME, PlanRestore::NAME, FetchBackup::NAME].contains(&M::NAME) {
+        return fields["from"].is_string() || home::is_offline(&acp, &system).await;
+    }
+    if let Some(node) = home::of_backups(&acp, &repository, &system).await {
+        call.go_to(node);
+    }
+    true
+}
+
 /// Calls a method where it has to be executed: on the node of its system, on a controller, or on the requested node.
 pub(crate) async fn respond<M: Method<Request: Clone, Reply: ToSchema>>(
-    call: Call,
+    mut call: Call,
     request: M::Request,
 ) -> Result<Response<M>, Failure> {
-    let system = M::TARGET.system_field().filter(|_field| noun::<M>() != "cluster");
+    let is_directed = go_to_backups::<M>(&mut call, &request).await;
+    let system = M::TARGET.system_field().filter(|_field| noun::<M>() != "cluster" && !is_directed);
     let location = location::<M>(&call, &request);
     let (call, reply) = if let Some(field) = system {
         // Paths below `/systems` call their system `name`.

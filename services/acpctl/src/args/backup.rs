@@ -25,6 +25,9 @@ pub enum BackupVerb {
         /// One system
         #[arg(value_name = "REPOSITORY/SYSTEM", conflicts_with_all = ["conditions", "fields", "by"])]
         name: Option<BackupName>,
+        /// List the backups that another cluster has made; its id, or the beginning or end of it
+        #[arg(long, value_name = "CLUSTER", requires = "name")]
+        from: Option<String>,
         /// Filters and fields.
         #[command(flatten)]
         which: ListFilter,
@@ -72,6 +75,9 @@ pub struct FilesArgs {
     /// Beginning of the backup's time or id, like 2026-12-20 [default: the newest one]
     #[arg(long, value_name = "TIME")]
     pub at: Option<String>,
+    /// Use the backups that another cluster has made; its id, or the beginning or end of it
+    #[arg(long, value_name = "CLUSTER")]
+    pub from: Option<String>,
     /// Read only this file system, like /dev/sdb1 [default: those that the guest mounts]
     #[arg(long, value_name = "DEVICE")]
     pub filesystem: Option<String>,
@@ -109,6 +115,9 @@ pub struct TestArgs {
     /// Beginning of the backup's time or id, like 2026-12-20 [default: the newest one]
     #[arg(long, value_name = "TIME")]
     pub at: Option<String>,
+    /// Use the backups that another cluster has made; its id, or the beginning or end of it
+    #[arg(long, value_name = "CLUSTER")]
+    pub from: Option<String>,
     /// Text that the guest must print on its console [default: its agent answers, or it shows a prompt]
     #[arg(long, value_name = "TEXT")]
     pub expect: Option<String>,
@@ -135,6 +144,9 @@ pub struct RestoreArgs {
     /// Beginning of the backup's time or id, like 2026-12-20 [default: the newest one]
     #[arg(long, value_name = "TIME")]
     pub at: Option<String>,
+    /// Use the backups that another cluster has made; its id, or the beginning or end of it
+    #[arg(long, value_name = "CLUSTER")]
+    pub from: Option<String>,
     /// Restore only this disk
     #[arg(long)]
     pub disk: Option<Name>,
@@ -147,7 +159,7 @@ pub struct RestoreArgs {
     /// Create a new system with this name, and with its own MAC and IP addresses
     #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["disk", "restart"])]
     pub new_name: Option<Name>,
-    /// Node for the new system [default: this one]
+    /// Node for the new system [default: this one], or the node that takes over a system whose node has failed
     #[arg(long, value_name = "NODE")]
     pub on: Option<Name>,
     /// Pool for the disks of the new system [default: as before]

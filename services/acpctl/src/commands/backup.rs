@@ -2,19 +2,29 @@
 
 pub(super) mod boot_test;
 pub(super) mod files;
+mod takeover;
 
-use acp_base::{Failure, Name, Uid};
-use acp_client::Connection;
+use acp_base::{Failure, Name, Uid, WallTime};
+use acp_client::{Connection, home};
 use acp_wire_api::{
-    backup::{BackupsRequest, DiskAction, ListBackups, PlanRestore, RestoreBackup, RestoreBackupRequest, STEP_RUNNING},
+    backup::{
+        BackupsRequest, DiskAction, ListBackups, PlanRestore, RestoreBackup, RestoreBackupRequest, RestorePlan,
+        STEP_RUNNING,
+    },
     jobs::{JobRequest, Watch},
 };
-use acp_wire_model::{Kind, Object, notes::NOTES, repository::BackupStatus, resource::CONCEALED};
+use acp_wire_model::{
+    Kind, Object,
+    notes::NOTES,
+    repository::{BackupStatus, CONFIGURATION_SAVED},
+    resource::CONCEALED,
+};
 use serde_json::json;
 
 use crate::{
     args::{BackupName, BackupPattern, ListFilter, RestoreArgs},
     columns,
+    error::say,
     output::to_value,
     session::Session,
     wait,
@@ -29,19 +39,32 @@ const EXPORTED: &str = "key-exported";
 const BACKUP: &str = "backup";
 
 /// Prints the systems with backups, or all backups of one system.
-pub(super) async fn list(session: &mut Session, name: Option<BackupName>, which: &ListFilter) -> Result<u8, Failure> {
+pub(super) async fn list(
+    session: &mut Session,
+    name: Option<BackupName>,
+    from: Option<String>,
+    which: &ListFilter,
+) -> Result<u8, Failure> {
     match name {
         None => super::list(session, Kind::Backup, which).await,
-        Some(name) => list_one(session, name).await,
+        Some(name) => list_one(session, name, from).await,
     }
 }
 
+/// Returns a connection to a node that can read the backups of a system, unless `--node` is given.
+pub(super) async fn reader_of(session: &Session, repository: &Name, system: &Name) -> Connection {
+    let acp = session.acp();
+    if acp.node().is_some() {
+        return acp.clone();
+    }
+    home::of_backups(acp, repository, system).await.map_or_else(|| acp.clone(), |node| acp.on(Some(&node)))
+}
+
 /// Prints all backups of a system.
-async fn list_one(session: &mut Session, name: BackupName) -> Result<u8, Failure> {
+async fn list_one(session: &mut Session, name: BackupName, from: Option<String>) -> Result<u8, Failure> {
     let BackupName { repository, system } = name;
-    let request = BackupsRequest { repository, system: system.clone() };
-    let call = async |acp: &Connection| session.patiently(acp).call::<ListBackups>(BACKUP, request.clone()).await;
-    let (_acp, reply) = session.at_home(&system, call).await?;
+    let acp = session.patiently(&reader_of(session, &repository, &system).await);
+    let reply = acp.call::<ListBackups>(BACKUP, BackupsRequest { repository, system, from }).await?;
     let rows = reply.backups.iter().map(to_value).collect::<Result<Vec<_>, _>>()?;
     session.out.list(&rows, &columns::of_list("backup list"))?;
     Ok(crate::DONE)
@@ -53,7 +76,9 @@ pub(super) async fn restore(session: &mut Session, arguments: RestoreArgs) -> Re
     for pattern in &arguments.names {
         match pattern {
             BackupPattern::One(name) => names.push(name.clone()),
-            BackupPattern::All(repository) => names.extend(all_in(session, repository).await?),
+            BackupPattern::All(repository) => {
+                names.extend(all_in(session, repository, arguments.from.as_deref()).await?)
+            }
         }
     }
     if names.len() > 1 && arguments.new_name.is_some() {
@@ -63,25 +88,37 @@ pub(super) async fn restore(session: &mut Session, arguments: RestoreArgs) -> Re
     in_turn(session, "backup", &names, restore).await
 }
 
-/// Returns the systems that have backups in a repository.
-async fn all_in(session: &mut Session, repository: &Name) -> Result<Vec<BackupName>, Failure> {
+/// Returns the systems that have backups in a repository: those of this cluster, or of the cluster `from`.
+async fn all_in(session: &mut Session, repository: &Name, from: Option<&str>) -> Result<Vec<BackupName>, Failure> {
     let listed = session.list(Kind::Backup, Vec::new()).await?;
-    let has_backups = |object: &Object| object.status_as::<BackupStatus>().is_some_and(|status| status.backups > 0);
-    let names = listed.iter().filter(|object| has_backups(object)).filter_map(|object| object.name.parse().ok());
-    let names: Vec<BackupName> = names.filter(|name: &BackupName| name.repository == *repository).collect();
-    if names.is_empty() {
-        return Err(Failure::not_found(format!("repository {repository} has no backups")));
+    let mut all: Vec<BackupStatus> = listed.iter().filter_map(Object::status_as).collect();
+    all.retain(|status| status.backups > 0 && status.repository == *repository);
+    let mut clusters: Vec<String> = all.iter().filter_map(|status| Some(status.from?.to_string())).collect();
+    clusters.sort();
+    clusters.dedup();
+    // The backup service refuses a text that fits several clusters.
+    all.retain(|status| match (from, status.from.map(|cluster| cluster.to_string())) {
+        (Some(text), Some(id)) => id.starts_with(text) || id.ends_with(text),
+        (from, cluster) => from.is_none() && cluster.is_none(),
+    });
+    if all.is_empty() {
+        let whose = from.map_or_else(|| "this cluster".to_owned(), |from| format!("cluster {from}"));
+        let others = clusters.join(" or --from ");
+        let hint =
+            if others.is_empty() { others } else { format!("; for those of another cluster, add --from {others}") };
+        return Err(Failure::not_found(format!("repository {repository} has no backups of {whose}{hint}")));
     }
-    Ok(names)
+    Ok(all.into_iter().map(|status| BackupName { repository: status.repository, system: status.system }).collect())
 }
 
 async fn restore_one(session: &mut Session, name: &BackupName, arguments: RestoreArgs) -> Result<u8, Failure> {
-    let RestoreArgs { names: _, plan, at, disk, restart, start, new_name, on, pool, wait } = arguments;
+    let RestoreArgs { names: _, plan, at, from, disk, restart, start, new_name, on, pool, wait } = arguments;
     let BackupName { repository, system } = name.clone();
     let request = RestoreBackupRequest {
         repository,
         system: system.clone(),
         at,
+        from,
         disk,
         restart,
         start,
@@ -92,22 +129,44 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
     if let Some(node) = &on {
         session.go_to(node).await?;
     }
-    // A new system is created on the node of the call, and an existing one is restored on its own.
-    let is_free = on.is_some() || request.r#as.is_some();
+    // A new system is created on the node of the call, and an existing one is restored on its own, unless that has failed.
+    let is_free = on.is_some() || request.r#as.is_some() || request.from.is_some();
+    let is_free = is_free || home::is_offline(session.acp(), &system).await;
     let acp = if is_free { session.acp().clone() } else { session.home_of(&system).await };
     let acp = session.patiently(&acp);
     let planned = acp.call::<PlanRestore>(BACKUP, request.clone()).await?;
+    planned.notes.iter().for_each(|note| say(note));
+    if let Some(failed) = planned.failed_node.as_ref().filter(|_failed| plan || on.is_none()) {
+        let text = format!(
+            "system {system} is on node {failed}, which is offline; to restore it on another node, add --on NODE"
+        );
+        match (plan, &on) {
+            (false, _) => return Err(Failure::precondition(text)),
+            (true, None) => say(&text),
+            (true, Some(node)) => {
+                say(&format!("{node} would take over system {system} from {failed}, which is offline"))
+            }
+        }
+    }
     if plan {
         let rows = planned.disks.iter().map(to_value).collect::<Result<Vec<_>, _>>()?;
         session.out.list(&rows, &columns::of_list("backup restore"))?;
         return Ok(crate::DONE);
+    }
+    if let (Some(failed), Some(target)) = (&planned.failed_node, &on) {
+        if wait.no_wait {
+            return Err(Failure::invalid(
+                "--no-wait: this command has to assign the system after its backup is fetched",
+            ));
+        }
+        return takeover::run(session, name, &planned, (failed, target), start || restart).await;
     }
     if !planned.is_new {
         let stop = if restart || start { ", and power it off first if it runs" } else { "" };
         session.confirm(&format!("replace disks of system {system} by those of backup {name}{stop}"))?;
     }
     // Exactly the planned backup is restored, even if there is a newer one by now.
-    let request = RestoreBackupRequest { at: Some(planned.backup), ..request };
+    let request = RestoreBackupRequest { at: Some(planned.backup.clone()), ..request };
     let started = acp.call::<RestoreBackup>(BACKUP, request).await?;
     if let Some(job) = started.job.filter(|_job| start && planned.is_new && !wait.no_wait)
         && !until_running(&acp, job).await?
@@ -122,9 +181,26 @@ async fn restore_one(session: &mut Session, name: &BackupName, arguments: Restor
         true => format!("system {0} is created from the backup; to start it: acpctl system start {0}", planned.system),
         false => format!("system {system} is restored"),
     };
-    let skipped = planned.disks.iter().filter(|disk| disk.action == DiskAction::Skip);
-    done.extend(skipped.map(|disk| format!("\ndisk {} is not restored: {}", disk.disk, disk.reason)));
+    done.push_str(&skipped(&planned));
     wait::conclude_there(session, &acp, BACKUP, started, wait, &done).await
+}
+
+/// Returns a line for each disk of the backup that is not restored.
+fn skipped(planned: &RestorePlan) -> String {
+    let skipped = planned.disks.iter().filter(|disk| disk.action == DiskAction::Skip);
+    skipped.map(|disk| format!("\ndisk {} is not restored: {}", disk.disk, disk.reason)).collect()
+}
+
+/// Records at the repositories that the configuration was saved, so that `health` stops reminding people.
+pub(super) async fn note_configuration_saved(session: &Session, time: WallTime) {
+    let day = time.to_string();
+    let patch = json!({ NOTES: { "tags": { CONFIGURATION_SAVED: day.split('T').next() } } });
+    // The file was written, so the command has succeeded. If this fails, `health` continues to remind people.
+    for repository in session.list(Kind::Repository, Vec::new()).await.unwrap_or_default() {
+        if session.acp().objects().change(Kind::Repository, repository.uid, patch.clone(), None).await.is_err() {
+            break;
+        }
+    }
 }
 
 /// Waits until the system of a restore job runs. Returns whether the job is complete.

@@ -6,6 +6,7 @@ use acp_base::{Failure, Name, Uid, listed};
 use acp_client::Connection;
 use acp_wire_api::{
     Method as _, MethodDescription, Scope, Target, Verb,
+    backup::DeleteBackup,
     hub::SetRole,
     hypervisor::{DeleteSystem, RevertSystem},
 };
@@ -120,6 +121,13 @@ async fn ask(
         let reply = call(session, &acp, method, &body).await?;
         return Ok(CompletedCall { acp, request, reply });
     };
+    if let Some(repository) = body["repository"].as_str().filter(|_| method.name == DeleteBackup::NAME)
+        && let Ok(repository) = repository.parse()
+    {
+        let acp = super::backup::reader_of(session, &repository, &system).await;
+        let reply = call(session, &acp, method, &body).await?;
+        return Ok(CompletedCall { acp, request, reply });
+    }
     let patience = if wait.no_wait { Duration::ZERO } else { ELSEWHERE_MAX };
     let call = async |acp: &Connection| match call(session, acp, method, &body).await {
         // If `acp` is this node itself, there is no other node to ask.
@@ -166,6 +174,10 @@ async fn conclude(
     let notes = reply["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let done = [sentence(verb.id, kind, &object, &request)].into_iter().chain(notes.map(str::to_owned));
     let mut done = done.collect::<Vec<_>>().join("; ");
+    if !session.out.is_for_people() && reply["job"].is_string() && !wait.no_wait {
+        // The output is then the job, which lacks the notes.
+        reply["notes"].as_array().into_iter().flatten().filter_map(Value::as_str).for_each(error::say);
+    }
     if let Some(job) = reply["job"].as_str().and_then(|job| job.parse().ok()) {
         if !wait.no_wait {
             let ended = wait::follow_there(session, &acp, method.service(), job).await;

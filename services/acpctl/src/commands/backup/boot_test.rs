@@ -50,6 +50,7 @@ pub(crate) async fn run(session: &mut Session, arguments: TestArgs) -> Result<u8
         repository: name.repository.clone(),
         system: name.system.clone(),
         at: arguments.at.clone(),
+        from: arguments.from.clone(),
         disk: None,
         r#as: Some(copy.clone()),
         pool: None,

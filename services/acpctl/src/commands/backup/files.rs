@@ -15,7 +15,7 @@ use acp_wire_api::backup::{FilesRequest, ListFiles, ReadFiles};
 use acp_wire_model::resource::Secret;
 use serde_json::json;
 
-use super::BACKUP;
+use super::{BACKUP, reader_of};
 use crate::{
     args::{FilesArgs, FilesSource},
     error::say,
@@ -27,14 +27,18 @@ const LIMIT: Duration = Duration::from_secs(960);
 
 /// Lists or downloads files.
 pub(crate) async fn run(session: &mut Session, arguments: FilesArgs) -> Result<u8, Failure> {
-    let FilesArgs { source, path, to, at, filesystem, passphrase_file } = arguments;
+    let FilesArgs { source, path, to, at, from, filesystem, passphrase_file } = arguments;
     let (system, repository, snapshot) = match source {
         FilesSource::Backup(name) => (name.system, Some(name.repository), None),
         FilesSource::Snapshot(system, snapshot) => (system, None, Some(snapshot)),
     };
     let passphrase = passphrase_file.as_deref().map(read_passphrase).transpose()?;
-    let backup = session.home_of(&system).await.service(BACKUP)?.deadline(session.timeout().unwrap_or(LIMIT));
-    let request = FilesRequest { system, repository, at, snapshot, path: path.clone(), filesystem, passphrase };
+    let acp = match &repository {
+        Some(repository) => reader_of(session, repository, &system).await,
+        None => session.home_of(&system).await,
+    };
+    let backup = acp.service(BACKUP)?.deadline(session.timeout().unwrap_or(LIMIT));
+    let request = FilesRequest { system, repository, at, from, snapshot, path: path.clone(), filesystem, passphrase };
     let Some(to) = to else {
         let reply = backup.call::<ListFiles>(request).await?;
         reply.notes.iter().for_each(|note| say(note));

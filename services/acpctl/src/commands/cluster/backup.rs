@@ -56,6 +56,10 @@ pub(super) async fn make(session: &mut Session, file: &Path, force: bool) -> Res
         "hash": backup.hash, "time_ms": backup.time_ms,
     });
     session.out.done(&sentence, &fields)?;
+    // The file of a node without a cluster is useless once that node is lost.
+    if !backup.name.is_empty() {
+        crate::commands::backup::note_configuration_saved(session, WallTime(backup.time_ms)).await;
+    }
     if session.out.is_for_people() {
         error::say("keep this file secret: it contains the keys of the cluster");
     }
