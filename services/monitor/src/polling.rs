@@ -84,7 +84,8 @@ pub(crate) async fn nodes(mut reconciler: Reconciler, context: Context, told: wa
 }
 
 /// Kinds without a history whose reports are evaluated as well.
-const OTHERS: [Kind; 5] = [Kind::Service, Kind::Schedule, Kind::Repository, Kind::Backup, Kind::Replica];
+const OTHERS: [Kind; 7] =
+    [Kind::Service, Kind::Schedule, Kind::Repository, Kind::Backup, Kind::Replica, Kind::Share, Kind::Image];
 
 /// Time after which a counter without updates is removed.
 const COUNTERS_KEPT: Duration = Duration::from_secs(300);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use acp_base::Name;
 use acp_wire_api::monitor::Step;
+use acp_wire_model::{Kind, repository::NO_BACKUP};
 
 fn step(command: String, path: &str) -> Step {
     Step { command: format!("acpctl {command}"), host: None, post: Some(format!("/v1/{path}")) }
@@ -62,6 +63,16 @@ pub(crate) fn protect(schedule: &str, systems: &str) -> Step {
 pub(crate) fn add_schedule(schedule: &str, systems: &str, repository: &str) -> Step {
     let command = format!("acpctl schedule create {schedule} --systems '{systems}' --backup {repository}");
     Step { command, host: None, post: None }
+}
+
+/// Command that declares that an object needs no backup. There is no button for it, because its data can be lost.
+pub(crate) fn accept_no_backup(kind: Kind, name: &str) -> Step {
+    Step { command: format!("acpctl {kind} set {name} --tag {NO_BACKUP}"), host: None, post: None }
+}
+
+/// Command that saves the configuration of the cluster.
+pub(crate) fn save_configuration() -> Step {
+    Step { command: "acpctl cluster backup FILE".to_owned(), host: None, post: None }
 }
 
 /// Command that exports the key of a repository.

@@ -4,6 +4,7 @@ mod backups;
 mod declared;
 mod elements;
 mod maintenance;
+mod omitted;
 mod placement;
 mod pools;
 mod replicas;
@@ -122,7 +123,7 @@ const CLOCK_FAR: Rule = rule("clock", 60, [5, 40]);
 const LATE: Rule = rule("late", 3_600, [5, 40]);
 /// A replica is older than two intervals of its schedule.
 const REPLICA: Rule = rule("replica", 300, [5, 40]);
-/// A system is in no backup, although others are.
+/// No schedule backs up a system, although there is a repository.
 const UNPROTECTED: Rule = rule("unprotected", 600, [1, 5]);
 /// A repository contains damaged backups.
 const DAMAGED: Rule = rule("damaged", 0, [5, 40]);

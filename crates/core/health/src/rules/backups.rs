@@ -5,7 +5,7 @@
 //! is stuck, a node that was parked, and a backup that never ends.
 
 use acp_base::{Uid, WallTime};
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, repository::CLOCK_TOLERANCE_MS};
 
 use super::{DAMAGED, Finding, KEY, LATE, Rule, RuleInput, Strength, UNPROTECTED};
 use crate::{
@@ -22,6 +22,7 @@ pub(super) fn backups(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     let mut found = late(now, known);
     found.extend(super::replicas::late(now, known));
     found.extend(unprotected(known));
+    found.extend(super::omitted::omitted(now, known));
     found.extend(damaged(known));
     found.extend(keys(known));
     found
@@ -50,16 +51,17 @@ fn late(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
     let is_due = |(system, system_uid, schedule, schedule_uid): &(&Subject, Uid, &Schedule, Uid)| {
         let newest = backups.newest.get(&(schedule.repository.clone(), *system_uid));
         let (taken, about) = (newest.and_then(|newest| newest.taken_ms), backups.systems.get(system_uid)?);
-        let has_changed = about.off_ms.is_none_or(|off| taken.is_none_or(|taken| off >= taken));
+        let is_ahead = taken.is_some_and(|taken| is_in_future(now, taken));
+        let has_changed = is_ahead || about.off_ms.is_none_or(|off| taken.is_none_or(|taken| off >= taken));
         // The first backup is expected from the time at which both exist.
         let from = taken.unwrap_or_else(|| created_ms(*system_uid).max(created_ms(*schedule_uid)));
-        let due = from.saturating_add(schedule.every_ms.saturating_mul(2));
+        let due = if is_ahead { now.0 } else { from.saturating_add(schedule.every_ms.saturating_mul(2)) };
         (has_changed && due <= now.0).then(|| {
             let found = finding(LATE, system, describe(now, schedule, newest));
             let mut lies_on = found.lies_on.clone();
             lies_on.push((Kind::Repository, schedule.repository.clone()));
             let remedy = vec![remedy::back_up(&schedule.repository, &system.name)];
-            (due, Finding { since_ms: Some(due), lies_on, remedy, ..found })
+            (due, Finding { since_ms: Some(due).filter(|_due| !is_ahead), lies_on, remedy, ..found })
         })
     };
     let own = backups.schedules.iter().filter(|(_uid, schedule)| schedule.nodes.is_empty());
@@ -76,6 +78,12 @@ fn late(now: WallTime, known: &RuleInput<'_>) -> Vec<Finding> {
 fn describe(now: WallTime, schedule: &Schedule, newest: Option<&Newest>) -> String {
     let repository = &schedule.repository;
     let text = match newest.and_then(|newest| newest.taken_ms) {
+        Some(taken) if is_in_future(now, taken) => {
+            format!(
+                "its last backup in {repository} has a time in the future, {}: check the clock of its node",
+                WallTime(taken)
+            )
+        }
         Some(taken) => format!("its newest backup in {repository} is {} old", age(now.0.saturating_sub(taken))),
         None => format!("it has no backup in {repository} yet"),
     };
@@ -83,6 +91,11 @@ fn describe(now: WallTime, schedule: &Schedule, newest: Option<&Newest>) -> Stri
         "" => text,
         reason => format!("{text}; the last attempt failed: {reason}"),
     }
+}
+
+/// Returns whether a time comes from a clock that was ahead. The age of such a backup or replica is unknown.
+pub(super) const fn is_in_future(now: WallTime, taken_ms: u64) -> bool {
+    taken_ms > now.0.saturating_add(CLOCK_TOLERANCE_MS)
 }
 
 /// Returns when an object was created, which its ID contains.
@@ -98,14 +111,16 @@ pub(super) fn age(ms: u64) -> String {
     }
 }
 
-/// Finds systems that no schedule backs up. Without any schedule for backups, nobody expects them.
+/// Finds systems that no schedule backs up. Without any repository, nobody expects backups.
 fn unprotected(known: &RuleInput<'_>) -> Vec<Finding> {
     let backups = &known.measured.backups;
     let schedules = || backups.schedules.values().filter(|schedule| schedule.nodes.is_empty());
-    let Some(first) = schedules().min_by_key(|schedule| &schedule.name) else { return Vec::new() };
+    let first = schedules().min_by_key(|schedule| &schedule.name);
+    let repository = backups.repositories.keys().find_map(|uid| known.subjects.get(uid)).map(|found| &found.name);
+    let Some(repository) = first.map(|first| &first.repository).or(repository) else { return Vec::new() };
+    let needed = backups.systems.iter().filter(|(_uid, system)| system.needs_backup).map(|(uid, _system)| uid);
     let is_covered = |uid: &&Uid| schedules().any(|schedule| schedule.systems.contains(uid));
-    let others: Vec<_> =
-        backups.systems.keys().filter(|uid| !is_covered(uid)).filter_map(|uid| known.subjects.get(uid)).collect();
+    let others: Vec<_> = needed.filter(|uid| !is_covered(uid)).filter_map(|uid| known.subjects.get(uid)).collect();
     let names: Vec<&str> = others.iter().map(|system| system.name.as_str()).collect();
     // The same command for each of them, so that nobody undoes one with the next.
     let systems = if names.len() <= NAMED_MAX { names.join(",") } else { "NAMES".to_owned() };
@@ -114,7 +129,8 @@ fn unprotected(known: &RuleInput<'_>) -> Vec<Finding> {
     let remedy = if let Some(list) = lists.min_by_key(|schedule| &schedule.name) {
         remedy::protect(&list.name, &format!("{},{systems}", list.filter))
     } else {
-        remedy::add_schedule(&format!("{}-2", first.name), &systems, &first.repository)
+        let name = first.map_or_else(|| "nightly".to_owned(), |first| format!("{}-2", first.name));
+        remedy::add_schedule(&name, &systems, repository)
     };
     let others = others.into_iter().map(|system| {
         let found = finding(UNPROTECTED, system, "no schedule backs it up".to_owned());

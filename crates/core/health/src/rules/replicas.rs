@@ -5,7 +5,7 @@ use acp_wire_model::Kind;
 
 use super::{
     Finding, REPLICA, RuleInput,
-    backups::{age, created_ms, finding},
+    backups::{age, created_ms, finding, is_in_future},
 };
 use crate::{Subject, backups::Schedule, remedy};
 
@@ -51,8 +51,12 @@ fn of_system(
     }
     let on_node = |node: &str| {
         let replica = backups.replicas.get(&format!("{node}/{}", system.name)).cloned().unwrap_or_default();
-        let since_ms = Some(due(replica.taken_ms)?);
+        let is_ahead = replica.taken_ms.is_some_and(|taken| is_in_future(now, taken));
+        let since_ms = if is_ahead { None } else { Some(due(replica.taken_ms)?) };
         let mut text = match replica.taken_ms {
+            Some(_taken) if is_ahead => {
+                format!("its replica on {node} has a time in the future: check the clock of its node")
+            }
             Some(taken) => format!("its replica on {node} is {} old", age(now.0.saturating_sub(taken))),
             None => format!("it has no replica on {node} yet"),
         };

@@ -1,5 +1,6 @@
 //! Rules about backups, on simulated time.
 
+use acp_base::WallTime;
 use acp_wire_model::Kind;
 use serde_json::{Value, json};
 
@@ -18,7 +19,8 @@ fn schedule(world: &mut World, systems: &str) {
 }
 
 fn repository(world: &mut World, is_exported: bool) {
-    let tags = if is_exported { json!({"key-exported": ""}) } else { json!({}) };
+    let mut tags = if is_exported { json!({"key-exported": ""}) } else { json!({}) };
+    tags["config-saved"] = json!(WallTime(START).to_string().split('T').next());
     let spec = json!({"location": "/srv/backup", "key": "***", "notes": {"tags": tags}});
     let status = json!({"state": "ready", "observed": 7});
     world.put(Kind::Repository, created(START, 2), "nas", spec, "backup@n1", status);
@@ -84,6 +86,11 @@ const STORIES: &[(&str, Scenario, Alarm)] = &[
         None,
     ),
     (
+        "the last backup has a time in the future",
+        |world, _hour| backup(world, 500, ""),
+        Some((1, "its last backup in nas has a time in the future")),
+    ),
+    (
         "there never was a backup",
         |world, _hour| world.objects.retain(|_uid, object| object.kind != Kind::Backup),
         Some((49, "it has no backup in nas yet")),
@@ -120,11 +127,17 @@ fn a_system_without_a_recent_backup_is_reported_regardless_of_its_jobs() {
 #[test]
 fn systems_without_a_schedule_are_reported_with_one_command_for_all() {
     let mut world = World::new(1);
-    repository(&mut world, true);
     for name in ["db", "mail", "web"] {
         system(&mut world, name, "vm", "running", START);
     }
     assert_eq!(world.says(700), "100", "nobody makes backups");
+    repository(&mut world, true);
+    let said = world.says(700);
+    assert_eq!(
+        said.matches("acpctl schedule create nightly --systems 'db,mail,web' --backup nas").count(),
+        3,
+        "{said}"
+    );
     schedule(&mut world, "web");
     let said = world.says(700);
     let remedy = "no schedule backs it up; ; acpctl schedule set nightly --systems 'web,db,mail'";
@@ -166,6 +179,7 @@ fn damaged_backups_and_unexported_keys_are_reported() {
     let mut world = World::new(1);
     system(&mut world, "web", "vm", "running", START);
     repository(&mut world, false);
+    schedule(&mut world, "*");
     backup(&mut world, 0, "");
     let backups = world.objects.values_mut().find(|object| object.kind == Kind::Backup).expect("it is there");
     backups.slots[0].data["damaged"] = json!(2);
@@ -179,4 +193,37 @@ fn damaged_backups_and_unexported_keys_are_reported() {
     repository(&mut world, true);
     backup(&mut world, 0, "");
     assert_eq!(world.says(1), "100");
+}
+
+#[test]
+fn data_that_no_backup_contains_is_named() {
+    let mut world = World::new(1);
+    let put = |world: &mut World, tags: Value| {
+        for (kind, uid, name, mut spec) in [
+            (Kind::Share, 11, "media", json!({})),
+            (Kind::Image, 12, "app", json!({"source": "app.tar"})),
+            (Kind::Image, 13, "debian", json!({"source": "https://example.org/debian.qcow2"})),
+            (Kind::System, 14, "proxy", json!({"node": "n1"})),
+        ] {
+            spec["notes"] = json!({ "tags": tags });
+            world.put(kind, uid, name, spec, "storage@n1", json!({"observed": 7}));
+        }
+    };
+    let named = |world: &mut World, seconds| {
+        let lines = world.after(seconds).lines.into_iter().filter(|line| line.rule == "omitted");
+        let mut names: Vec<String> = lines.flat_map(|line| line.troubles).map(|trouble| trouble.name).collect();
+        names.sort();
+        names.join(" ")
+    };
+    put(&mut world, json!({}));
+    world.put(Kind::Volume, 15, "bulk/spare", Value::Null, "storage@n1", json!({}));
+    assert_eq!(named(&mut world, 60), "", "nobody makes backups");
+    repository(&mut world, true);
+    assert_eq!(named(&mut world, 60), "app media proxy");
+    assert!(world.says(1).contains("acpctl share set media --tag no-backup"));
+    put(&mut world, json!({"no-backup": ""}));
+    assert_eq!(named(&mut world, 600), "bulk/spare");
+    world.second += 31 * 24 * HOUR;
+    assert_eq!(named(&mut world, 60), "bulk/spare nas", "the saved configuration is outdated");
+    assert!(world.says(1).contains("acpctl cluster backup FILE"));
 }
