@@ -120,7 +120,7 @@ export const backUp = (repository: string, system: string): Action => act("creat
 export interface Restoring {
   /** The name of a new system; absent: the system itself is restored. */
   as?: string;
-  /** The beginning of its time; absent: the newest backup. */
+  /** The beginning of its id or time; absent: the newest backup. */
   at?: string;
   /** Absent: all disks. */
   disk?: string;
@@ -128,12 +128,22 @@ export interface Restoring {
   isRunning: boolean;
   /** Starts the system. A new virtual machine runs while its data is fetched. */
   start?: boolean;
+  /** The node of a new system; absent: the node of the original, or the one that serves this page. */
+  on?: string;
+  /** The other cluster that has made the backup. */
+  from?: string;
 }
-export const restore = (repository: string, system: string, { at, disk, as, isRunning, start }: Restoring): Action =>
-  withCommand(act("restoreBackup", isRunning ? "Stop, restore and start" : start ? "Restore and start" : "Restore", { repository, system, at, disk, as, restart: isRunning || undefined, start: start || undefined }), [
-    "acpctl --yes backup restore", word(`${repository}/${system}`), ...switchesOf({ at, disk, as, restart: isRunning || undefined, start: start || undefined }),
+export const restore = (repository: string, system: string, { at, disk, as, isRunning, start, on, from }: Restoring): Action =>
+  withCommand(act("restoreBackup", isRunning ? "Stop, restore and start" : on ? `Restore on ${on}` : start ? "Restore and start" : "Restore", { repository, system, at, from, disk, as, restart: isRunning || undefined, start: start || undefined }, on), [
+    "acpctl --yes backup restore", word(`${repository}/${system}`), ...switchesOf({ at, from, disk, as, on, restart: isRunning || undefined, start: start || undefined }),
   ]);
-export const deleteBackup = (repository: string, system: string, at: string): Action => act("deleteBackup", "Delete", { repository, system, at });
+/** Fetches a backup of a system whose node has failed to `target`, and assigns the system to that node. */
+export const takeOver = (repository: string, system: string, backup: string, target: string, isStarted: boolean): Action => ({
+  ...act("fetchBackup", `Restore on ${target}`, { repository, system, backup }, target),
+  command: ["acpctl --yes backup restore", word(`${repository}/${system}`), ...switchesOf({ at: backup, on: target, start: isStarted || undefined })].join(" "),
+  then: { ...act("takeOverSystem", "Take over", { name: system, target, backup }), then: isStarted ? { ...start(system), after: { system, node: target } } : undefined },
+});
+export const deleteBackup = (repository: string, system: string, at: string, from?: string): Action => act("deleteBackup", "Delete", { repository, system, at, from });
 
 /** `upload`: the name of a file on the node `on`. `importCommand` returns the command for the whole import. */
 export const planImport = (on: string, upload: string, request: Json): Action => act("planImport", "Plan", { upload, ...request }, on);

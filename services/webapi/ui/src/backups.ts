@@ -10,7 +10,7 @@ export const DAYS = 30;
 /** Problems that leave a system without a recent backup. */
 const EXPOSED = ["late", "unprotected"];
 /** Problems with backups. */
-const RULES = [...EXPOSED, "damaged", "key", "replica"];
+const RULES = [...EXPOSED, "damaged", "key", "omitted", "replica"];
 
 export const backupLines = (score: Score | undefined): Score["lines"] => (score?.lines ?? []).filter((line) => RULES.includes(line.rule));
 /** Problems with backups that are not listed with the systems. */
@@ -28,6 +28,10 @@ export function exposedOf(score: Score | undefined): number {
 export interface Copies {
   repository: string;
   system: string;
+  /** The other cluster that has made them; absent: this cluster. */
+  from?: string;
+  /** The name of the system in the backups, if they are listed under its id. */
+  formerName?: string;
   count: number;
   /** Time of the newest one. */
   taken?: number;
@@ -38,12 +42,12 @@ export interface Copies {
   reason: string;
 }
 
-/** After a migration, two nodes can report the backups of a system: the newest one counts. */
+/** After a migration, two nodes can report the backups of a system: the one with the later backup counts. */
 export function copiesOf(backup: Thing, now = Date.now()): Copies {
-  const place = [...backup.places].sort((a, b) => (b.status.taken_ms ?? 0) - (a.status.taken_ms ?? 0))[0];
-  const { repository = "", system = "", backups: count = 0, taken_ms: taken, stored_bytes: stored = 0, reason = "" } = place?.status ?? {};
+  const place = [...backup.places].sort((a, b) => (b.status.sequence ?? 0) - (a.status.sequence ?? 0) || b.heard - a.heard)[0];
+  const { repository = "", system = "", from, former_name: formerName, backups: count = 0, taken_ms: taken, stored_bytes: stored = 0, reason = "" } = place?.status ?? {};
   const { days = "" } = place?.stats ?? {};
-  return { repository, system, count, taken, days: daysUntil(days, taken ?? 0, now), stored, reason };
+  return { repository, system, from, formerName, count, taken, days: daysUntil(days, taken ?? 0, now), stored, reason };
 }
 
 /** `days` ends with the day of the newest backup: moves it to today. */
@@ -104,7 +108,8 @@ export function protectedSystems(systems: Thing[], copies: Copies[], score: Scor
   const exposed = new Set(lines.flatMap((line) => line.troubles.map((trouble) => trouble.name)).concat(namedBy(score, "replica"), checks.unreplicated ?? []));
   const known = new Set(systems.map((system) => system.name));
   const of = new Map<string, Copies[]>();
-  for (const one of copies) of.set(one.system, [...(of.get(one.system) ?? []), one]);
+  // Until the repository is read again, another cluster can seem to have the name of a new system.
+  for (const one of copies.filter((one) => !one.from || !known.has(one.system))) of.set(one.system, [...(of.get(one.system) ?? []), one]);
   const own = systems.filter((system) => hasVolumes(system) || of.has(system.name));
   const rows = own.map((system): Protected => {
     const copies = of.get(system.name) ?? [];
@@ -148,5 +153,9 @@ export const widened = (filter: string, names: string[]): string | undefined => 
 
 export const newest = (copies: Copies[]): Copies | undefined => [...copies].sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0))[0];
 
-/** As `acpctl backup restore --at` reads it. */
-export const timeOf = (ms: number): string => new Date(ms).toISOString().slice(0, 19);
+/** The beginning of a backup's id, for `acpctl backup restore --at`. Unlike its time, it is unique and needs no clock. */
+export const shortId = (id: string): string => id.slice(0, 16);
+
+/** The nodes that can restore from a repository now. */
+export const restoreTargets = (members: string[], silent: ReadonlySet<string>, repository: Thing | undefined): string[] =>
+  members.filter((name) => !silent.has(name) && (repository?.spec.nodes?.includes(name) ?? true));

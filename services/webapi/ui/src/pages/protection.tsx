@@ -32,14 +32,14 @@ const NO_NODES: ReadonlySet<string> = new Set();
 
 function sentence(rows: Protected[]): string {
   const exposed = rows.filter((one) => one.isExposed).length;
-  const safe = rows.filter((one) => !one.isExposed && one.copies.some((copy) => copy.count)).length;
+  const safe = rows.filter((one) => !one.isExposed && one.copies.some((copy) => copy.count && !copy.from)).length;
   const words = [exposed && `${some(exposed, "system needs", "systems need")} attention.`, safe && `${exposed ? some(safe, "other has", "others have") : some(safe, "system has", "systems have")} backups.`];
   return words.filter(Boolean).join(" ") || "No backups yet.";
 }
 
 /** The backups of the last day. */
 function lately(rows: Protected[]): string {
-  const recent = rows.flatMap((row) => newest(row.copies) ?? []).filter((one) => (one.taken ?? 0) > Date.now() - DAY_MS);
+  const recent = rows.flatMap((row) => newest(row.copies) ?? []).filter((one) => !one.from && (one.taken ?? 0) > Date.now() - DAY_MS);
   if (!recent.length) return "No system was backed up in the last 24 hours.";
   return `${some(recent.length, "system was", "systems were")} backed up in the last 24 hours. The newest backups added ${size(recent.reduce((sum, one) => sum + one.stored, 0))}.`;
 }
@@ -92,7 +92,7 @@ export function ProtectionPage() {
           <button type="button" className="row">
             {row.isExposed ? <Glyph shape="warn" title="needs attention" /> : last?.count ? <IconShieldCheck size={14} stroke={2} className="icon ok" role="img" aria-label="has backups" /> : <Glyph shape="stopped" title="no backups" />}
             <b><Marked text={row.name} words={words} /></b>
-            {!row.system && <span className="tag">deleted</span>}
+            {!row.system && <span className="tag">{last?.from ? "other cluster" : "deleted"}{last?.formerName && `: ${last.formerName}`}</span>}
           </button>
         </td>
         <td className="optional">{last?.taken && <Days days={last.days} />}</td>

@@ -57,7 +57,7 @@ function RestorePoints({ system, systems, all, chosen, choose }: { system: Thing
   const { name } = system;
   const schedules = useOthers("schedule") ?? [];
   const repositories = useOthers("repository") ?? [];
-  const own = useCopies()?.filter((one) => one.system === name) ?? [];
+  const own = useCopies()?.filter((one) => one.system === name && !one.from) ?? [];
   const stored = own.filter((one) => one.count);
   const { all: backups, isPending, error, retry } = useBackups(stored);
   const backedUp = stored.reduce((sum, one) => sum + one.count, 0);

@@ -42,7 +42,9 @@ export const useCopies = (): Copies[] | undefined => useOthers("backup")?.map((b
 export interface Backup {
   id: string;
   repository: string;
-  state: { taken_ms: number; until_ms?: number; schedule?: string };
+  /** Why its time cannot be trusted. */
+  warning?: string;
+  state: { sequence: number; taken_ms: number; until_ms?: number; schedule?: string };
   disks: Record<string, number>;
   effort: { read_bytes: number; stored_bytes: number; duration_ms: number };
 }
@@ -50,13 +52,14 @@ export interface Backup {
 /** The backups of a system in these repositories, the newest first. */
 export function useBackups(copies: Copies[]): { all: Backup[]; isPending: boolean; error: unknown; retry: () => void } {
   const answers = useQueries({
-    queries: copies.map(({ repository, system, count, taken }) => {
-      const path = `/v1/backups/${encodeURIComponent(repository)}/${encodeURIComponent(system)}?limit=1000`;
+    queries: copies.map(({ repository, system, from, count, taken }) => {
+      const path = `/v1/backups/${encodeURIComponent(repository)}/${encodeURIComponent(system)}?limit=1000${from ? `&from=${from}` : ""}`;
       return { queryKey: [path, count, taken], queryFn: async () => (await link.get<List<Backup>>(path)).items.map((one) => ({ ...one, repository })), refetchInterval: 30_000 };
     }),
   });
   return {
-    all: answers.flatMap((one) => one.data ?? []).sort((a, b) => b.state.taken_ms - a.state.taken_ms),
+    // Sequence numbers need no clock, but can be compared only within a repository.
+    all: answers.flatMap((one) => one.data ?? []).sort((a, b) => (copies.length === 1 && b.state.sequence - a.state.sequence) || b.state.taken_ms - a.state.taken_ms),
     isPending: answers.some((one) => one.isPending),
     error: answers.find((one) => one.error && !one.data)?.error,
     retry: () => answers.forEach((one) => void one.refetch()),

@@ -22,7 +22,7 @@ export function Protection({ system }: { system: Thing }) {
   const repositories = useOthers("repository");
   const snapshots = useSnapshots(name);
   const replicas = replicasOf(useReplicas(), system);
-  const copies = useCopies()?.filter((one) => one.system === name) ?? [];
+  const copies = useCopies()?.filter((one) => one.system === name && !one.from) ?? [];
   const destinations = destinationsOf(system, backupSchedules(useOthers("schedule") ?? [])(system), copies, repositories ?? []);
   if (!hasVolumes(system) && spec.type === "container" && !copies.length && !snapshots?.length)
     return (

@@ -1,6 +1,7 @@
 //! Replicas: their age, the last error, and the buttons to sync, delete and promote them.
 
 import { IconCopy, IconPlayerPlay, IconRefresh } from "@tabler/icons-react";
+import { Link } from "@tanstack/react-router";
 import * as actions from "../actions";
 import { useLink, useMembers, useOthers } from "../api/live";
 import { nodeOf, type Thing } from "../api/shapes";
@@ -8,6 +9,7 @@ import { canPromote, isReplicaOf, type SystemReplica, toReplica } from "../repli
 import { silentNodes } from "../states";
 import { count, moment, size, span, upper, when } from "../words";
 import { ask, AskButton, More, YES_NO, type Question } from "./ask";
+import { useCopies } from "./backups";
 import { Age, Head, NodeLink, Said, SystemLink } from "./bits";
 import { Do } from "./do";
 import { Effect } from "./effects";
@@ -64,6 +66,7 @@ export function NodeDown({ system }: { system: Thing }) {
   const mayAdminister = actions.may(useLink().identity?.scope, "admin");
   const usable = useReplicas().filter((one) => isReplicaOf(one, system) && canPromote(one, system, silent));
   const [newest] = usable.sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0));
+  const hasBackup = useCopies()?.some((one) => one.system === system.name && !one.from && one.count);
   if (!silent.has(nodeOf(system)) || system.spec.floating) return null;
   return (
     <ul className="notes">
@@ -74,6 +77,7 @@ export function NodeDown({ system }: { system: Thing }) {
           {newest && <> It has a replica on <ReplicaAge replica={newest} />. Before you start from the replica, make sure that the node is powered off. <b>Everything written since {newest.taken ? when(newest.taken) : "then"} is lost.</b></>}
         </span>
         {newest && mayAdminister && <AskButton question={promotion(newest, system)} look="s pri">Start from replica</AskButton>}
+        {hasBackup && <Link to="/protection" search={{ show: system.name }} className="btn s">Restore from backup</Link>}
       </li>
     </ul>
   );

@@ -5,17 +5,16 @@ import { IconChevronLeft, IconChevronRight, IconCloudDownload, IconCopy, IconPla
 import { Link } from "@tanstack/react-router";
 import { useEffect, useState } from "react";
 import * as actions from "../actions";
-import { useLink, useThings } from "../api/live";
-import type { Thing } from "../api/shapes";
-import { DAYS, newest, timeOf, type Copies, type Protected } from "../backups";
-import { word } from "../spec";
-import { isOff } from "../states";
-import { moment, size, span } from "../words";
+import { useLink, useMembers, useOthers, useThings } from "../api/live";
+import { nodeOf, type Thing } from "../api/shapes";
+import { DAYS, newest, restoreTargets, shortId, type Copies, type Protected } from "../backups";
+import { isOff, silentNodes } from "../states";
+import { moment, size, span, upper } from "../words";
 import { More } from "./ask";
 import { Failed, SystemLink, Tick, Waiting } from "./bits";
 import { BackUpNow, Days, useBackups, type Backup } from "./backups";
 import { Cmd } from "./cmd";
-import { Command, Do, isInDialog, isTyping } from "./do";
+import { Do, isInDialog, isTyping } from "./do";
 import { Effect, RollbackEffects } from "./effects";
 import { BrowseFiles } from "./files";
 import { Panel } from "./page";
@@ -59,6 +58,7 @@ const DAY_MS = 86_400_000;
 function Choice({ system, from, id, setId }: { system?: Thing; from: Copies; id?: string; setId: (id?: string) => void }) {
   const { system: name, repository, days } = from;
   const { all, isPending, error, retry } = useBackups([from]);
+  const silent = silentNodes(useMembers());
   const place = Math.max(0, all.findIndex((one) => one.id === id));
   const backup = all[place];
   const [earlier, later] = [all[place + 1]?.id, all[place - 1]?.id];
@@ -87,29 +87,73 @@ function Choice({ system, from, id, setId }: { system?: Thing; from: Copies; id?
         <span className="grow picked">
           <b>{moment(taken)}</b>
           <small className="s2 small">
-            {span(Date.now() - taken)} ago, {size(backup.effort.stored_bytes)} stored
+            {!backup.warning && `${span(Date.now() - taken)} ago, `}{size(backup.effort.stored_bytes)} stored
           </small>
         </span>
         <button type="button" className="btn quiet s" aria-label="Later backup" disabled={!later} onClick={() => setId(later)}>
           <IconChevronRight size={15} stroke={1.75} />
         </button>
       </div>
+      {backup.warning && <p className="warn small">{upper(backup.warning)}.</p>}
       <Days days={days} chosen={day} />
-      {system && <div><BrowseFiles source={{ system: name, repository, at: timeOf(taken) }} title={`backup of ${moment(taken)}`} look="s" /></div>}
-      {system ? <Plan system={system} repository={repository} backup={backup} /> : <Recreate name={name} repository={repository} taken={taken} />}
+      {system && <div><BrowseFiles source={{ system: name, repository, at: shortId(backup.id) }} title={`backup of ${moment(taken)}`} look="s" /></div>}
+      {system && !silent.has(nodeOf(system)) ? <Plan system={system} repository={repository} backup={backup} /> : <OnNode system={system} copies={from} backup={backup} />}
     </>
   );
 }
 
-/** The new system needs a node, which the command line asks for. */
-const Recreate = ({ name, repository, taken }: { name: string; repository: string; taken: number }) => (
-  <section className="sec stack">
-    <h3 className="box-title">Restore {name}</h3>
-    <p className="s2">{name} was deleted. This command creates it again, with its former addresses, on the node where you run it.</p>
-    <Command text={`acpctl backup restore ${word(`${repository}/${name}`)} --at ${timeOf(taken)}`} />
-    <Deletion name={name} repository={repository} taken={taken} />
-  </section>
-);
+/** Names the shares of a system, whose files no backup contains. */
+function Omissions({ system }: { system?: Thing }) {
+  const shares = Object.keys(system?.spec.shares ?? {});
+  return shares.length ? <p className="warn small">Shares are not in the backup, and are not restored: {shares.join(", ")}.</p> : null;
+}
+
+/** Restores on a node that the user chooses. `system`: its node has failed; absent: it was deleted, or belongs to another cluster. */
+function OnNode({ system, copies, backup }: { system?: Thing; copies: Copies; backup: Backup }) {
+  const { system: name, repository, from, formerName } = copies;
+  const members = useMembers();
+  const targets = restoreTargets(members.map((one) => one.name), silentNodes(members), useOthers("repository")?.find((one) => one.name === repository));
+  const [chosen, choose] = useState("");
+  const [as, setName] = useState("");
+  const [start, setStart] = useState(false);
+  const [isConfirmed, setConfirmed] = useState(false);
+  const on = targets.includes(chosen) ? chosen : targets[0];
+  const [home, at] = [system && nodeOf(system), shortId(backup.id)];
+  const isTakeover = !!home && !as;
+  const action = isTakeover ? actions.takeOver(repository, name, at, on ?? "", start) : actions.restore(repository, name, { at, as: as || undefined, isRunning: false, start, on, from });
+  const not = members.length && !on ? `No node with repository ${repository} responds.` : isTakeover && !isConfirmed ? `Check that ${home} is powered off, and confirm it.` : undefined;
+  return (
+    <>
+      <p className="s2">{home ? `Node ${home} does not respond. Another node can take ${name} over.` : from ? `Another cluster has made these backups: ${from}.` : `${formerName ?? name} was deleted.`}</p>
+      {targets.length > 1 && <NativeSelect label="Node" value={on} onChange={(event) => choose(event.target.value)} data={targets} />}
+      <TextInput label="Restore as a copy with this name" placeholder="Optional" value={as} onChange={(event) => setName(event.target.value.trim())} autoComplete="off" spellCheck={false} />
+      <label className="row restore-start">
+        <Tick checked={start} change={() => setStart(!start)} /> Start afterwards
+      </label>
+      {isTakeover && (
+        <label className="row restore-start">
+          <Tick checked={isConfirmed} change={() => setConfirmed(!isConfirmed)} /> I confirm that {home} is powered off
+        </label>
+      )}
+      <Omissions system={system} />
+      <section className="sec">
+        <ul className="effects">
+          <Effect icon={IconWorld} title={as ? "The copy gets its own addresses" : "It keeps its name and its addresses"} />
+          {isTakeover && <Effect title="Later changes are lost">everything written since {moment(backup.state.taken_ms)}, and its snapshots</Effect>}
+          {isTakeover && <Effect title={`When ${home} returns, it does not start ${name}`}>it keeps the old disks under new names</Effect>}
+        </ul>
+      </section>
+      <div className="panel-foot stack">
+        <Cmd text={action.command} />
+        <div className="row top-aligned wrap">
+          <Do action={action} look="pri" not={not} />
+          <span className="grow" />
+          <Deletion name={name} backup={backup} from={from} />
+        </div>
+      </div>
+    </>
+  );
+}
 
 function Plan({ system, repository, backup }: { system: Thing; repository: string; backup: Backup }) {
   const { name } = system;
@@ -126,7 +170,7 @@ function Plan({ system, repository, backup }: { system: Thing; repository: strin
   // Other systems are restored first, and then started.
   const isInstant = isNew && system.spec.type !== "container" && !system.spec.floating;
   const isCreated = useThings("system").things.some((one) => one.name === copy);
-  const action = actions.restore(repository, name, { at: timeOf(taken), disk, as: isNew ? copy : undefined, isRunning, start });
+  const action = actions.restore(repository, name, { at: shortId(backup.id), disk, as: isNew ? copy : undefined, isRunning, start });
   return (
     <>
       <h3 className="label restore-label">Restore to</h3>
@@ -140,6 +184,7 @@ function Plan({ system, repository, backup }: { system: Thing; repository: strin
           <Tick checked={isStarted} change={() => setStarted(!isStarted)} /> {isInstant ? "Start at once" : "Start afterwards"}
         </label>
       )}
+      <Omissions system={system} />
       <section className="sec">
         {isNew ? (
           <ul className="effects">
@@ -159,15 +204,15 @@ function Plan({ system, repository, backup }: { system: Thing; repository: strin
         <div className="row top-aligned wrap">
           <Do key={target} action={action} look="pri" not={isNew && (!copy || isCreated) ? "Enter another name." : undefined} />
           <span className="grow" />
-          <Deletion name={name} repository={repository} taken={taken} />
+          <Deletion name={name} backup={backup} />
         </div>
       </div>
     </>
   );
 }
 
-function Deletion({ name, repository, taken }: { name: string; repository: string; taken: number }) {
+function Deletion({ name, backup, from }: { name: string; backup: Backup; from?: string }) {
   if (!actions.may(useLink().identity?.scope, "write")) return null;
-  const question = { title: "Delete this backup", about: `${name} cannot be restored to ${moment(taken)} any more. Other backups are not affected.`, make: () => actions.deleteBackup(repository, name, timeOf(taken)), danger: true };
+  const question = { title: "Delete this backup", about: `${name}${from ? ` of the other cluster ${from}` : ""} cannot be restored to ${moment(backup.state.taken_ms)} any more. Other backups are not affected.`, make: () => actions.deleteBackup(backup.repository, name, shortId(backup.id), from), danger: true };
   return <More look="quiet" opensUp questions={[question]} />;
 }

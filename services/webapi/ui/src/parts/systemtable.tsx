@@ -47,7 +47,7 @@ interface Props {
 function useBackupTimes(): Map<string, number> {
   const { data } = useAsked<List<Json>>(paths.all("backup"), 60_000);
   return useMemo(() => {
-    const all = (data?.items ?? []).map((raw) => copiesOf(toThing(raw))).filter((one) => one.taken);
+    const all = (data?.items ?? []).map((raw) => copiesOf(toThing(raw))).filter((one) => one.taken && !one.from);
     // With more backups than one answer holds, some systems would seem to have none.
     return new Map(data?.next ? [] : all.sort((a, b) => a.taken! - b.taken!).map((one) => [one.system, one.taken!]));
   }, [data]);

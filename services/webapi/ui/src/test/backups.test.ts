@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
+import { restore, takeOver } from "../actions";
 import type { Score, Thing } from "../api/shapes";
-import { causesOf, copiesOf, daysUntil, destinationsOf, exposedOf, failureOf, protectedSystems, widened } from "../backups";
+import { causesOf, copiesOf, daysUntil, destinationsOf, exposedOf, failureOf, protectedSystems, restoreTargets, widened } from "../backups";
 
 const DAY = 86_400_000;
 const NOW = 20_000 * DAY + 5;
@@ -17,7 +18,7 @@ test("the days end today, and begin 30 days ago", () => {
 });
 
 test("the newest report of a system's backups counts", () => {
-  const backup = thing("backup", "nas/web", {}, { repository: "nas", system: "web", backups: 3, taken_ms: 5 }, { repository: "nas", system: "web", backups: 4, taken_ms: 7 });
+  const backup = thing("backup", "nas/web", {}, { repository: "nas", system: "web", backups: 3, sequence: 3, taken_ms: 9 }, { repository: "nas", system: "web", backups: 4, sequence: 4, taken_ms: 7 });
   expect(copiesOf(backup, NOW)).toMatchObject({ repository: "nas", system: "web", count: 4, taken: 7 });
 });
 
@@ -52,4 +53,12 @@ test("a schedule with a broken repository needs attention, although another repo
   expect(all.map((one) => [one.repository, one.copies?.taken, one.failure])).toEqual([["offsite", undefined, "repository offsite is not usable."], ["vault", NOW, ""]]);
   const rows = protectedSystems([web], copies, undefined, { failure: () => failureOf(all) });
   expect(causesOf(rows, undefined)).toMatchObject([{ kind: "late", reason: "repository offsite is not usable.", rows: [{ name: "web" }] }]);
+});
+
+test("a system of a failed node is restored on a node that responds and has the repository", () => {
+  expect(restoreTargets(["n1", "n2", "n3"], new Set(["n2"]), thing("repository", "nas", { nodes: ["n2", "n3"] }))).toEqual(["n3"]);
+  const action = takeOver("nas", "db", "0123456789abcdef", "n3", true);
+  expect([action.path, action.then?.path, action.then?.then?.path]).toEqual(["/v1/nodes/n3/backups/nas/db/fetch", "/v1/systems/db/take-over", "/v1/systems/db/start"]);
+  expect(action.command).toBe("acpctl --yes backup restore nas/db --at 0123456789abcdef --on n3 --start");
+  expect(restore("nas", "db", { isRunning: false, on: "n3", from: "feed" })).toMatchObject({ path: "/v1/nodes/n3/backups/nas/db/restore", body: { from: "feed" } });
 });
