@@ -207,8 +207,37 @@ pub(crate) fn whole_life(world: &World) -> Result<()> {
     nas.restic(&["check", "--read-data"])?;
     world.node.run(&["--yes", "backup", "delete", "nas/safe", id])?;
     ensure!(nas.list("safe")? == all[1..], "the first backup was deleted");
+    warns_about_schedules(world)?;
     world.delete("safe")?;
+    spares_other_clusters(&nas, second)?;
     world.node.run(&["--yes", "repository", "delete", "nas"]).map(drop)
+}
+
+fn warns_about_schedules(world: &World) -> Result<()> {
+    let created = world.node.acpctl(&["schedule", "create", "typo", "--systems", "sfae-*", "--backup", "nas"])?;
+    world.node.run(&["--yes", "schedule", "delete", "typo"])?;
+    ensure!(created.stderr.contains("sfae-* matches no system"), "{created:?}");
+    Ok(())
+}
+
+/// Turns the only backup of the deleted system `safe` into one of another cluster.
+fn spares_other_clusters(nas: &Repository<'_>, backup: &Value) -> Result<()> {
+    const OTHER: &str = "01900000-0000-7000-8000-00000000feed";
+    let (node, own) = (&nas.world.node, backup["state"]["cluster"].as_str().context("a cluster")?);
+    // Restic needs the repository for itself, and unused data may still be being deleted.
+    wait_for("restic to change the tag", LIMIT, || {
+        let tags = ["tag", "--remove", &format!("cluster={own}"), "--add", &format!("cluster={OTHER}")];
+        nas.restic(&tags).map_err(|error| format!("{error:#}"))
+    })?;
+    for command in [&["--yes", "backup", "delete", "nas/safe", "all"][..], &["backup", "restore", "nas/safe"]] {
+        let refused = node.acpctl(command)?;
+        ensure!(refused.status != 0 && refused.stderr.contains(&format!("--from {OTHER}")), "{refused:?}");
+    }
+    ensure!(
+        node.json(&["backup", "list", "nas/safe", "--from", "feed"])?[0]["state"]["cluster"] == OTHER,
+        "it is gone"
+    );
+    node.run(&["--yes", "backup", "delete", "nas/safe", "all", "--from", "feed"]).map(drop)
 }
 
 /// Backs up to the NFS server of `pools/server.sh`, and restores. `inside` runs a script in the machine.

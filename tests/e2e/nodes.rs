@@ -30,6 +30,7 @@ mod s9_upgrade;
 mod stacks;
 mod succession;
 mod switch;
+mod takeover;
 mod traffic;
 mod view;
 mod ways;
@@ -53,6 +54,7 @@ pub(crate) fn all() -> impl Iterator<Item = Case<Cluster>> {
         s8_failover::CASES,
         replicas::CASES,
         backups::CASES,
+        takeover::CASES,
         images::CASES,
         overlay::CASES,
         switch::CASES,
