@@ -9,6 +9,7 @@ mod history;
 mod leases;
 mod list;
 mod log;
+mod lost_quorum;
 mod maintenance;
 mod mappings;
 mod objects;
@@ -159,6 +160,7 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
     routes.once::<api::Arm, _>(failover::arm);
     routes.once::<api::Vouch, _>(failover::vouch);
     routes.once::<api::PromoteReplica, _>(promotion::promote);
+    routes.once::<api::TakeOverSystem, _>(takeover::take_over);
     routes.stream::<api::List, _>(list::list);
     routes.stream::<api::ListAt, _>(history::list_at);
     routes.stream::<api::Watch, _>(watch::watch);

@@ -15,7 +15,7 @@ use acp_wire_model::{
     system::{DiskSpec, SystemSpec},
 };
 
-use super::{App, objects::key, takeover::take_over};
+use super::{App, lost_quorum::take_over, objects::key};
 
 pub(super) async fn promote(app: Arc<App>, call: Call<PromoteReplica>) -> Result<Empty, Failure> {
     let request = &call.request;
@@ -68,7 +68,7 @@ async fn prepare(app: &App, request: &PromoteReplicaRequest) -> Result<(Name, Ac
 }
 
 /// Checks that the target has no other volumes with the names of the system's disks.
-async fn check_volumes(app: &App, name: &Name, target: &Name) -> Result<(), Failure> {
+pub(super) async fn check_volumes(app: &App, name: &Name, target: &Name) -> Result<(), Failure> {
     let system = app.database.get_as(Kind::System, key(Some(name.to_string()), None, None)?, false).await?;
     let spec = system.view.to_object(boot_now()).spec_as::<SystemSpec>().map(|spec| spec.disks.0).unwrap_or_default();
     for (pool, volume) in spec.values().filter_map(DiskSpec::place) {

@@ -1,95 +1,52 @@
-//! Makes this node the only voter, so that a system can continue although its node has taken the quorum with it.
-//!
-//! **Invariant**: nothing changes unless the caller has confirmed that all other voters are off, and none of them answers.
+//! Handler that lets a system continue from a backup after its node has failed.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use acp_base::{Change, Failure, Name, listed};
-use acp_core_cdb::State;
-use acp_io_client::{Client, until};
+use acp_base::{Failure, WallTime};
+use acp_io_daemon::{Call, boot_now};
 use acp_wire_api::{
     Empty,
-    daemon::GetHealth,
-    hub::{Recover, RecoverRequest},
+    backup::fetched_snapshot,
+    cluster::{TakeOverSystem, TakeOverSystemRequest},
+    storage::{FrozenLayer, ListLayers, ListLayersRequest},
 };
-use acp_wire_model::{Kind, entry::NodeStanding};
-use tokio::time::Instant;
+use acp_wire_model::{Kind, entry::Action, system::SystemSpec};
 
-use super::App;
+use super::{App, objects::key, promotion::check_volumes};
 
-/// Time for which a node that is said to be off gets to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
-
-/// Time limit for starting the new epoch, and again for noticing in it that the other node is down.
-const RECOVER_MAX: Duration = Duration::from_secs(30);
-
-/// Pause between two checks of the new epoch.
-const CHECK_PAUSE: Duration = Duration::from_millis(200);
-
-/// Maximum number of names in a sentence: all other voters, and the system's node.
-const NAMES_MAX: usize = 5;
-
-/// Starts a new epoch on this node, and waits until its log says that `source` is down and `target` is online. Returns
-/// `no_quorum` with the reason if this node's hub cannot start one.
-pub(super) async fn take_over(
-    app: &App,
-    (source, target): (&Name, &Name),
-    powered_off: &[Name],
-    no_quorum: Failure,
-) -> Result<(), Failure> {
-    let client = app.hubs.client();
-    let hub = client.own("hub").deadline(RECOVER_MAX);
-    let plan = hub.call::<Recover>(RecoverRequest { plan: true }).await;
-    let plan = plan.map_err(|refusal| no_quorum.context(format!("cannot take over here: {}", refusal.message)))?;
-    let here = app.here();
-    let voters = plan.voters.iter().filter(|voter| voter.role != "learner");
-    let mut lost: Vec<Name> = voters.filter_map(|voter| voter.name.parse().ok()).filter(|name| *name != here).collect();
-    if !lost.contains(source) {
-        lost.push(source.clone());
-    }
-    if lost.contains(target) || lost.contains(&here) {
-        return Err(Failure::precondition(format!("there is no quorum; to take over, run the command on {target}")));
-    }
-    for node in &lost {
-        check_silent(client, node).await?;
-    }
-    if !lost.iter().all(|node| powered_off.contains(node)) {
-        let lost = listed(&lost, NAMES_MAX);
-        return Err(Failure::precondition(format!(
-            "there is no quorum without {lost}; to take over on {here}, power off {lost}, and confirm that (powered_off)"
-        )));
-    }
-    let epoch = hub.call::<Recover>(RecoverRequest { plan: false }).await?.epoch;
-    let check = || {
-        let (epoch, source, target) = (epoch.clone(), source.clone(), target.clone());
-        async move { app.database.look(move |state| check_ready(state, &epoch, &source, &target)).await? }
+pub(super) async fn take_over(app: Arc<App>, call: Call<TakeOverSystem>) -> Result<Empty, Failure> {
+    let TakeOverSystemRequest { name, target, backup } = call.request.clone();
+    let snapshot = fetched_snapshot(&backup)?;
+    app.reach(Some(app.hubs.read_index().await?)).await?;
+    let found = app.database.get_as(Kind::System, key(Some(name.to_string()), None, None)?, true).await?;
+    let system = found.view.to_object(boot_now());
+    let spec: SystemSpec = system.spec_as().map_err(|error| Failure::internal(format!("system {name}: {error}")))?;
+    let node = target.clone();
+    let to = app.database.look(move |state| state.find(Kind::Node, node.as_str()).map(|node| node.uid)).await?;
+    let to = to.ok_or_else(|| Failure::not_found(format!("there is no node {target}")))?;
+    // The pools are asked, because their reports may not have arrived yet.
+    let storage = app.maintainer.client.on(Some(&target).filter(|target| **target != app.here())).service("storage");
+    let mut layers = storage.call::<ListLayers>(ListLayersRequest { system: system.uid }).await?.layers;
+    layers.retain(|layer| layer.label.snapshot.as_ref() == Some(&snapshot) && layer.label.replica.is_none());
+    let missing = |what: &str| {
+        Failure::precondition(format!(
+            "{target} has not fetched {what} of {name}: acpctl backup restore REPOSITORY/{name} --on {target}"
+        ))
     };
-    let ready = until(Instant::now() + RECOVER_MAX, CHECK_PAUSE, "the new epoch", check).await;
-    let partial = format!("{here} is the only voter now, but the system has not moved; repeat the command");
-    ready.map_err(|failure| failure.context(partial).changed(Change::Partial))
-}
-
-/// Fails if the agent of a node answers.
-async fn check_silent(client: &Client, node: &Name) -> Result<(), Failure> {
-    match client.on(Some(node)).service("agent").deadline(ANSWER_MAX).call::<GetHealth>(Empty {}).await {
-        Ok(_health) => Err(Failure::precondition(format!(
-            "node {node} still answers, so its systems may be running: power it off first, or restore the quorum; see: \
-             acpctl cluster status"
-        ))),
-        Err(_silent) => Ok(()),
+    let label = &layers.first().ok_or_else(|| missing("this backup"))?.label;
+    for (disk, (pool, volume)) in spec.disks.0.iter().filter_map(|(disk, spec)| Some((disk, spec.place()?))) {
+        let is_it = |layer: &FrozenLayer| {
+            let is_there = layer.volume == *volume && layer.pool.to_string() == pool.as_str();
+            is_there && layer.label.restore_point == label.restore_point
+        };
+        if !layers.iter().any(is_it) {
+            return Err(missing(&format!("disk {disk}")));
+        }
     }
-}
-
-fn check_ready(state: &State, epoch: &str, source: &Name, target: &Name) -> Result<(), Failure> {
-    let standing = |name: &Name| state.find(Kind::Node, name.as_str()).map(|node| state.verdict(node.uid));
-    let missing = if state.epoch().is_none_or(|own| own.to_string() != epoch) {
-        format!("the cluster service has not entered epoch {epoch}")
-    } else if matches!(standing(source), Some(NodeStanding::Online | NodeStanding::Isolated)) {
-        format!("node {source} is still listed as online")
-    } else if standing(target) != Some(NodeStanding::Online) {
-        format!("node {target} is not online")
-    } else {
-        return Ok(());
-    };
-    Err(Failure::unavailable(missing))
+    check_volumes(&app, &name, &target).await?;
+    let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;
+    let why = format!("its node has failed; it continues from the backup of {}", WallTime(label.taken_ms));
+    let (version, replica) = (system.version, Some(label.restore_point));
+    let action = Action::Move { system: system.uid, from, to, version, term: None, replica, why };
+    app.propose(&call, &action).await.map(|_written| Empty {})
 }
