@@ -46,10 +46,12 @@ fn prepare(cluster: &Cluster) -> Result<Vec<Vec<u8>>> {
     containers::tool(&image, "qemu-io", &["-c", "write -P 7 1M 1M", disk.to_str().context("UTF-8")?])?;
     eventually(cluster, "system exec wiki -- busybox touch /data/saved")?;
     let said = run("backup create spare/wiki")?;
-    ensure!(said.contains("image wiki is not in the backup") || std::env::var_os("TMP_OLD").is_some(), "{said}");
+    ensure!(said.contains("image wiki is not in the backup"), "{said}");
     run("backup create spare/ledger")?;
     run("system exec wiki -- busybox touch /data/lost")?;
-    contents(cluster, [disk])
+    let saved = contents(cluster, [disk])?;
+    run("system start ledger")?;
+    Ok(saved)
 }
 
 fn takes_over(cluster: &Cluster) -> Result<()> {
