@@ -118,10 +118,13 @@ async fn a_manifest_with_an_object_of_admins_is_theirs() {
     let node = Node::start(directory.path());
     let local = node.create(Kind::Provider, "local", json!({"second_factor": "required"})).await.expect("valid").uid;
     let wall = node.create(Kind::Firewall, "wall", json!({})).await.expect("valid").uid;
+    let lan = node.create(Kind::Network, "lan", json!({"uplink": "eth1"})).await.expect("valid").uid;
     let listing = |uid: Uid, kind: &str| json!({"objects": {uid.to_string(): {"kind": kind, "name": "x"}}});
     let (kind, mut writer) = (Kind::Manifest, Key(acting(&node, Scope::Write).await));
     let uid = writer.create(kind, "infra", listing(wall, "firewall")).await.expect("a writer's object").uid;
-    for (object, claimed) in [(local, "provider"), (local, "firewall"), (Uid::from_u128(9), "grant"), (uid, "system")] {
+    for (object, claimed) in
+        [(local, "provider"), (local, "firewall"), (Uid::from_u128(9), "grant"), (uid, "system"), (lan, "network")]
+    {
         denied(writer.update(kind, uid, listing(object, claimed)).await, "only admins may change");
         denied(writer.create(kind, "other", listing(object, claimed)).await, "only admins may change");
     }

@@ -94,7 +94,11 @@ impl State {
         let is_closed = |kind: Kind| kind.is_admins() || kind == Kind::Manifest;
         let closed =
             |(uid, entry): (&Name, &ManifestEntry)| match uid.as_str().parse().ok().and_then(|uid| self.get(uid)) {
-                Some(found) if is_closed(found.kind) || self.admin_reason(&found.spec).is_some() => {
+                Some(found)
+                    if is_closed(found.kind)
+                        || is_physical(&found.spec)
+                        || self.admin_reason(&found.spec).is_some() =>
+                {
                     Some(self.describe(found.uid))
                 }
                 _ => is_closed(entry.kind).then(|| format!("{} {:?}", entry.kind, entry.name.as_str())),
@@ -102,6 +106,11 @@ impl State {
         let object = manifest.objects.0.iter().find_map(closed)?;
         Some(format!("it lists {object}, which only admins may change; ask an admin, or use another --manifest"))
     }
+}
+
+/// Whether the spec is that of a network on the network cards of the nodes, which only admins may delete.
+fn is_physical(spec: &Spec) -> bool {
+    matches!(spec, Spec::Network(network) if network.uplink.is_some() || network.trunk.is_some())
 }
 
 /// Returns the address of the server that an object names.
