@@ -90,7 +90,7 @@ pub(crate) async fn clear(api: Api, repository: Arc<Repository>) {
 }
 
 /// Backups that this node reports as one object.
-struct Listing<'a> {
+struct ReportedSeries<'a> {
     /// Name under which commands find them.
     name: Name,
     system: Uid,
@@ -107,7 +107,7 @@ async fn look(api: &Api, repository: &Arc<Repository>) -> Result<OpenReply, Fail
         (series, systems) = api.series(backups.clone()).await?;
     }
     let (record, mut reported) = (repository.record(), BTreeSet::new());
-    for Listing { name, system, series } in listings(api, repository, &series, &systems).await? {
+    for ReportedSeries { name, system, series } in listings(api, repository, &series, &systems).await? {
         let own = series.map(|series| series.backups.as_slice()).unwrap_or_default();
         let (newest, from) = (own.last(), series.and_then(|series| series.from));
         let effort = newest.map(|newest| newest.effort).unwrap_or_default();
@@ -147,7 +147,7 @@ async fn listings<'a>(
     repository: &Repository,
     all: &'a [Series],
     systems: &BTreeMap<Uid, Name>,
-) -> Result<Vec<Listing<'a>>, Failure> {
+) -> Result<Vec<ReportedSeries<'a>>, Failure> {
     let list = async |kind| {
         let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, here: Some(true) };
         api.service("cluster").list(request).await
@@ -170,7 +170,7 @@ async fn listings<'a>(
             true => series.is_some() || !repository.failure(system).is_empty(),
             false => !nodes.iter().any(|one| one.as_str() == node) && series.is_some_and(is_reporter),
         };
-        found.extend(is_reported.then(|| Listing { name: name.clone(), system, series }));
+        found.extend(is_reported.then(|| ReportedSeries { name: name.clone(), system, series }));
     }
     let mut others: Vec<&Series> =
         all.iter().rev().filter(|series| series.from.is_some() || !systems.contains_key(&series.system)).collect();
@@ -180,7 +180,7 @@ async fn listings<'a>(
         let system = series.system;
         let by_id = || system.to_string().parse().map_err(|error| Failure::internal(format!("{system}: {error}")));
         let name = if taken.insert(&series.name) { series.name.clone() } else { by_id()? };
-        found.extend(is_reporter(series).then_some(Listing { name, system, series: Some(series) }));
+        found.extend(is_reporter(series).then_some(ReportedSeries { name, system, series: Some(series) }));
     }
     Ok(found)
 }

@@ -28,7 +28,7 @@ volumes: {data: {}}
 /// The import takes many times as long as the check allows.
 const SCRIPTS: [(&str, &str); 3] = [
     ("1.sql", "create table customers as select generate_series(1, 1000) id;"),
-    ("2.sql", "select pg_sleep(90);"),
+    ("2.sql", include_str!("slow_import.sql")),
     ("3.sql", "create table orders as select generate_series(1, 50000) id;"),
 ];
 

@@ -316,7 +316,8 @@ async fn programs_share_the_file_system_in_a_file_and_fill_no_more_than_it() {
         "echo kept >/mnt/kept; echo written; until [ -e /mnt/asked ]; do sleep 0.1; done; echo seen; exec sleep 1000";
     let _first = with_mount(&one, &disk, first, false).await;
     says(&one, "written");
-    let second = "mount -o remount,bind,rw /mnt 2>/dev/null; cat /mnt/kept; touch /mnt/new 2>/dev/null || echo refused; exec sleep 1000";
+    let second = "mount -o remount,bind,rw /mnt 2>/dev/null; cat /mnt/kept; \
+        touch /mnt/new 2>/dev/null || echo refused; exec sleep 1000";
     let _second = with_mount(&two, &disk, second, true).await;
     says(&two, "kept\nrefused");
     let third = "touch /mnt/asked; head -c 32M /dev/zero >/mnt/much || cat /mnt/kept; exec sleep 1000";

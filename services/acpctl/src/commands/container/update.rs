@@ -42,7 +42,7 @@ const TRIAL: Duration = Duration::from_secs(10);
 enum Afterwards {
     StayOff,
     Run,
-    /// It is a job, such as a migration, that has to complete before another container is updated.
+    /// For a job, such as a migration, that has to complete before another container is updated.
     Complete,
 }
 
@@ -169,7 +169,8 @@ async fn update(
     }
     if !spec.has_own_disk() || !spec.shares.is_empty() {
         error::say(&format!(
-            "note: going back restores only the disks of {name}, not its shares, nor the volumes of its image unless it has a disk at /"
+            "note: going back restores only the disks of {name}, not its shares, nor the volumes of its image \
+             unless it has a disk at /"
         ));
     }
     error::say(&format!("note: the files that {name} has written outside its volumes are set aside for 7 days"));

@@ -1,0 +1,2 @@
+-- Stands for the import of a large dump.
+select pg_sleep(90);
