@@ -2,7 +2,7 @@
 //! they are lost when the addresses move to a bridge. The test with neighbours does not notice this.
 
 use std::{
-    fs,
+    fs, io,
     net::{IpAddr, Ipv4Addr},
     path::Path,
     time::Duration,
@@ -12,8 +12,10 @@ use acp_core_netplan::ObservedLink;
 use acp_io_client::until;
 use acp_io_daemon::new_uid;
 use acp_io_process::Command;
+use serde_json::json;
 use tokio::{
-    net::TcpStream,
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    net::{TcpStream, UnixStream},
     time::{Instant, timeout},
 };
 
@@ -38,6 +40,9 @@ const TRIAL_TIME: Duration = Duration::from_secs(10);
 
 /// Pause between two queries during that time.
 const QUERY_PAUSE: Duration = Duration::from_millis(500);
+
+/// Maximum size of a reply of systemd-resolved that is read. An error needs about 100 bytes.
+const REPLY_BYTES_MAX: u64 = 4_096;
 
 /// Response codes that show that a name server was reached: no error, and no such name (RFC 1035, section 4.1.1).
 const ANSWERED: [u8; 2] = [0, 3];
@@ -72,7 +77,32 @@ async fn servers_of_link(link: &ObservedLink) -> Option<String> {
     }
     // It prints `Link 2 (eth0): 192.0.2.1`.
     let command = Command::new("resolvectl").args(["dns", &link.index.to_string()]).time_limit(ANSWER_TIME_MAX);
-    listed(String::from_utf8_lossy(&command.run_ok().await.ok()?.stdout).split_once("):")?.1)
+    match command.run_ok().await {
+        Ok(output) => listed(String::from_utf8_lossy(&output.stdout).split_once("):")?.1),
+        // D-Bus refuses a user without an account. The daemons of a node that runs from a checkout have none.
+        Err(_error) => has_default_servers(link).await.then(|| format!("see: resolvectl dns {}", link.name)),
+    }
+}
+
+/// Lets systemd-resolved look up a name on this link only. Without name servers there, it refuses immediately.
+async fn has_default_servers(link: &ObservedLink) -> bool {
+    let Ok(mut socket) = UnixStream::connect(Path::new(RESOLVED).join("io.systemd.Resolve")).await else {
+        return false;
+    };
+    let parameters = json!({ "ifindex": link.index, "name": uncached_name() });
+    let call = json!({ "method": "io.systemd.Resolve.ResolveHostname", "parameters": parameters });
+    let exchange = async {
+        socket.write_all(format!("{call}\0").as_bytes()).await?;
+        let mut reply = Vec::new();
+        BufReader::new(socket.take(REPLY_BYTES_MAX)).read_until(0, &mut reply).await?;
+        io::Result::Ok(String::from_utf8_lossy(&reply).into_owned())
+    };
+    match timeout(ANSWER_TIME_MAX, exchange).await {
+        Ok(Ok(reply)) => !["NoNameServers", "NetworkDown", "org.varlink."].iter().any(|error| reply.contains(error)),
+        Ok(Err(_error)) => false,
+        // It is waiting for a name server of the link.
+        Err(_elapsed) => true,
+    }
 }
 
 /// A node in a network namespace of its own sees the files of its host, in which an index means another link.
@@ -108,9 +138,13 @@ pub(super) async fn lost(resolvers: &[Ipv4Addr]) -> Option<IpAddr> {
     None
 }
 
-/// Asks for a name that no cache has. Resolvers answer for `.invalid` and `.test` themselves.
+/// Returns a name that no cache has. Resolvers answer for `.invalid` and `.test` themselves.
+fn uncached_name() -> String {
+    format!("{}.example.org", new_uid().simple())
+}
+
 async fn resolves(resolver: Ipv4Addr) -> Result<(), &'static str> {
-    let domain = format!("{}.example.org", new_uid().simple());
+    let domain = uncached_name();
     match timeout(ANSWER_TIME_MAX, ask(resolver, &domain)).await {
         Ok(Ok(answer)) if answer.get(3).is_some_and(|flags| ANSWERED.contains(&(flags & 0x0f))) => Ok(()),
         _ => Err("the resolver reaches no name server"),
