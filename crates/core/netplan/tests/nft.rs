@@ -26,7 +26,6 @@ fn golden(text: &str) -> serde_json::Value {
 #[test]
 fn a_network_with_nat_and_one_without() {
     let networks = [network(1, "lan", "10.77.0.1/24", true), network(2, "inner", "192.168.5.9/28", false)];
-    std::fs::write("/tmp/net-pk/doc.json", document(&networks).to_string()).expect("TEMP");
     assert_eq!(document(&networks), golden(include_str!("golden/two_networks.json")));
 }
 
