@@ -160,7 +160,7 @@ fn reboots_keep_the_quorum_happen_once_and_end() {
     for seed in 0..1_000 {
         let (log, hosts) = (vec![Specs::default()], Default::default());
         let mut world = World { log, hosts, random: seed, has_power_failures: seed % 2 == 0, reboots: 0 };
-        (0..400).for_each(|_round| world.disturb());
+        (0..500).for_each(|_round| world.disturb());
         for node in (0..NODES).cycle().take(60 * NODES) {
             world.switch_on(node);
             world.hosts[node].applied = world.log.len() - 1;

@@ -131,11 +131,11 @@ async fn a_raised_memory_limit_survives_the_framework() {
         node.call::<RaiseMemoryLimit>(request).await.expect("the higher limit applies");
     }
     crate::harness::signal(pid, rustix::process::Signal::USR1);
-    node.wait_log("script@m", "fed\n").await;
+    node.wait_log("script@m", "up\nfed\n").await;
     node.crash();
     node.boot_after_crash().await;
     crate::harness::signal(pid, rustix::process::Signal::USR1);
-    node.wait_log("script@m", "fed\nfed\n").await;
+    node.wait_log("script@m", "up\nfed\nfed\n").await;
 }
 
 #[tokio::test]

@@ -129,7 +129,7 @@ async fn a_shutdown_that_would_take_too_long_is_refused() {
     node.create().await;
     let shutdown = ShutdownSystemRequest { name: name(), within_ms: Some(90_000_000), force: false };
     let failure = node.call::<ShutdownSystem>(shutdown).await.expect_err("too long");
-    assert_eq!(failure.message, "within_ms: 4000000 is above the limit of 3600000");
+    assert_eq!(failure.message, "within_ms: 90000000 is above the limit of 86460000");
 }
 
 #[tokio::test]
