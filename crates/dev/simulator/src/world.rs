@@ -317,11 +317,17 @@ impl World {
             voters: sets[0].iter().map(|number| uid_of(*number)).collect(),
             lost_logs: BTreeSet::new(),
             learners: self.learners.iter().map(|number| (uid_of(*number), 0)).collect(),
+            permanent_learners: self
+                .learners
+                .iter()
+                .filter(|one| !sets[0].contains(one))
+                .map(|one| uid_of(*one))
+                .collect(),
         };
         let numbered = |uid: &Uid| (0..NODES).find(|number| uid_of(*number) == *uid);
         match plan(&view) {
-            Step::Nothing | Step::Prepare(_) => None,
-            Step::AddLearner(uid) => {
+            Step::Nothing | Step::Prepare(_) | Step::SetLearner(_, false) => None,
+            Step::AddLearner(uid) | Step::SetLearner(uid, true) => {
                 self.learners.extend(numbered(&uid));
                 None
             }
