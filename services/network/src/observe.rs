@@ -84,7 +84,7 @@ pub(crate) async fn find(netlink: &Netlink, name: &str) -> Result<Option<Observe
 /// sockets.
 fn listening() -> BTreeSet<(bool, u16)> {
     let tables = [("tcp", false), ("tcp6", false), ("udp", true), ("udp6", true)];
-    let text = |name: &str| std::fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default();
+    let text = |name: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
     tables.into_iter().flat_map(|(name, is_udp)| ports(&text(name), is_udp)).collect()
 }
 
