@@ -161,7 +161,7 @@ fn unlinked(state: &State, old: &Record, new: &Record) -> Option<String> {
     let users: Vec<_> = state.unlinked_by(old, new).into_iter().map(|(_uid, name)| name).collect();
     (!users.is_empty()).then(|| {
         format!(
-            "the link to its users {}: they have no access until you link each one with acpctl user link, and grants to \
+            "the link to its users {}: they have no access until you link each one (acpctl user link --help), and grants to \
              its groups apply to the groups of the new issuer",
             listed(&users, USERS_SHOWN_MAX)
         )
