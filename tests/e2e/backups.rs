@@ -229,6 +229,10 @@ fn spares_other_clusters(nas: &Repository<'_>, backup: &Value) -> Result<()> {
         let tags = ["tag", "--remove", &format!("cluster={own}"), "--add", &format!("cluster={OTHER}")];
         nas.restic(&tags).map_err(|error| format!("{error:#}"))
     })?;
+    // Restic has run as root.
+    for file in fs::read_dir(nas.directory.join("snapshots"))? {
+        std::os::unix::fs::chown(file?.path(), Some(USER), None)?;
+    }
     for command in [&["--yes", "backup", "delete", "nas/safe", "all"][..], &["backup", "restore", "nas/safe"]] {
         let refused = node.acpctl(command)?;
         ensure!(refused.status != 0 && refused.stderr.contains(&format!("--from {OTHER}")), "{refused:?}");

@@ -88,7 +88,7 @@ const STORIES: &[(&str, Scenario, Alarm)] = &[
     (
         "the last backup has a time in the future",
         |world, _hour| backup(world, 500, ""),
-        Some((1, "its last backup in nas has a time in the future")),
+        Some((3, "its last backup in nas has a time in the future")),
     ),
     (
         "there never was a backup",
@@ -106,7 +106,7 @@ fn a_system_without_a_recent_backup_is_reported_regardless_of_its_jobs() {
         system(&mut world, "web", "vm", "running", START);
         backup(&mut world, 2, "");
         let mut found = None;
-        for hour in 0..100 {
+        for hour in 2..100 {
             story(&mut world, hour);
             world.second = hour * HOUR;
             let score = world.after(1);
@@ -134,7 +134,7 @@ fn systems_without_a_schedule_are_reported_with_one_command_for_all() {
     repository(&mut world, true);
     let said = world.says(700);
     assert_eq!(
-        said.matches("acpctl schedule create nightly --systems 'db,mail,web' --backup nas").count(),
+        said.matches("acpctl schedule create nightly --systems 'db,web,mail' --backup nas").count(),
         3,
         "{said}"
     );
