@@ -130,7 +130,7 @@ pub(crate) fn read_file(access: &Access, request: &ReadFileRequest) -> Result<Ow
     let missing = || WorkerError::NotFound(format!("backup {} with a file {}", request.backup, request.file));
     let repository = access.repository(None)?.to_indexed()?;
     let file = repository.get_snapshot_from_str(&request.backup, |_any| true).map_err(|_unknown| missing())?;
-    let path = format!("{}/{}", file.label, request.file);
+    let path = format!("{}/{}", snapshot::system_name(&file), request.file);
     let node = repository.node_from_path(file.tree, path.as_ref()).map_err(|_unknown| missing())?;
     if node.meta.size > FILE_BYTES_MAX || node.content.is_none() {
         return Err(missing());

@@ -19,6 +19,7 @@ pub(crate) const INCOMPLETE: &str = "new";
 
 const CLUSTER: &str = "cluster=";
 const SYSTEM: &str = "system=";
+const NAME: &str = "name=";
 const RESTORE_POINT: &str = "restore-point=";
 const SEQUENCE: &str = "sequence=";
 const SCHEDULE: &str = "schedule=";
@@ -32,6 +33,7 @@ pub(crate) fn create(node: &str, state: &BackedUpState, disks: &[(Name, u64)]) -
     let mut add = |key: &str, value: &dyn Display| tags.add(format!("{key}{value}"));
     add(CLUSTER, &state.cluster);
     add(SYSTEM, &state.system);
+    add(NAME, &state.system_name);
     add(RESTORE_POINT, &state.restore_point);
     add(SEQUENCE, &state.sequence);
     state.schedule.iter().for_each(|schedule| add(SCHEDULE, schedule));
@@ -66,6 +68,11 @@ pub(crate) fn system(snapshot: &SnapshotFile) -> Option<Uid> {
     tag(snapshot, SYSTEM)?.parse().ok()
 }
 
+/// Returns the name of the system, which is also its directory. Restic drops the label when it rewrites a snapshot.
+pub(crate) fn system_name(snapshot: &SnapshotFile) -> &str {
+    tag(snapshot, NAME).unwrap_or(&snapshot.label)
+}
+
 /// Reads the metadata of a backup. Returns `None` for snapshots that ACP has not created.
 pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
     let uid = |key| tag(snapshot, key)?.parse::<Uid>().ok();
@@ -77,7 +84,7 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
     let state = BackedUpState {
         cluster: uid(CLUSTER)?,
         system: system(snapshot)?,
-        system_name: snapshot.label.parse().ok()?,
+        system_name: system_name(snapshot).parse().ok()?,
         restore_point: uid(RESTORE_POINT)?,
         sequence: tag(snapshot, SEQUENCE).and_then(|sequence| sequence.parse().ok()).unwrap_or_default(),
         taken_ms: u64::try_from(snapshot.time.timestamp().as_millisecond()).ok()?,
