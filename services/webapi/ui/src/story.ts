@@ -122,7 +122,7 @@ function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Json): strin
 const ACCOUNT_CHANGES: Record<string, string> = {
   signed_in: "signed in", refused: "failed to sign in", session_ended: "session ended", confirmed: "confirmed by the provider", closed: "account closed at the provider",
 };
-const MAINTENANCE_STEPS: Record<string, string> = { down: "host goes down", check: "host has booted", restore: "systems are brought back" };
+const MAINTENANCE_STEPS: Record<string, string> = { stop: "systems shut down", down: "host goes down", check: "host has booted", restore: "systems are brought back" };
 const maintenanceChange = ({ maintenance, maintenance_failure }: Json): string =>
   maintenance_failure ?? (!maintenance ? "maintenance ended" : maintenance.action ? `${maintenance.action} begins` : (MAINTENANCE_STEPS[maintenance.step] ?? "maintenance continues"));
 function upgradeChange({ started_ms, work, nodes, state, reason }: Json): string {

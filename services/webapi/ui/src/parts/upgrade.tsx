@@ -27,7 +27,7 @@ interface Plan {
 
 const STATES = { running: "is running", waiting: "is waiting", paused: "is paused", aborted: "was aborted", done: "is done" };
 const STEPS: Record<Maintenance["step"], string> = {
-  install: "installing packages", migrate: "migrating systems", down: "rebooting", check: "starting services", restore: "bringing back systems",
+  install: "installing packages", migrate: "migrating systems", stop: "shutting down systems", down: "rebooting", check: "starting services", restore: "bringing back systems",
 };
 const titleOf = ({ work: { version, back, host } }: Upgrade): string =>
   version ? `${back ? "rollback of" : "upgrade to"} ${version}` : host ? "update of the hosts" : "rolling reboot";
