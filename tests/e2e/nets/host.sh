@@ -144,5 +144,7 @@ step Docker
 within node iptables -P FORWARD DROP
 start docker node dockerd --storage-driver vfs --data-root /var/lib/docker
 wait_for within node docker info
+# `health` keeps a problem longer each time that it returns, by now for more than ten minutes.
+is_healthy() { a network list >"$output" && ! grep -q 'firewall of this node' "$output"; }
 follow_advice $blocked both_work
 grep -q DOCKER-USER "$work/advice" || fail "the advice must use the chain that Docker keeps"
