@@ -6,7 +6,7 @@ use acp_base::Failure;
 use acp_io_daemon::{Call, Router, wall_now};
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
-    Empty,
+    Access, Empty, Method as _, Scope,
     backup::{
         BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, DeleteBackupRequest, DeleteReplica,
         DiscardUpload, FetchBackup, FindDiskSocket, ListBackups, ListBackupsReply, ListFiles, PlanImport, PlanRestore,
@@ -20,7 +20,7 @@ use serde_json::Value;
 use crate::{
     api::Api,
     coverage::omissions,
-    create, guest_files, import, instant,
+    create, guest_files, import, instant, new_system,
     plan::{notes, plan},
     replication, restore,
     selection::{Selection, backups, find},
@@ -102,8 +102,12 @@ async fn list(api: Api, request: BackupsRequest) -> Result<ListBackupsReply, Fai
 }
 
 async fn restore_backup(api: Api, call: Call<RestoreBackup>) -> Result<StartedJob, Failure> {
+    let is_admin = call.caller.check(RestoreBackup::NAME, Access { scope: Scope::Admin, callers: &[] }).is_ok();
     let (by, request) = (call.caller.actor(), call.request);
     let selection = Selection::find(&api, &request).await?;
+    if let Some(new) = selection.new.as_ref().filter(|_new| !is_admin) {
+        new_system::check_writer(&selection.repository, &selection.backup, new).await?;
+    }
     let notes = notes(&api, &selection).await?;
     let Selection { repository, backup, new, failed_node } = selection;
     if let Some(node) = failed_node {

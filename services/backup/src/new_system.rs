@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::{Connection, without_identity};
+use acp_core_cdb::{Spec, WriterLimits};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
 use acp_wire_api::{
@@ -99,8 +100,6 @@ async fn declare(
         give_up_taken(api, &mut spec).await?;
     }
     (spec.node, spec.power, spec.made, spec.previous_image) = (api.context.node(), None, None, None);
-    // Writers can restore too, and must not get back an exemption that an admin has removed.
-    spec.nics.0.values_mut().for_each(|nic| nic.management = false);
     // The new pool may be unable to allocate space in advance.
     spec.disks.0.values_mut().for_each(|disk| disk.reserve = false);
     // A backup must also be restorable on older hardware. The system then gets its CPU model like a new one.
@@ -148,6 +147,23 @@ async fn declare(
     job.step("declaring the system", None);
     let request = CreateRequest { kind: Kind::System, name: new.name.clone(), uid: Some(new.uid), spec };
     api.service("cluster").by(&order.by).call::<Create>(request).await.map(|reply| reply.index)
+}
+
+/// Checks that a caller who is no admin could create this system. The cluster service cannot, because this daemon
+/// declares it.
+pub(crate) async fn check_writer(
+    repository: &Repository,
+    backup: &StoredBackup,
+    new: &NewSystem,
+) -> Result<(), Failure> {
+    if new.is_isolated {
+        return Ok(());
+    }
+    let (_object, spec) = backed_up(repository, backup).await?;
+    let spec = Spec::System(if new.is_copy { without_identity(&spec) } else { spec });
+    let checked = WriterLimits { subnets: Vec::new() }.check(None, Some(&spec));
+    checked
+        .map_err(|refusal| Failure::new(refusal.code, refusal.message).context(format!("cannot restore {}", new.name)))
 }
 
 /// Returns the object of the system in the backup, and its spec.
