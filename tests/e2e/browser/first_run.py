@@ -2,6 +2,7 @@
 action under a filter, and a description that wants to be a script."""
 
 import json
+import subprocess
 import tempfile
 
 from tab import Tab, acpctl, browsers, expect
@@ -12,9 +13,21 @@ LISTEN = """() => {
   window.taken = 0;
   new MutationObserver(() => (window.taken += document.body.textContent.includes("web exists already"))).observe(document.body, { subtree: true, childList: true, characterData: true });
 }"""
+# Holds back the answer to the next creation of a system until `release` is called.
+HOLD_ANSWER = """() => {
+  const { send } = WebSocket.prototype;
+  const released = new Promise((done) => (window.release = done));
+  WebSocket.prototype.send = function (text) {
+    if (text.includes?.('"method":"POST","path":"/v1/systems"')) {
+      const [{ id }, take] = [JSON.parse(text), this.onmessage];
+      this.onmessage = (event) => (typeof event.data === "string" && JSON.parse(event.data).id === id ? released.then(() => take(event)) : take(event));
+      WebSocket.prototype.send = send;
+    }
+    send.call(this, text);
+  };
+}"""
 NOTE = "<script>document.title='mine'</script><img src=x onerror=alert(1)>"
 BOOT_MS = 90_000
-FRAMES_MAX = 1_800
 
 
 def spec():
@@ -33,25 +46,19 @@ with browsers() as (chromium,), Tab(chromium) as page:
     # The first system keeps the suggested name, and appears in the list before the answer to its creation arrives.
     page.get_by_role("link", name="Create system").click()
     expect(page.get_by_label("Name", exact=True)).to_have_value("first")
-    held = []
-    page.route("**/v1/systems", lambda route: held.append((route, route.fetch())) if route.request.method == "POST" else route.continue_())
+    page.evaluate(HOLD_ANSWER)
     page.get_by_role("button", name="Create and start").click()
     expect(sidebar.get_by_role("link", name="Systems")).to_contain_text("1")
-    for _frame in range(FRAMES_MAX):
-        if not held:
-            page.evaluate("new Promise(requestAnimationFrame)")
-    route, response = held.pop()
-    route.fulfill(response=response)
-    page.unroute("**/v1/systems")
+    page.evaluate("window.release()")
     expect(page.get_by_role("heading", name="Running")).to_be_visible()
     sidebar.get_by_role("link", name="Overview").click()
     acpctl("--yes", "system", "delete", "first", "--force")
 
     # Every image is offered.
-    with tempfile.NamedTemporaryFile(suffix=".raw") as file:
-        file.truncate(MIB)
+    with tempfile.NamedTemporaryFile(suffix=".qcow2") as file:
+        subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", file.name, "1M"], check=True)
         for number in range(1, 10):
-            acpctl("image", "import", f"more-{number}", file.name, "--format", "raw")
+            acpctl("image", "import", f"more-{number}", file.name)
     page.get_by_role("link", name="Create system").click()
     expect(dialog.get_by_title("more-9", exact=True)).to_be_attached()
     page.get_by_label("Search images").fill("-9")
