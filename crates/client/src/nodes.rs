@@ -9,7 +9,10 @@ use acp_wire_api::{
     agent::{AgentStatus, GetStatus, ListMembers, ListMembersReply},
     daemons::NOUNS,
     framework::ListUnits,
-    hub::{ListNodes, ListNodesReply, NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodes, WatchNodesReply},
+    hub::{
+        ListNodes, ListNodesReply, MemberLiveness, NodeChange, NodeEvent, NodeFilter, NodePresence, WatchNodes,
+        WatchNodesReply,
+    },
 };
 
 use crate::{Connection, leave};
@@ -21,6 +24,8 @@ const HUB: &str = "hub";
 const UNITS_LIMIT: Duration = Duration::from_secs(2);
 /// Time limit for the control plane to list offline nodes.
 const PRESENCE_LIMIT: Duration = Duration::from_secs(2);
+/// Time after which a node counts as offline although the leader has never seen it: an election and a reconnection.
+const NEVER_SEEN_MIN_MS: u64 = 10_000;
 
 /// Delay before a lost watch is opened again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -75,8 +80,20 @@ impl<'a> Nodes<'a> {
     pub async fn offline(self) -> Vec<Name> {
         let offline = NodeFilter { online: Some(false), ..NodeFilter::default() };
         let asked = self.connection.timeout(PRESENCE_LIMIT);
-        let offline = asked.nodes().presence(offline).await.map(|reply| reply.nodes).unwrap_or_default();
-        offline.into_iter().filter(|node| node.for_ms.is_some()).map(|node| node.node.name).collect()
+        let reply = match asked.nodes().presence(offline.clone()).await {
+            // Without a quorum, the search for another controller can take all the time.
+            Err(_silent) => async { asked.on(None).daemon(HUB)?.call::<ListNodes>(offline).await }.await,
+            reply => reply,
+        };
+        let Ok(ListNodesReply { nodes, degraded, .. }) = reply else { return Vec::new() };
+        let is_known = |node: &NodePresence| {
+            let is_judged = node
+                .judged
+                .as_ref()
+                .is_some_and(|judged| judged.standing == MemberLiveness::Down || judged.for_ms >= NEVER_SEEN_MIN_MS);
+            node.for_ms.is_some() || is_judged || (node.node.controller && !degraded.is_empty())
+        };
+        nodes.into_iter().filter(is_known).map(|node| node.node.name).collect()
     }
 
     /// Watches the members that match the filter: reports the current ones first, then each change.

@@ -1,8 +1,13 @@
 //! A cluster of two nodes: the second keeps the log, and takes over with one command.
 
-use std::{path::PathBuf, process::Command};
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
+    path::PathBuf,
+    process::Command,
+};
 
-use acp_dev_testkit::wait_for;
+use acp_dev_testkit::{node, wait_for};
 use anyhow::{Result, ensure};
 
 use super::replicas::{SPAWNED, contents, file};
@@ -18,6 +23,7 @@ pub(crate) fn takeover(_world: &World) -> Result<()> {
     let dir = PathBuf::from(format!("/tmp/acp-two-{}", std::process::id()));
     let cluster = Cluster::start_in(dir.clone(), plan(&dir, 2)?)?;
     let result = after_a_failure(&cluster).and_then(|()| by_mistake(&cluster));
+    let result = result.and_then(|()| after_a_power_cut(&cluster)).and_then(|()| from_a_backup(&cluster));
     let result = result.map_err(|error| error.context(cluster.evidence("two_nodes")));
     result.and(cluster.end())
 }
@@ -72,6 +78,53 @@ fn by_mistake(cluster: &Cluster) -> Result<()> {
     wait_for_return(cluster, n2)?;
     ensure!(!qemu.is_alive(), "the system runs twice");
     let system = cluster.json(n2, &["system", "show", "db"])?;
+    ensure!(system["spec"]["node"] == "n1", "{system}");
+    Ok(())
+}
+
+/// Both nodes lose power, and only the learner returns. Its hub has never heard the voter.
+fn after_a_power_cut(cluster: &Cluster) -> Result<()> {
+    let (n1, n2) = (NodeId::N1, NodeId::N2);
+    cluster.run(n1, &["replica", "sync", "n2/db"])?;
+    cluster.kill(n2)?;
+    cluster.kill(n1)?;
+    cluster.turn_on(n2)?;
+    wait_for("the replica to be listed", LIMIT, || {
+        cluster.run(n2, &["replica", "show", "n2/db"]).map_err(|error| format!("{error:#}"))
+    })?;
+    let refused = cluster.acpctl(n2, &["--yes", "node", "remove", "n1"])?;
+    ensure!(refused.stderr.contains("replica promote n2/db"), "the replica would be stranded: {refused:?}");
+    cluster.run(n2, &["--yes", "replica", "promote", "n2/db"])?;
+    cluster.turn_on(n1)?;
+    wait_for_return(cluster, n1)
+}
+
+/// The voter dies with a system that has only a backup. A writer cannot restore its trusted interface.
+fn from_a_backup(cluster: &Cluster) -> Result<()> {
+    let (n1, n2) = (NodeId::N1, NodeId::N2);
+    let directory = cluster.scratch("nas")?;
+    std::os::unix::fs::chown(&directory, Some(crate::backups::USER), None)?;
+    cluster.run(n2, &["repository", "create", "nas", "--location", &directory.display().to_string()])?;
+    let parts = ["--disk", "root,size=8MiB", "--nic", "default,trusted=yes"];
+    cluster.run(n2, &[&["system", "create", "wiki", "--on", "n2"], &parts[..]].concat())?;
+    cluster.run(n2, &["backup", "create", "nas/wiki"])?;
+    let key = cluster.json(n2, &["key", "create", "ci", "--scope", "write"])?;
+    let mut copy =
+        node::acpctl_command(cluster.layout(n2), &["--yes", "backup", "restore", "nas/wiki", "--as", "copy"]);
+    let key_file = cluster.scratch("keys")?.join("ci");
+    fs::write(&key_file, key["secret"].as_str().unwrap_or_default())?;
+    fs::set_permissions(&key_file, Permissions::from_mode(0o600))?;
+    let refused = copy.env("ACP_KEY_FILE", key_file).output()?;
+    ensure!(String::from_utf8_lossy(&refused.stderr).contains("trusted: this needs the scope admin"), "{refused:?}");
+
+    cluster.kill(n2)?;
+    wait_for("the loss of the quorum to be noticed", LIMIT, || {
+        let said = cluster.acpctl(n1, &["hub", "status"]).map_err(|error| format!("{error:#}"))?;
+        said.stdout.contains("the only voter, n2, does not answer").then_some(()).ok_or(said.stdout)
+    })?;
+    cluster.run(n1, &["backup", "list", "nas/wiki"])?;
+    cluster.run(n1, &["--yes", "backup", "restore", "nas/wiki", "--on", "n1", "--start"])?;
+    let system = cluster.json(n1, &["system", "show", "wiki"])?;
     ensure!(system["spec"]["node"] == "n1", "{system}");
     Ok(())
 }

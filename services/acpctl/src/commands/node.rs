@@ -94,6 +94,9 @@ async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
     let all = listed(names, usize::MAX);
     let mut effects = Vec::new();
     for name in names {
+        if let Some(clash) = super::replica::stranded_by_removal(session, name).await {
+            return Err(Failure::precondition(format!("cannot remove node {name}: {clash}")));
+        }
         effects.extend(session.call::<PlanRemove>(HUB, NodeRequest { name: name.clone() }).await?.effects);
     }
     session.confirm(&format!(
@@ -108,7 +111,8 @@ async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
 }
 
 async fn plan_remove(session: &mut Session, name: &Name) -> Result<u8, Failure> {
-    let plan = session.call::<PlanRemove>(HUB, NodeRequest { name: name.clone() }).await?;
+    let mut plan = session.call::<PlanRemove>(HUB, NodeRequest { name: name.clone() }).await?;
+    plan.clashes.extend(super::replica::stranded_by_removal(session, name).await);
     session.out.done(render(name, &plan).trim_end(), &to_value(&plan)?)?;
     Ok(if plan.clashes.is_empty() { crate::DONE } else { CANNOT })
 }

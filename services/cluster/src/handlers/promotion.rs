@@ -15,17 +15,22 @@ use acp_wire_model::{
     system::{DiskSpec, SystemSpec},
 };
 
-use super::{App, lost_quorum::take_over, objects::key};
+use super::{
+    App,
+    lost_quorum::{catch_up, record_down, take_over},
+    objects::key,
+};
 
 pub(super) async fn promote(app: Arc<App>, call: Call<PromoteReplica>) -> Result<Empty, Failure> {
     let request = &call.request;
-    match app.hubs.read_index().await {
-        Ok(index) => app.reach(Some(index)).await?,
-        Err(no_quorum) => {
-            // A promotion that would be refused must not replace the voters.
-            let (source, _action) = prepare(&app, request).await?;
-            take_over(&app, (&source, &request.target), &request.powered_off, no_quorum).await?;
-        }
+    let no_quorum = catch_up(&app).await?;
+    // A promotion that would be refused must not replace the voters.
+    let (source, _action) = prepare(&app, request).await?;
+    if let Some(no_quorum) = no_quorum {
+        take_over(&app, (&source, &request.target), &request.powered_off, no_quorum).await?;
+    }
+    if request.powered_off.contains(&source) {
+        record_down(&app, &call, &source).await?;
     }
     let (_source, action) = prepare(&app, request).await?;
     app.propose(&call, &action).await.map(|_written| Empty {})

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use acp_base::{Failure, WallTime};
+use acp_base::{Failure, Name, WallTime};
 use acp_io_daemon::{Call, boot_now};
 use acp_wire_api::{
     Empty,
@@ -12,12 +12,24 @@ use acp_wire_api::{
 };
 use acp_wire_model::{Kind, entry::Action, system::SystemSpec};
 
-use super::{App, objects::key, promotion::check_volumes};
+use super::{App, lost_quorum, objects::key, promotion::check_volumes};
 
 pub(super) async fn take_over(app: Arc<App>, call: Call<TakeOverSystem>) -> Result<Empty, Failure> {
-    let TakeOverSystemRequest { name, target, backup } = call.request.clone();
+    let no_quorum = lost_quorum::catch_up(&app).await?;
+    // A takeover that would be refused must not replace the voters.
+    let (source, action) = prepare(&app, &call.request).await?;
+    if let Some(no_quorum) = no_quorum {
+        let powered_off = std::slice::from_ref(&source);
+        lost_quorum::take_over(&app, (&source, &call.request.target), powered_off, no_quorum).await?;
+    }
+    lost_quorum::record_down(&app, &call, &source).await?;
+    app.propose(&call, &action).await.map(|_written| Empty {})
+}
+
+/// Checks the request against this node's state. Returns the system's present node, and the log entry.
+async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Action), Failure> {
+    let TakeOverSystemRequest { name, target, backup } = request.clone();
     let snapshot = fetched_snapshot(&backup)?;
-    app.reach(Some(app.hubs.read_index().await?)).await?;
     let found = app.database.get_as(Kind::System, key(Some(name.to_string()), None, None)?, true).await?;
     let system = found.view.to_object(boot_now());
     let spec: SystemSpec = system.spec_as().map_err(|error| Failure::internal(format!("system {name}: {error}")))?;
@@ -43,10 +55,9 @@ pub(super) async fn take_over(app: Arc<App>, call: Call<TakeOverSystem>) -> Resu
             return Err(missing(&format!("disk {disk}")));
         }
     }
-    check_volumes(&app, &name, &target).await?;
+    check_volumes(app, &name, &target).await?;
     let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;
     let why = format!("its node has failed; it continues from the backup of {}", WallTime(label.taken_ms));
     let (version, replica) = (system.version, Some(label.restore_point));
-    let action = Action::Move { system: system.uid, from, to, version, term: None, replica, why };
-    app.propose(&call, &action).await.map(|_written| Empty {})
+    Ok((spec.node, Action::Move { system: system.uid, from, to, version, term: None, replica, why }))
 }
