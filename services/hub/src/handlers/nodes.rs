@@ -97,7 +97,10 @@ pub(super) async fn plan_remove(app: Arc<App>, call: Call<api::PlanRemove>) -> R
             .map(|(kind, name)| format!("{kind} {name} is removed from the cluster too; running guests continue")),
     );
     if own.iter().any(|(kind, _name)| *kind == Kind::System) {
-        effects.push("to keep a system, move it first, or restore it: acpctl backup restore --on NODE".to_owned());
+        effects.push(
+            "to keep a system, move it first, or restore it: acpctl backup restore REPOSITORY/SYSTEM --on NODE"
+                .to_owned(),
+        );
     }
     if snapshot.state.members().get(&uid).is_some_and(|member| member.controller && !member.learner) {
         effects.push("another member becomes a voter instead, if there is one".to_owned());
