@@ -197,8 +197,11 @@ impl Owner {
         }
     }
 
-    /// Checks whether the host has enough memory, and reserves it.
+    /// Checks whether the host has the necessary packages and enough memory, and reserves the memory.
     fn check_limits(&mut self, uid: Uid, accelerator: Accelerator) -> Result<(), Failure> {
+        if let Some(why) = self.entries.get(&uid).and_then(|entry| crate::firmware::missing_package(entry.run())) {
+            return Err(Failure::precondition(format!("node {} {why}", self.context.node())));
+        }
         self.has_room_for(uid, accelerator)?;
         self.choose_machine(uid)?;
         if let Some(entry) = self.entries.get_mut(&uid) {
