@@ -1,7 +1,9 @@
 //! Backups of a running guest, and restores. Each restored disk is compared with the layer that was backed up.
 
-pub(crate) mod files;
-pub(crate) mod instant;
+mod cluster;
+mod files;
+mod instant;
+mod takeover;
 
 use std::{
     collections::BTreeMap,
@@ -15,10 +17,16 @@ use acp_dev_testkit::{objects, terminal::Terminal, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
-use crate::{
+use crate::fixtures::{
     failpoints::{Failpoints, Mode},
     world::{LIMIT, World},
 };
+
+cases! {
+    gate {
+        a_restored_disk_equals_its_backup: whole_life;
+    }
+}
 
 /// Sector behind the files of the demo guest's disk.
 const FREE: u32 = 131_000;
@@ -144,7 +152,7 @@ fn holds(disk: &[u8], sector: u32, word: &str) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn whole_life(world: &World) -> Result<()> {
+fn whole_life(world: &World) -> Result<()> {
     let nas = Repository::create(world, "nas", &world.scratch("nas")?)?;
     world.create("safe")?;
     world.node.run(&["system", "set", "safe", "--disk", "data,size=16MiB"])?;

@@ -1,5 +1,7 @@
 //! Tests of the parts of `acpctl` that programs rely on.
 
+mod apply;
+
 use std::net::{Ipv4Addr, SocketAddr};
 
 use acp_dev_testkit::{http, wait_for};
@@ -7,12 +9,25 @@ use acp_wire_model::{Kind, resource::KindInfo};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::world::{LIMIT, World};
+use crate::fixtures::world::{LIMIT, World};
+
+cases! {
+    gate {
+        errors_have_an_exit_code_and_a_message: exit_codes;
+    }
+    slow {
+        every_kind_has_the_same_verbs_in_acpctl_and_rest: kinds_are_alike;
+        tags_are_found_grouped_and_undone: tags;
+        lists_have_name_spec_status_and_age: lists;
+        destructive_commands_ask_for_confirmation: destructive_commands_ask;
+        a_single_node_has_api_keys_and_rest: keys_and_rest;
+    }
+}
 
 /// Address of a node's API.
 pub(crate) const API: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9933);
 
-pub(crate) fn lists(world: &World) -> Result<()> {
+fn lists(world: &World) -> Result<()> {
     world.create("listed")?;
     for noun in ["service", "image", "pool", "volume", "network", "system", "job"] {
         let list = world.node.json(&[noun, "list"])?;
@@ -38,7 +53,7 @@ pub(crate) fn lists(world: &World) -> Result<()> {
     world.delete("listed")
 }
 
-pub(crate) fn exit_codes(world: &World) -> Result<()> {
+fn exit_codes(world: &World) -> Result<()> {
     let said = world.refused(&["system", "show", "nobody"], 2)?;
     ensure!(said.contains("nobody"), "an unknown system: {said:?}");
     let said = world.refused(&["pool", "create", "default"], 3)?;
@@ -55,7 +70,7 @@ pub(crate) fn exit_codes(world: &World) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn destructive_commands_ask(world: &World) -> Result<()> {
+fn destructive_commands_ask(world: &World) -> Result<()> {
     world.node.run(&["volume", "create", "default/asked", "--size", "1MiB"])?;
     let before = world.specs()?;
     let said = world.node.acpctl(&["volume", "delete", "default/asked"])?;
@@ -72,7 +87,7 @@ pub(crate) fn destructive_commands_ask(world: &World) -> Result<()> {
 }
 
 /// API keys and REST on a node that is in no cluster.
-pub(crate) fn keys_and_rest(world: &World) -> Result<()> {
+fn keys_and_rest(world: &World) -> Result<()> {
     let secret = world.node.run(&["key", "create", "alone", "--scope", "read"])?;
     let header = format!("Authorization: Bearer {}\r\n", secret.trim());
     let ask = || world.node.layout().namespace().run(|| http::fetch(API, "/v1/pools", &header));
@@ -163,7 +178,7 @@ fn declared(kind: Kind) -> Option<KindExample> {
 const BEHIND: &str = "behind";
 
 /// Tags and a description are set, found, shown in groups and in the history, and undone.
-pub(crate) fn tags(world: &World) -> Result<()> {
+fn tags(world: &World) -> Result<()> {
     world.create("shop")?;
     world.node.run(&["system", "set", "shop", "--tag", "prod", "--tag", "rack=12", "--description", "the shop"])?;
     let found = |filter: &str| world.node.json(&["system", "list", "--where", filter, "--fields", "name"]);
@@ -212,7 +227,7 @@ fn replaces_and_plans(ask: &RestClient<'_>, path: &str, made: &Value, spec: &Val
 
 /// Every kind is created, listed, selected, shown, changed and deleted with the same verbs, on the command line and
 /// with REST.
-pub(crate) fn kinds_are_alike(world: &World) -> Result<()> {
+fn kinds_are_alike(world: &World) -> Result<()> {
     let secret = world.node.run(&["key", "create", "kinds", "--scope", "admin"])?;
     let header = format!("Authorization: Bearer {}\r\nContent-Type: application/json\r\n", secret.trim());
     let ask = |method: &str, path: &str, more: &str, body: &Value| -> Result<(u16, Value)> {
@@ -222,7 +237,7 @@ pub(crate) fn kinds_are_alike(world: &World) -> Result<()> {
         Ok((status, serde_json::from_str(&text).unwrap_or(Value::String(text))))
     };
     world.node.run(&["system", "create", BEHIND])?;
-    // A mapping needs hardware: `cargo xtask soak devices`.
+    // A mapping needs hardware: see `passthrough`.
     let is_written = |kind: &Kind| kind.is_created_by_tools() && *kind != Kind::Mapping;
     for kind in Kind::DECLARED.iter().copied().filter(is_written) {
         let noun = kind.name();

@@ -1,14 +1,20 @@
-//! The console as a user sees it, up to the end: a guest that powers itself off stays off. `survive::s2` tests other
+//! The console as a user sees it, up to the end: a guest that powers itself off stays off. `crashes::units` tests other
 //! ends of QEMU.
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::world::{LIMIT, World};
+use crate::fixtures::world::{LIMIT, World};
+
+cases! {
+    gate {
+        several_terminals_share_a_console: terminal;
+    }
+}
 
 /// Key that leaves a console: Ctrl-].
 const LEAVE: &[u8] = b"\x1d";
 
-pub(crate) fn terminal(world: &World) -> Result<()> {
+fn terminal(world: &World) -> Result<()> {
     world.create("tty")?;
     world.start_system("tty")?;
     world.wait_greeting("tty", 1)?;

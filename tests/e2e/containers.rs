@@ -1,10 +1,9 @@
 //! Tests of a container: its image from a registry, its address, programs in it, and its end.
 
-pub(crate) mod certificates;
-pub(crate) mod isolation;
-pub(crate) mod parity;
-pub(crate) mod postgres;
-pub(crate) mod stack;
+mod isolation;
+mod parity;
+mod postgres;
+mod stack;
 
 use std::{
     fs,
@@ -24,13 +23,27 @@ use rustix::process::Signal;
 
 use crate::{
     backups::Repository,
-    failpoints::{Failpoints, Mode},
-    quick_start::{Directory, xtask},
-    world::{LIMIT, World},
+    fixtures::{
+        failpoints::{Failpoints, Mode},
+        host::{Directory, Release, xtask},
+        world::{LIMIT, World},
+    },
 };
 
+cases! {
+    gate {
+        a_container_is_pulled_run_and_deleted: whole_life;
+    }
+    slow {
+        snapshots_and_backups_are_consistent: protected;
+    }
+    alone {
+        layered_disks_survive_a_crash_of_their_server: layered;
+    }
+}
+
 /// Address of the registry, in the node's own network namespace.
-const REGISTRY: &str = "127.0.0.1:5055";
+pub(crate) const REGISTRY: &str = "127.0.0.1:5055";
 
 /// Program of the container. It counts its starts and serves the count.
 const COMMAND: &str = "sh -c 'echo start >> /srv/starts; echo served by $GREETING; exec httpd -f -h /srv'";
@@ -42,7 +55,7 @@ const WRITER: &str = "sh -c 'while :; do echo x >> /a/count; echo x >> /b/count;
 const NAMESPACED: u64 = 0x7000_0000;
 
 /// Snapshots and backups of a container that keeps writing.
-pub(crate) fn protected(world: &World) -> Result<()> {
+fn protected(world: &World) -> Result<()> {
     let registry = Registry::start(world)?;
     let run = |arguments: &[&str]| world.node.run(arguments);
     run(&["image", "import", "writer", &format!("docker://{REGISTRY}/box:1"), "--allow-local"])?;
@@ -96,19 +109,19 @@ pub(crate) fn protected(world: &World) -> Result<()> {
 
 /// Runs `containers/layers.sh` in a virtual machine, because the host's kernel may lack `nbd`.
 #[expect(clippy::print_stdout, reason = "the output contains measurements")]
-pub(crate) fn layered(world: &World) -> Result<()> {
+fn layered(release: &Release) -> Result<()> {
     let (dir, files) = (Directory::closed("layers")?, Path::new(env!("CARGO_TARGET_TMPDIR")).join("layers"));
     fs::create_dir_all(&files)?;
     make_image(&files)?;
     tool(&files, "tar", &["-C", "image", "-cf", "box.tar", "."])?;
-    let (lab, programs) = (dir.0.join("acp"), world.bin.to_string_lossy());
+    let (lab, programs) = (dir.0.join("acp"), release.bin.to_string_lossy());
     xtask(&["lab", "up", "--vm", "--nodes", "1", "--bin-dir", &programs], &lab)?;
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/containers/layers.sh");
     println!("{}", xtask(&["lab", "exec", "n1", "--", "sh", script, &files.join("box.tar").to_string_lossy()], &lab)?);
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }
 
-pub(crate) fn whole_life(world: &World) -> Result<()> {
+fn whole_life(world: &World) -> Result<()> {
     let registry = Registry::start(world)?;
     let run = |arguments: &[&str]| world.node.run(arguments);
     let name = format!("docker://{REGISTRY}/box:1");
@@ -259,10 +272,10 @@ const LOGIN: &str = "ci:s3cret";
 const PASSWORDS: &str = "ci:$2b$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG\n";
 
 /// A program in the node's network namespace, which is ended when this is dropped.
-struct Server(Child);
+pub(crate) struct Server(Child);
 
 impl Server {
-    fn start(world: &World, command: &mut Command) -> Result<Self> {
+    pub(crate) fn start(world: &World, command: &mut Command) -> Result<Self> {
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let started = world.node.layout().namespace().run(|| Ok(command.spawn()?));
         started.map(Self).with_context(|| format!("cannot run {command:?}"))
@@ -277,13 +290,13 @@ impl Drop for Server {
 }
 
 /// Registry with the image `box:1`.
-struct Registry {
+pub(crate) struct Registry {
     dir: PathBuf,
     _server: Server,
 }
 
 impl Registry {
-    fn start(world: &World) -> Result<Self> {
+    pub(crate) fn start(world: &World) -> Result<Self> {
         Self::with(world, "")
     }
 

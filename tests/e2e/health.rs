@@ -1,18 +1,26 @@
 //! Tests of the health report: the monitor detects a problem, and its suggested command helps.
 
+mod full_disk;
+
 use acp_dev_testkit::{http, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::{
     cli::API,
-    world::{LIMIT, World},
+    fixtures::world::{LIMIT, World},
 };
 
-/// Unit that can be missing for a few seconds without effect on other cases.
+cases! {
+    gate {
+        the_suggested_command_solves_the_problem: remedy;
+    }
+}
+
+/// Unit that can be missing for a few seconds without other effects.
 const UNIT: &str = "webapi";
 
-pub(crate) fn remedy(world: &World) -> Result<()> {
+fn remedy(world: &World) -> Result<()> {
     world.node.run(&["service", "stop", UNIT])?;
     let mut command = String::new();
     wait_for("the health report to name the stopped daemon", LIMIT, || {

@@ -1,13 +1,25 @@
 //! Tests of invalid images, an image that refers to outside files, and an upload in parts.
 
+mod transfer;
+
 use std::{fs, process::Command};
 
 use acp_dev_testkit::http;
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{cli::API, world::World};
+use crate::{cli::API, fixtures::world::World};
 
-pub(crate) fn garbage(world: &World) -> Result<()> {
+cases! {
+    gate {
+        an_image_with_an_outside_backing_file_is_refused: backing_outside;
+    }
+    slow {
+        invalid_images_are_rejected: garbage;
+        an_image_is_uploaded_in_parts_over_http: in_parts;
+    }
+}
+
+fn garbage(world: &World) -> Result<()> {
     let dir = world.scratch("garbage")?;
     let qcow2 = fs::read(&world.image)?;
     let cases: [(&str, Vec<u8>); 4] = [
@@ -29,7 +41,7 @@ pub(crate) fn garbage(world: &World) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn backing_outside(world: &World) -> Result<()> {
+fn backing_outside(world: &World) -> Result<()> {
     let dir = world.scratch("backing")?;
     let secret = dir.join("secret");
     fs::write(&secret, vec![b's'; 1 << 20])?;
@@ -54,7 +66,7 @@ pub(crate) fn backing_outside(world: &World) -> Result<()> {
 }
 
 /// A browser uploads a disc in parts, loses an answer, and continues.
-pub(crate) fn in_parts(world: &World) -> Result<()> {
+fn in_parts(world: &World) -> Result<()> {
     const PART: usize = 1 << 20;
     let secret = world.node.run(&["key", "create", "sender", "--scope", "write"])?;
     let header = format!("Authorization: Bearer {}\r\nContent-Type: application/octet-stream\r\n", secret.trim());

@@ -2,13 +2,26 @@
 
 use std::{fs, path::Path, process::Command, time::Duration};
 
+use acp_dev_fixtures::packages;
 use acp_dev_testkit::{http, wait_for};
-
 use anyhow::{Context as _, Result, ensure};
 use md5::{Digest as _, Md5};
 use serde_json::{Value, json};
 
-use crate::{cli::API, world::World};
+use crate::{
+    cli::API,
+    fixtures::{recipe_file, world::World},
+};
+
+cases! {
+    gate {
+        an_interrupted_upload_continues_and_becomes_a_system: uploaded;
+    }
+    slow {
+        an_ova_and_a_proxmox_backup_boot_and_keep_their_addresses: machines;
+        debian_keeps_its_static_address: debian, needs packages::GUEST_FILES;
+    }
+}
 
 /// Size of the parts of an upload.
 const PART: usize = 1 << 20;
@@ -44,7 +57,7 @@ printf 'createType="monolithicFlat"\nRW 2048 FLAT "%s" 0\n' "$PWD/box.vmdk" >out
 "#;
 
 /// Both machines boot and keep their MAC addresses. Invalid files change nothing.
-pub(crate) fn machines(world: &World) -> Result<()> {
+fn machines(world: &World) -> Result<()> {
     let dir = world.scratch("import")?;
     let path = |file: &str| dir.join(file).display().to_string();
     fs::write(path("box.ovf"), OVF)?;
@@ -162,7 +175,7 @@ impl<'a> Upload<'a> {
 }
 
 /// An OVA is planned from its first part, survives a crash of the service, and is imported only if it is intact.
-pub(crate) fn uploaded(world: &World) -> Result<()> {
+fn uploaded(world: &World) -> Result<()> {
     let dir = world.scratch("upload")?;
     fs::write(dir.join("box.ovf"), OVF)?;
     shell(&dir, SCRIPT, world.image_text()?)?;
@@ -215,11 +228,11 @@ printf 'cd /etc/network\nrm interfaces\nwrite interfaces interfaces\n' | debugfs
 "#;
 
 /// Debian, whose initramfs supports only SATA, boots after both kinds of import and answers at its static address.
-pub(crate) fn debian(world: &World) -> Result<()> {
+fn debian(world: &World) -> Result<()> {
     let dir = world.scratch("foreign")?;
     // VMware leaves the MAC addresses out by default.
     fs::write(dir.join("box.ovf"), OVF.replace("<Address>00:50:56:00:00:01</Address>", ""))?;
-    shell(&dir, DEBIAN_SCRIPT, &std::env::var("ACP_FOREIGN")?)?;
+    shell(&dir, DEBIAN_SCRIPT, &recipe_file("foreign-disk", "disk.qcow2")?)?;
     fs::write(dir.join("vzdump.vma"), vma(&fs::read(dir.join("disk.raw"))?)?.0)?;
     world.node.run(&["network", "create", "old", "--address", "10.55.0.1/24"])?;
     let upload = Upload::new(world, &dir.join("box.ova"))?;

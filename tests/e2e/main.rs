@@ -1,53 +1,75 @@
-//! End-to-end tests with real daemons, a real QEMU and a real guest.
+//! End-to-end tests with real daemons, a real QEMU and a real guest, in one module for each feature.
 //!
-//! Every case is a function that gets a node, or a cluster of three or five nodes. It only changes objects that it has
-//! created itself, and its name says what it checks. The cases run on two nodes, one after the other on each, and in
-//! labs in parallel with the first of them. `main` supports the options of libtest that cargo and nextest use.
+//! A case is a function whose parameter selects its fixture: a node (`&World`), three nodes (`&Cluster`), five nodes
+//! (`&Five`, `&RoutedLab`), or only programs (`&Programs`, `&Release`). A case without a parameter gets nothing.
+//!
+//! **Invariant**: every case has its own fixture, so cases run in any order and at the same time.
 
-mod apply;
+/// Declares the cases of a file, each as `test_name: function;` or `test_name: function, needs DEBIAN_PACKAGES;`.
+///
+/// - `gate`: short cases that `cargo xtask test` runs. They must pass on a busy machine.
+/// - `slow`: cases that only `cargo xtask test --all` runs.
+/// - `alone`: slow cases that need an idle machine, for example because they check a time limit.
+macro_rules! cases {
+    ($($tier:ident { $($cases:tt)* })+) => {
+        $(cases!(@$tier $($cases)*);)+
+    };
+    (@gate $($cases:tt)*) => {
+        cases!(@tests #[ignore = "needs root and QEMU; run `cargo xtask test`"] $($cases)*);
+    };
+    (@slow $($cases:tt)*) => {
+        cases!(@module slow $($cases)*);
+    };
+    (@alone $($cases:tt)*) => {
+        cases!(@module alone $($cases)*);
+    };
+    (@module $tier:ident $($cases:tt)*) => {
+        mod $tier {
+            use super::*;
+            cases!(@tests #[ignore = "slow; run `cargo xtask test --all`"] $($cases)*);
+        }
+    };
+    (@tests #[$ignore:meta] $($name:ident: $case:expr $(, needs $packages:expr)?;)+) => {$(
+        #[test]
+        #[$ignore]
+        fn $name() -> ::anyhow::Result<()> {
+            $crate::fixtures::run(concat!(module_path!(), "::", stringify!($name)), &[$(&$packages[..])?], $case)
+        }
+    )+};
+}
+
+mod api;
 mod backups;
-mod bad_input;
-mod browser;
-mod cases;
 mod cli;
-mod cluster;
 mod console;
 mod containers;
-mod copies;
-mod disk_moves;
-mod domain;
-mod failpoints;
-mod harness;
+mod crashes;
+mod failover;
+mod fixtures;
 mod health;
 mod images;
 mod import;
-mod install;
-mod lan;
-mod life_cycle;
-mod limits;
-mod nets;
-mod nodes;
+mod links;
+mod machines;
+mod maintenance;
+mod membership;
+mod migration;
+mod names;
+mod networks;
 mod passthrough;
-mod people;
 mod pipelines;
-mod plugging;
+mod placement;
 mod pools;
-mod python;
 mod quick_start;
 mod quorum;
+mod replicas;
+mod security;
 mod snapshots;
 mod soak;
-mod survive;
+mod status;
+mod systems;
 mod tools;
-mod uplinks;
+mod upgrades;
+mod users;
 mod volumes;
-mod world;
-
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    match soak::Plan::asked() {
-        Some(plan) => plan.run(),
-        None => harness::run(cases::all()),
-    }
-}
+mod web;

@@ -1,16 +1,24 @@
 //! Messages from other programs, from the API to their receivers.
 
+mod events;
+
 use acp_dev_testkit::{http, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use crate::{
     cli::API,
-    world::{LIMIT, World},
+    fixtures::world::{LIMIT, World},
 };
 
+cases! {
+    gate {
+        messages_reach_their_receivers: messages_arrive;
+    }
+}
+
 /// A program produces messages and a client with a key sends some. Only a dashboard and a program receive them.
-pub(crate) fn messages_arrive(world: &World) -> Result<()> {
+fn messages_arrive(world: &World) -> Result<()> {
     let run = |arguments: &[&str]| world.node.run(arguments);
     run(&["pipeline", "create", "blocks", "--run", "echo '{\"height\": 7}'", "--every", "1s", "--gives", "blocks"])?;
     run(&["pipeline", "create", "board", "--takes", "blocks,heat", "--to", "dashboard"])?;

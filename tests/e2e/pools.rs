@@ -1,5 +1,7 @@
 //! Special pools: full ones, devices, and directories that several nodes share.
 
+mod disk_moves;
+
 use std::{
     fs,
     os::unix::fs::{MetadataExt as _, chown},
@@ -8,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use acp_dev_fixtures::{command, packages, programs::Build, recipe};
 use acp_dev_testkit::{
     mount::{LoopDevice, Mount},
     wait_for,
@@ -15,16 +18,35 @@ use acp_dev_testkit::{
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    cluster::{Cluster, NodeId},
     containers,
-    harness::Case,
-    quick_start::{Directory, xtask},
-    world::{LIMIT, World},
+    fixtures::{
+        cluster::{Cluster, NodeId},
+        host::{Directory, Programs, Release, xtask, xtask_program},
+        world::{LIMIT, World},
+    },
 };
 
-/// Cases that need a cluster.
-pub(crate) const CASES: &[Case<Cluster>] =
-    &[Case { name: "pools::a_shared_directory_is_one_pool_on_all_its_nodes", run: shared }];
+cases! {
+    gate {
+        an_empty_device_becomes_a_private_pool: device;
+    }
+    slow {
+        a_full_pool_pauses_its_guests_until_space_is_free: full;
+        a_shared_directory_is_one_pool_on_all_its_nodes: shared;
+    }
+    alone {
+        an_unresponsive_nfs_server_fails_only_its_pool: silent_server, needs packages::SERVER_OF_FILES;
+        lvm_loses_no_write_in_a_full_thin_pool: lvm, needs ["lvm2", "thin-provisioning-tools", "xfsprogs", "udev"];
+        ceph_fences_a_node_that_was_cut_off: ceph, needs CEPH;
+        block_storage_has_all_features_of_disks: block;
+        san_fences_a_frozen_node: san, needs ["lvm2", "sg3-utils", "open-iscsi", "multipath-tools", "udev"];
+        rbd_fences_a_frozen_node: rbd, needs CEPH;
+        zfs_keeps_disks_and_explains_its_failures: zfs;
+    }
+}
+
+/// Packages of a Ceph server and its second client.
+const CEPH: [&str; 6] = ["ceph-mon", "ceph-osd", "ceph-mds", "ceph-mgr", "ceph-fuse", "udev"];
 
 /// Time limit for the detection of a change. A pool with free space is checked every 30 s.
 const LOOK_LIMIT: Duration = Duration::from_secs(60);
@@ -39,7 +61,7 @@ fn own(directory: &Path, state: &Path) -> Result<String> {
 
 /// A guest whose disk has no space left is paused without a write error, and continues automatically when there is
 /// space. Others are not affected.
-pub(crate) fn full(world: &World) -> Result<()> {
+fn full(world: &World) -> Result<()> {
     let place = world.scratch("tight")?;
     let device = LoopDevice::new(&place.join("disk"), 400 << 20)?;
     let mount = Mount::of_device(&place.join("mount"), &device)?;
@@ -91,7 +113,7 @@ pub(crate) fn full(world: &World) -> Result<()> {
 }
 
 /// An empty partition becomes a pool with a private mount. A device with data is not changed.
-pub(crate) fn device(world: &World) -> Result<()> {
+fn device(world: &World) -> Result<()> {
     let place = world.scratch("device")?;
     let [empty, used] = ["empty", "used"].map(|name| LoopDevice::new(&place.join(name), 256 << 20));
     let (empty, used) = (empty?, used?);
@@ -196,10 +218,10 @@ const MACHINE_LIMIT: Duration = Duration::from_secs(300);
 
 /// In a machine with Debian's kernel: while an NFS server does not respond, one pool has failed and nothing else is
 /// blocked. Processes with an open disk continue afterwards without an error.
-pub(crate) fn silent_server(world: &World) -> Result<()> {
+fn silent_server(release: &Release) -> Result<()> {
     let dir = Directory::closed("pools")?;
     let lab = dir.0.join("acp");
-    let programs = world.bin.to_str().context("the programs' path is no UTF-8")?;
+    let programs = release.bin.to_str().context("the programs' path is no UTF-8")?;
     xtask(&["lab", "up", "--vm", "--nodes", "1", "--bin-dir", programs], &lab)?;
     let inside = |script: &str| xtask(&["lab", "exec", "n1", "--", "sh", "-ec", script], &lab);
     let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("pools");
@@ -243,45 +265,45 @@ pub(crate) fn silent_server(world: &World) -> Result<()> {
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }
 
-pub(crate) fn zfs(world: &World) -> Result<()> {
-    in_a_machine(world, "zfs", &std::env::var("ACP_ZFS")?)
+fn zfs(release: &Release) -> Result<()> {
+    in_a_machine(release, "zfs", &recipe::build("zfs-modules")?.to_string_lossy())
 }
 
-pub(crate) fn lvm(world: &World) -> Result<()> {
-    in_a_machine(world, "lvm", "")
+fn lvm(release: &Release) -> Result<()> {
+    in_a_machine(release, "lvm", "")
 }
 
-pub(crate) fn ceph(world: &World) -> Result<()> {
-    next_to_a_lab(&Directory::closed("ceph")?, "pools/ceph", &["--vm", "--nodes", "1"], &world.bin)
+fn ceph(release: &Release) -> Result<()> {
+    next_to_a_lab(&Directory::closed("ceph")?, "pools/ceph", &["--vm", "--nodes", "1"], &release.bin)
 }
 
-pub(crate) fn san(world: &World) -> Result<()> {
-    next_to_a_lab(&Directory::closed("san")?, "pools/block/san", &["--vm", "--nodes", "2"], &world.bin)
+fn san(release: &Release) -> Result<()> {
+    next_to_a_lab(&Directory::closed("san")?, "pools/block/san", &["--vm", "--nodes", "2"], &release.bin)
 }
 
-pub(crate) fn rbd(world: &World) -> Result<()> {
-    next_to_a_lab(&Directory::closed("rbd")?, "pools/block/rbd", &["--vm", "--nodes", "2"], &world.bin)
+fn rbd(release: &Release) -> Result<()> {
+    next_to_a_lab(&Directory::closed("rbd")?, "pools/block/rbd", &["--vm", "--nodes", "2"], &release.bin)
 }
 
 /// Runs `pools/block/features.sh`, with loop devices in place of a SAN.
-pub(crate) fn block(world: &World) -> Result<()> {
-    let (dir, programs) = (Directory::closed("block")?, world.bin.join("with-loop-pool"));
+fn block(programs: &Programs) -> Result<()> {
+    let dir = Directory::closed("block")?;
     // Below a closed directory, each node would see only its own files, and so its own LUN.
     fs::set_permissions(&dir.0, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
-    acp_dev_testkit::node::install(&world.bin, &programs)?;
-    use_loop_pool(&programs)?;
+    use_loop_pool(&programs.bin)?;
     containers::make_image(&dir.0)?;
     containers::tool(&dir.0, "tar", &["-C", "image", "-cf", "box.tar", "."])?;
     let _devices = LoopDevices(dir.0.clone());
-    next_to_a_lab(&dir, "pools/block/features", &[], &programs)
+    next_to_a_lab(&dir, "pools/block/features", &[], &programs.bin)
 }
 
 /// Replaces the server of block pools in a lab's copy of the programs.
 pub(crate) fn use_loop_pool(programs: &Path) -> Result<()> {
+    command::run(&mut command::cargo(&["build", "--workspace", "--example", "loop_pool"]))?;
     // The file is a link to the build's program.
     let server = programs.join("acp-block-pool");
     fs::remove_file(&server)?;
-    Ok(fs::copy(crate::world::programs().join("examples/loop_pool"), server).map(drop)?)
+    Ok(fs::copy(Build::Debug.dir().join("examples/loop_pool"), server).map(drop)?)
 }
 
 /// When dropped, detaches the loop devices that killed nodes have left for files below this directory.
@@ -302,17 +324,16 @@ pub(crate) fn next_to_a_lab(dir: &Directory, name: &str, options: &[&str], progr
     xtask(&[&["lab", "up", "--bin-dir", &programs.to_string_lossy()], options].concat(), &lab)?;
     let mut script = Command::new("unshare");
     script.args(["--mount", "sh", &format!("{}/{name}.sh", env!("CARGO_MANIFEST_DIR"))]);
-    // This test is in `deps`, below the directory of xtask.
-    script.arg(std::env::current_exe()?.with_file_name("../xtask")).arg(&lab);
+    script.arg(xtask_program()).arg(&lab);
     let ended = acp_dev_lab::Lab::open(&lab)?.fabric()?.run(|| Ok(script.status()?))?;
     ensure!(ended.success(), "the script has failed");
     xtask(&["lab", "down", "--purge"], &lab).map(drop)
 }
 
 /// Runs `pools/NAME.sh` in a machine with Debian's kernel.
-fn in_a_machine(world: &World, name: &str, argument: &str) -> Result<()> {
+fn in_a_machine(release: &Release, name: &str, argument: &str) -> Result<()> {
     let dir = Directory::closed(name)?;
-    let (lab, programs) = (dir.0.join("acp"), world.bin.to_string_lossy());
+    let (lab, programs) = (dir.0.join("acp"), release.bin.to_string_lossy());
     xtask(&["lab", "up", "--vm", "--nodes", "1", "--bin-dir", &programs], &lab)?;
     let script = format!("{}/pools/{name}.sh", env!("CARGO_MANIFEST_DIR"));
     xtask(&["lab", "exec", "n1", "--", "sh", &script, argument], &lab)?;

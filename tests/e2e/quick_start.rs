@@ -1,36 +1,25 @@
 //! Tests of `cargo xtask up` and `cargo xtask lab up`, twice each, and of `down`, as described in the README.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-    time::Duration,
-};
+use std::{collections::BTreeSet, fs, path::Path, process::Command, time::Duration};
 
-use acp_dev_testkit::{process, wait_for};
+use acp_dev_testkit::{Layout, objects, process, wait_for};
 use anyhow::{Context as _, Result, ensure};
 
-use crate::world::{LIMIT, World};
+use crate::fixtures::{
+    host::{Directory, Programs, Release, xtask},
+    world::LIMIT,
+};
 
-pub(crate) fn xtask(arguments: &[&str], dir: &Path) -> Result<String> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    command.args(["run", "--quiet", "--package", "xtask", "--"]);
-    // Options of the lab come before the verb, because the words after `--` belong to a command.
-    match arguments {
-        ["lab", rest @ ..] => command.args(["lab", "--dir"]).arg(dir).args(rest),
-        _ => command.args(arguments).arg("--dir").arg(dir),
-    };
-    let out = command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).output()?;
-    let said = String::from_utf8_lossy(&out.stdout).into_owned();
-    ensure!(
-        out.status.success(),
-        "xtask {} failed: {said}{}",
-        arguments.join(" "),
-        String::from_utf8_lossy(&out.stderr)
-    );
-    Ok(said)
+cases! {
+    gate {
+        up_runs_twice_and_down_removes_the_node: beside_other_nodes;
+        up_without_the_demo_creates_a_pool_and_a_network: without_demo;
+    }
+    alone {
+        down_leaves_nothing_on_the_host: on_an_idle_host;
+        lab_up_runs_twice_and_down_leaves_nothing: lab_up_and_down;
+        a_lab_of_virtual_machines_works_and_leaves_nothing: machines_up_and_down;
+    }
 }
 
 /// Returns the cgroup directories of the existing nodes.
@@ -73,32 +62,6 @@ fn is_of_a_node(name: &str) -> bool {
     ["acp-", "qemu-system", "dnsmasq"].iter().any(|start| name.starts_with(start))
 }
 
-/// Directory that is removed when dropped, so that a failure does not affect the next run.
-pub(crate) struct Directory(pub(crate) PathBuf);
-
-impl Directory {
-    /// Creates a directory that only its owner can access, like `mktemp -d`.
-    pub(crate) fn closed(name: &str) -> Result<Self> {
-        let dir = Self(PathBuf::from(format!("/tmp/acp-{name}-{}", std::process::id())));
-        fs::create_dir_all(&dir.0)?;
-        fs::set_permissions(&dir.0, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
-        Ok(dir)
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let inner = self.0.join("acp");
-        if inner.join("node.json").exists() {
-            drop(xtask(&["down"], &inner));
-        }
-        if inner.join("lab.json").exists() {
-            drop(xtask(&["lab", "down"], &inner));
-        }
-        drop(fs::remove_dir_all(&self.0));
-    }
-}
-
 /// Returns the permanent processes. A QEMU that only checks whether KVM works ends within seconds.
 fn processes(seen: &BTreeSet<String>) -> BTreeSet<String> {
     let stays = |line: &&String| {
@@ -116,29 +79,47 @@ fn unchanged(before: &BTreeSet<String>, after: &BTreeSet<String>) -> Result<()> 
     Ok(())
 }
 
-/// Creates a directory with the programs in their released form, with all daemons in one file. Other cases run separate
-/// programs.
-fn shipped(world: &World) -> Result<Directory> {
-    let dir = Directory(PathBuf::from(format!("/tmp/acp-shipped-{}", std::process::id())));
-    fs::create_dir_all(&dir.0)?;
-    for name in ["acp", "acp-shim", "acpctl"] {
-        fs::copy(world.bin.join(name), dir.0.join(name)).with_context(|| format!("cannot copy {name}"))?;
-    }
-    let linked = Command::new(dir.0.join("acp")).arg("link").output()?;
-    ensure!(linked.status.success(), "acp link failed: {}", String::from_utf8_lossy(&linked.stderr));
-    Ok(dir)
+/// Lists the entries of [`host`] that have the ID or the directory of this node.
+fn of_one_node(layout: &Layout) -> Result<BTreeSet<String>> {
+    let marks = [layout.name(), layout.dir().display().to_string()];
+    let is_own = |line: &String| {
+        let pid = line.strip_prefix("process ").and_then(|rest| rest.split(' ').next());
+        let read = |file: &str| pid.and_then(|pid| fs::read_to_string(format!("/proc/{pid}/{file}")).ok());
+        let texts = [Some(line.clone()), read("cgroup"), read("cmdline"), read("environ")];
+        texts.iter().flatten().any(|text| marks.iter().any(|mark| text.contains(mark)))
+    };
+    Ok(host(&BTreeSet::new())?.into_iter().filter(is_own).collect())
 }
 
-pub(crate) fn up_and_down(world: &World) -> Result<()> {
+fn beside_other_nodes(programs: &Programs) -> Result<()> {
     let dir = Directory::closed("up")?;
     let node = dir.0.join("acp");
-    let others = nodes()?;
-    let host = || host(&others);
-    let before = host()?;
+    let layout = Layout::new(&node, &programs.bin)?;
+    up_and_down(programs, &node, || of_one_node(&layout))
+}
 
-    let programs = shipped(world)?;
-    let up = ["up", "--bin-dir", programs.0.to_str().context("the programs' path is no UTF-8")?];
-    let first = xtask(&up, &node)?;
+fn on_an_idle_host(programs: &Programs) -> Result<()> {
+    let (dir, others) = (Directory::closed("up")?, nodes()?);
+    up_and_down(programs, &dir.0.join("acp"), || host(&others))
+}
+
+fn without_demo(programs: &Programs) -> Result<()> {
+    let dir = Directory::closed("up")?;
+    let node = dir.0.join("acp");
+    xtask(&["up", "--no-demo", "--bin-dir", &programs.bin.to_string_lossy()], &node)?;
+    let layout = Layout::new(&node, &programs.bin)?;
+    for kind in ["pool", "network"] {
+        ensure!(objects::find(&layout, kind, "default")?.is_some(), "there is no {kind} default");
+    }
+    ensure!(objects::find(&layout, "system", "demo")?.is_none(), "the demo was created");
+    xtask(&["down"], &node).map(drop)
+}
+
+/// `host` lists the things that must not change with the second `up`, and must be gone after `down`.
+fn up_and_down(programs: &Programs, node: &Path, host: impl Fn() -> Result<BTreeSet<String>>) -> Result<()> {
+    let before = host()?;
+    let up = ["up", "--bin-dir", programs.bin.to_str().context("the programs' path is no UTF-8")?];
+    let first = xtask(&up, node)?;
     ensure!(first.contains("Welcome to ACP: demo is up at 10.77.0."), "no greeting: {first}");
     ensure!(first.contains("<h1>demo</h1>"), "no page: {first}");
     ensure!(
@@ -147,11 +128,12 @@ pub(crate) fn up_and_down(world: &World) -> Result<()> {
     );
     ensure!(node.join("run/cluster.sock").exists(), "no socket where it was promised");
     let running = processes(&host()?);
-    let second = xtask(&up, &node)?;
+    ensure!(!running.is_empty(), "no process of the node was found");
+    let second = xtask(&up, node)?;
     ensure!(second.contains("<h1>demo</h1>"), "the second time there is no page: {second}");
     unchanged(&running, &processes(&host()?))?;
 
-    let down = xtask(&["down"], &node)?;
+    let down = xtask(&["down"], node)?;
     ensure!(down.contains("in order"), "it had to be forced: {down}");
     let after = host()?;
     let left: Vec<_> = after.difference(&before).collect();
@@ -159,17 +141,17 @@ pub(crate) fn up_and_down(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Time limit for two nodes to form a cluster, as measured by `lab up`, with the nodes of other cases running.
+/// Time limit for two nodes to form a cluster, as measured by `lab up`.
 const LAB_READY: Duration = Duration::from_secs(30);
 
-pub(crate) fn lab_up_and_down(world: &World) -> Result<()> {
+fn lab_up_and_down(programs: &Programs) -> Result<()> {
     let dir = Directory::closed("lab-up")?;
     let lab = dir.0.join("acp");
     let others = nodes()?;
     let host = || host(&others);
     let before = host()?;
 
-    let programs = world.bin.to_str().context("the programs' path is no UTF-8")?;
+    let programs = programs.bin.to_str().context("the programs' path is no UTF-8")?;
     let up = ["lab", "up", "--nodes", "2", "--bin-dir", programs];
     let first = xtask(&up, &lab)?;
     let took =
@@ -210,14 +192,14 @@ const GREETING: &str = "Welcome to ACP: web is up at 10.77.0.";
 /// Time limit for the guest to boot in an emulated machine.
 const GUEST_LIMIT: Duration = Duration::from_secs(180);
 
-pub(crate) fn machines_up_and_down(world: &World) -> Result<()> {
+fn machines_up_and_down(release: &Release) -> Result<()> {
     let dir = Directory::closed("machines")?;
     let lab = dir.0.join("acp");
     let others = nodes()?;
     let host = || host(&others);
     let before = host()?;
 
-    let programs = world.bin.to_str().context("the programs' path is no UTF-8")?;
+    let programs = release.bin.to_str().context("the programs' path is no UTF-8")?;
     let up = ["lab", "up", "--vm", "--nodes", "2", "--bin-dir", programs];
     let first = xtask(&up, &lab)?;
     ensure!(first.contains("ready after "), "the output does not contain the ready time: {first}");

@@ -1,18 +1,37 @@
 //! Snapshots of a running guest: scheduled ones, and more of them than a disk can have layers.
 
+mod clones;
+
 use std::fs;
 
 use acp_dev_testkit::{objects, terminal::Terminal, wait_for};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 
-use crate::{
+use crate::fixtures::{
     failpoints::{Failpoints, Mode},
     world::{LIMIT, World},
 };
 
+cases! {
+    gate {
+        a_revert_restores_memory_and_disk: with_memory;
+    }
+    slow {
+        a_running_guest_can_have_more_snapshots_than_layers: one_a_day;
+        a_live_merge_survives_a_crash_at_any_step: killed_merges;
+    }
+}
+
 /// Sector behind the files of the demo guest's disk.
 const FREE: u32 = 131_000;
+
+fn with_memory(world: &World) -> Result<()> {
+    world.create("days")?;
+    world.start_system("days")?;
+    world.wait_greeting("days", 1)?;
+    goes_on_where_it_stood(world, world.terminal("days")?)
+}
 
 /// After a revert, the guest continues with its memory and its disk from the same moment. It has not booted again.
 fn goes_on_where_it_stood(world: &World, mut inside: Terminal) -> Result<()> {
@@ -39,7 +58,7 @@ fn goes_on_where_it_stood(world: &World, mut inside: Terminal) -> Result<()> {
 const DAYS: u32 = 16;
 
 /// Each snapshot is deleted before the next one is taken, and the guest writes in between.
-pub(crate) fn one_a_day(world: &World) -> Result<()> {
+fn one_a_day(world: &World) -> Result<()> {
     world.create("days")?;
     world.start_system("days")?;
     world.wait_greeting("days", 1)?;
@@ -105,7 +124,7 @@ const MERGE_STEPS: usize = 13;
 
 /// The vmm, the hypervisor and the pool's worker are killed at each step of a live merge. The guest keeps running and
 /// keeps its data, and later snapshots merge layers again.
-pub(crate) fn killed_merges(world: &World) -> Result<()> {
+fn killed_merges(world: &World) -> Result<()> {
     world.create("merges")?;
     world.start_system("merges")?;
     world.wait_greeting("merges", 1)?;

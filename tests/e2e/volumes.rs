@@ -1,9 +1,17 @@
 //! Tests of a volume from its creation to its deletion.
 
+mod writers;
+
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use crate::world::World;
+use crate::fixtures::world::World;
+
+cases! {
+    gate {
+        a_volume_is_created_cloned_expanded_and_deleted: whole_life;
+    }
+}
 
 fn volume(world: &World, name: &str) -> Result<Option<Value>> {
     let list = world.node.json(&["volume", "list"])?;
@@ -12,7 +20,7 @@ fn volume(world: &World, name: &str) -> Result<Option<Value>> {
         .and_then(|list| list.iter().find(|volume| volume["name"] == name).map(|volume| volume["status"].clone())))
 }
 
-pub(crate) fn whole_life(world: &World) -> Result<()> {
+fn whole_life(world: &World) -> Result<()> {
     world.node.run(&["volume", "create", "default/first", "--size", "8MiB"])?;
     world.node.run(&["volume", "clone", "default/first", "default/copy"])?;
     world.node.run(&["volume", "expand", "default/first", "--size", "16MiB"])?;

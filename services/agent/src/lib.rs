@@ -58,6 +58,12 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub struct Agent;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_pki::install_provider();
+    acp_io_daemon::main::<Agent>()
+}
+
 impl Daemon for Agent {
     const NOUN: &'static str = "agent";
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::agent::interface()];

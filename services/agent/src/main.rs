@@ -1,6 +1,5 @@
-//! Program of the agent daemon.
+//! The agent daemon as its own program. Only the integration tests of this crate start it; nodes run `acp`.
 
 fn main() -> std::process::ExitCode {
-    acp_io_pki::install_provider();
-    acp_io_daemon::main::<acp_agent::Agent>()
+    acp_agent::main()
 }

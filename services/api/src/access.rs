@@ -153,18 +153,18 @@ impl Authenticator {
 
 /// Reason why a request was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reason {
+pub struct Reason {
     name: &'static str,
     detail: &'static str,
 }
 
 impl Reason {
-    const MISSING: Self = Self {
+    pub const MISSING: Self = Self {
         name: "missing",
         detail: "the request has no API key: send the header `Authorization: Bearer acpk....`; to create a key: \
             acpctl key create NAME --scope read",
     };
-    const MALFORMED: Self = Self {
+    pub const MALFORMED: Self = Self {
         name: "malformed",
         detail: "the header Authorization is not of the form: Bearer acpk.<64 hexadecimal digits>",
     };
@@ -176,7 +176,7 @@ impl Reason {
         Self { name: "session", detail: "the session has ended, or its user has no access; sign in again" };
 }
 
-fn secret(headers: &HeaderMap) -> Result<&str, Reason> {
+pub fn secret(headers: &HeaderMap) -> Result<&str, Reason> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let value = values.next().ok_or(Reason::MISSING)?;
     let text = value.to_str().map_err(|_not_ascii| Reason::MALFORMED)?;
@@ -185,32 +185,4 @@ fn secret(headers: &HeaderMap) -> Result<&str, Reason> {
     let is_shaped = secret.strip_prefix(SECRET_PREFIX).is_some_and(is_key) || secret.starts_with(TOKEN_PREFIX);
     let is_alone = values.next().is_none() && scheme.eq_ignore_ascii_case("Bearer");
     if is_shaped && is_alone { Ok(secret) } else { Err(Reason::MALFORMED) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn headers(values: &[&str]) -> HeaderMap {
-        values.iter().map(|value| (header::AUTHORIZATION, value.parse().expect("a value"))).collect()
-    }
-
-    #[test]
-    fn only_one_well_formed_key_is_looked_up() {
-        let good = format!("acpk.{}", "0f".repeat(32));
-        assert_eq!(secret(&headers(&[&format!("Bearer {good}")])), Ok(good.as_str()));
-        assert_eq!(secret(&headers(&[&format!("bearer {good}")])), Ok(good.as_str()));
-        assert_eq!(secret(&headers(&[])), Err(Reason::MISSING));
-        let bearer = format!("Bearer {good}");
-        for values in [
-            vec!["Bearer"],
-            vec!["Bearer acpk.00"],
-            vec!["Basic acpk.00"],
-            vec![good.as_str()],
-            vec![bearer.as_str(), bearer.as_str()],
-        ] {
-            assert_eq!(secret(&headers(&values)), Err(Reason::MALFORMED), "{values:?}");
-        }
-        assert_eq!(secret(&headers(&[&bearer.replace("0f", "0g")])), Err(Reason::MALFORMED));
-    }
 }

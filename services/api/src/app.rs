@@ -2,7 +2,6 @@
 
 use acp_io_client::Client;
 use acp_io_daemon::{Context, Health, Tasks};
-use axum::body::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use crate::{access::Authenticator, idempotency::IdempotencyStore, watches::Watches};
@@ -19,12 +18,10 @@ pub(crate) struct App {
     pub(crate) authenticator: Authenticator,
     pub(crate) answers: IdempotencyStore,
     pub(crate) watches: Watches,
-    /// The serialized OpenAPI document.
-    pub(crate) document: Bytes,
 }
 
 impl App {
-    pub(crate) fn new(context: &Context, answers: IdempotencyStore, document: Bytes) -> Self {
+    pub(crate) fn new(context: &Context, answers: IdempotencyStore) -> Self {
         Self {
             context: context.clone(),
             client: context.client.clone(),
@@ -34,7 +31,6 @@ impl App {
             authenticator: Authenticator::new(context.client.clone()),
             answers,
             watches: Watches::default(),
-            document,
         }
     }
 }

@@ -139,24 +139,25 @@ impl Call {
         read(name, text)
     }
 
-    /// Returns the request of a method: the body, with the parameters of the path that the method declares.
-    pub(crate) fn request<M: Method>(&self) -> Result<M::Request, Failure> {
+    /// Returns the validated request of a method: the body, with the parameters of the path that the method declares.
+    pub(crate) fn request(&self, method: &MethodDescription) -> Result<Value, Failure> {
         let mut fields: Map<String, Value> = self.read_body()?;
-        let in_path = MethodDescription::of::<M>().path_fields();
+        let in_path = method.path_fields();
         for (parameter, field) in &in_path {
             let text: String = self.path(parameter)?;
             if fields.insert((*field).to_owned(), text.into()).is_some() {
                 return Err(Failure::invalid(format!("the body: {field}: the path contains it already")));
             }
         }
-        if M::NAME == ListBackups::NAME {
+        if method.name == ListBackups::NAME {
             fields.extend(self.query::<String>("from")?.map(|from| ("from".to_owned(), from.into())));
         }
-        decode(Value::Object(fields)).map_err(|failure| {
-            let rest = failure.message.strip_prefix("the body: ").map(str::to_owned).unwrap_or_default();
-            let is_in_path = in_path.iter().any(|(_, field)| rest.starts_with(&format!("{field}: ")));
-            if is_in_path { Failure { message: rest, ..failure } } else { failure }
-        })
+        let request = Value::Object(fields);
+        let text = request.to_string();
+        let Err(error) = (method.reads)(&text) else { return Ok(request) };
+        let reason: String = acp_io_daemon::explain_json_error(&text, &error).chars().take(512).collect();
+        let is_in_path = in_path.iter().any(|(_, field)| reason.starts_with(&format!("{field}: ")));
+        Err(Failure::invalid(if is_in_path { reason } else { format!("the body: {reason}") }))
     }
 
     /// Returns a parameter of the query, if present.
@@ -244,7 +245,11 @@ impl Home {
 /// Byte order mark, which some editors write at the beginning of a text.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-fn read_body<B: DeserializeOwned>(bytes: &[u8]) -> Result<B, Failure> {
+pub fn read_body<B: DeserializeOwned>(bytes: &[u8]) -> Result<B, Failure> {
+    decode(read_object(bytes)?)
+}
+
+fn read_object(bytes: &[u8]) -> Result<Value, Failure> {
     let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
     let bytes = if bytes.is_empty() { b"{}".as_slice() } else { bytes };
     let mut json = serde_json::Deserializer::from_slice(bytes);
@@ -255,7 +260,7 @@ fn read_body<B: DeserializeOwned>(bytes: &[u8]) -> Result<B, Failure> {
     if !body.is_object() {
         return Err(Failure::invalid("the body must be a JSON object"));
     }
-    decode(body)
+    Ok(body)
 }
 
 /// Converts sizes with a unit, such as `"64MiB"`, into numbers. The values of tags and of environment variables remain
@@ -303,27 +308,4 @@ fn read<T: FromStr<Err: std::fmt::Display>>(name: &str, text: &str) -> Result<T,
         let shown: String = text.chars().take(64).collect();
         Failure::invalid(format!("{name}: {shown:?}: {error}"))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_body_is_one_object_behind_a_byte_order_mark_or_without() {
-        let read = |text: &str| read_body::<Value>(text.as_bytes()).map_err(|failure| failure.message);
-        assert_eq!(read("\u{feff}{\"cpus\": 2.0}"), Ok(json!({ "cpus": 2 })));
-        assert_eq!(read(""), Ok(json!({})));
-        assert_eq!(read("[1]"), Err("the body must be a JSON object".to_owned()));
-        assert_eq!(
-            read(r#"{"disks": {"a": {"size_bytes": "64MiB"}}}"#),
-            Ok(json!({"disks": {"a": {"size_bytes": 64 << 20}}}))
-        );
-        let unit = read(r#"{"spec": {"memory_bytes": "1GB"}}"#).expect_err("it could be one of two");
-        assert!(unit.starts_with("the body: spec.memory_bytes: \"GB\" is not a unit of size"), "{unit}");
-        let twice = read(r#"{"spec":{"cpus":1,"cpus":2}}"#).expect_err("one of them would be lost");
-        assert!(twice.contains("spec") && twice.contains("\"cpus\" appears twice"), "{twice}");
-    }
 }

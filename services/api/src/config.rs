@@ -32,23 +32,3 @@ impl Config {
         Err(format!("listen: {} is not a loopback address; HTTP without TLS is only served on this host", self.listen))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_loopback_addresses_are_taken() {
-        assert_eq!(Config::default().check(), Ok(()));
-        for (address, is_taken) in [
-            ("127.0.0.2:80", true),
-            ("[::1]:0", true),
-            ("0.0.0.0:9933", false),
-            ("[::]:9933", false),
-            ("10.0.0.1:1", false),
-        ] {
-            let config = Config { listen: address.parse().expect("an address") };
-            assert_eq!(config.check().is_ok(), is_taken, "{address}");
-        }
-    }
-}

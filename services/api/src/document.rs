@@ -3,9 +3,11 @@
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
+    sync::LazyLock,
 };
 
 use acp_wire_model::notes::{NOTES, Notes};
+use axum::body::Bytes;
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{
@@ -33,14 +35,26 @@ pub(crate) const DOCUMENT_PATH: &str = "/v1/openapi.json";
 /// Name of the security scheme in the document.
 const SECURITY: &str = "key";
 
+/// The document as JSON. It is generated for the first request, because most nodes never get one.
+pub(crate) static DOCUMENT: LazyLock<Bytes> =
+    LazyLock::new(|| serde_json::to_vec(&of(&crate::resources::all())).expect("its keys are texts").into());
+
 /// Generates the document of these operations. It also describes its own path.
-pub(crate) fn of(operations: &[Operation]) -> OpenApi {
+fn of(operations: &[Operation]) -> OpenApi {
     let mut paths = Paths::new();
-    let mut schemas = Schemas::new();
-    collect::<Problem>(&mut schemas);
-    collect::<Notes>(&mut schemas);
+    let mut schemas = BTreeMap::new();
+    // The operations refer to the same types many times. Removing duplicates at once saves 50 MB.
+    let mut add = |collect: &dyn Fn(&mut Schemas)| {
+        let mut added = Schemas::new();
+        collect(&mut added);
+        schemas.extend(added);
+    };
+    add(&collect::<Problem>);
+    add(&collect::<Notes>);
     for operation in operations {
-        schemas.extend(operation.schemas.iter().cloned());
+        add(&operation.response_schemas);
+        add(&operation.body_schemas);
+        operation.schemas.iter().for_each(|collect| add(collect));
         for place in operation.places() {
             paths.add_path_operation(&place.path, vec![operation.verb.documented()], described(operation, &place));
         }
@@ -71,10 +85,10 @@ macro_rules! specs {
 
 acp_wire_model::declared!(specs);
 
-fn components(schemas: Schemas) -> Components {
+fn components(schemas: BTreeMap<String, RefOr<Schema>>) -> Components {
     let key = Http::builder().scheme(HttpAuthScheme::Bearer).bearer_format("acpk.<64 hexadecimal digits>").build();
     let mut components = Components::new();
-    components.schemas = schemas.into_iter().collect::<BTreeMap<_, _>>();
+    components.schemas = schemas;
     for spec in specs() {
         if let Some(RefOr::T(Schema::Object(spec))) = components.schemas.get_mut(&*spec) {
             spec.properties.insert(NOTES.to_owned(), reference::<Notes>());

@@ -23,14 +23,14 @@ use crate::{
 
 /// Identity of a request: API key and idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ticket {
+pub struct Ticket {
     owner: Uid,
     /// Hash of API key and idempotency key. It is also the name of the record.
     digest: [u8; 32],
 }
 
 impl Ticket {
-    pub(crate) fn new(owner: Uid, idempotency_key: &str) -> Self {
+    pub fn new(owner: Uid, idempotency_key: &str) -> Self {
         let hash = Sha256::new_with_prefix(owner.as_u128().to_be_bytes()).chain_update(idempotency_key);
         Self { owner, digest: hash.finalize().into() }
     }
@@ -42,10 +42,10 @@ impl Ticket {
 
 /// Hash of method, target and body of a request. It detects that a key is reused for a different request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fingerprint([u8; 32]);
+pub struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    pub(crate) fn new(method: &str, target: &str, body: &[u8]) -> Self {
+    pub fn new(method: &str, target: &str, body: &[u8]) -> Self {
         let hash = Sha256::new_with_prefix(method).chain_update([0]).chain_update(target).chain_update([0]);
         Self(hash.chain_update(body).finalize().into())
     }
@@ -53,15 +53,15 @@ impl Fingerprint {
 
 /// A stored response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StoredResponse {
-    pub(crate) status: u16,
-    pub(crate) media_type: String,
-    pub(crate) location: Option<String>,
+pub struct StoredResponse {
+    pub status: u16,
+    pub media_type: String,
+    pub location: Option<String>,
     /// Body of the response. `None` if it was not stored, for the reason in `why`.
-    pub(crate) body: Option<String>,
+    pub body: Option<String>,
     /// Reason why the body was not stored.
     #[serde(default)]
-    pub(crate) why: String,
+    pub why: String,
 }
 
 /// A record on disk.
@@ -76,14 +76,14 @@ struct Record {
 
 /// A record in memory, without the response.
 #[derive(Clone, Copy, Debug)]
-struct IndexEntry {
+pub struct IndexEntry {
     fingerprint: Fingerprint,
     begun_ms: u64,
-    stage: Stage,
+    pub stage: Stage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+pub enum Stage {
     /// The request is being executed.
     Running,
     /// The response is on disk.
@@ -94,7 +94,7 @@ enum Stage {
 
 /// Next step for a request.
 #[derive(Debug, PartialEq)]
-pub(crate) enum BeginOutcome {
+pub enum BeginOutcome {
     /// Execute the request. It has been recorded.
     Fresh,
     /// Send this stored response.
@@ -103,14 +103,14 @@ pub(crate) enum BeginOutcome {
 
 /// The stored responses. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct IdempotencyStore {
+pub struct IdempotencyStore {
     directory: PathBuf,
-    index: Arc<Mutex<Index>>,
+    pub index: Arc<Mutex<Index>>,
 }
 
 #[derive(Debug, Default)]
-struct Index {
-    requests: BTreeMap<Ticket, IndexEntry>,
+pub struct Index {
+    pub requests: BTreeMap<Ticket, IndexEntry>,
     swept_ms: u64,
 }
 
@@ -119,7 +119,7 @@ impl IdempotencyStore {
     ///
     /// # Errors
     /// If the directory cannot be read, or a newer version of ACP has written there.
-    pub(crate) fn open(directory: PathBuf) -> Result<Self, acp_io_record::RecordError> {
+    pub fn open(directory: PathBuf) -> Result<Self, acp_io_record::RecordError> {
         let now = wall_now().0;
         let mut index = Index { requests: BTreeMap::new(), swept_ms: now };
         for record in file::read_all(&directory)? {
@@ -134,7 +134,7 @@ impl IdempotencyStore {
     }
 
     /// Records a new request, or returns the stored response of a repeated one.
-    pub(crate) async fn begin(&self, ticket: Ticket, fingerprint: Fingerprint) -> Result<BeginOutcome, Refusal> {
+    pub async fn begin(&self, ticket: Ticket, fingerprint: Fingerprint) -> Result<BeginOutcome, Refusal> {
         let begun_ms = wall_now().0;
         match self.admit(ticket, fingerprint, begun_ms)? {
             Stage::Answered => self.kept(ticket).await.map(BeginOutcome::Answered),
@@ -150,7 +150,7 @@ impl IdempotencyStore {
     }
 
     /// Stores the response of a request. It is on disk when this function returns.
-    pub(crate) async fn end(&self, ticket: Ticket, answer: StoredResponse) {
+    pub async fn end(&self, ticket: Ticket, answer: StoredResponse) {
         let Some(remembered) = self.index.lock().requests.get(&ticket).copied() else { return };
         let written = self.write(ticket, remembered.fingerprint, remembered.begun_ms, Some(answer)).await;
         let stage = match written {
@@ -167,7 +167,7 @@ impl IdempotencyStore {
     }
 
     /// Deletes the record of a request that changed nothing, so that it can be repeated.
-    pub(crate) async fn forget(&self, ticket: Ticket) {
+    pub async fn forget(&self, ticket: Ticket) {
         let directory = self.directory.clone();
         blocking(move || {
             file::remove(&directory, &ticket);
@@ -179,7 +179,7 @@ impl IdempotencyStore {
     }
 
     /// Marks the request as running if it is new. Otherwise returns its stage.
-    fn admit(&self, ticket: Ticket, fingerprint: Fingerprint, now: u64) -> Result<Stage, Refusal> {
+    pub fn admit(&self, ticket: Ticket, fingerprint: Fingerprint, now: u64) -> Result<Stage, Refusal> {
         let mut index = self.index.lock();
         if now.saturating_sub(index.swept_ms) > SWEEP_MS || index.requests.len() >= ANSWERS_MAX {
             self.sweep(&mut index, now);
@@ -245,7 +245,7 @@ const fn is_over(remembered: &IndexEntry, now: u64) -> bool {
     !is_running && now.saturating_sub(remembered.begun_ms) >= ANSWER_KEPT_MS
 }
 
-fn full() -> Failure {
+pub fn full() -> Failure {
     let text = format!(
         "the limit of stored responses is reached ({ANSWERS_PER_KEY_MAX} per API key, {ANSWERS_MAX} in total, kept \
             for 24 hours): send requests without Idempotency-Key, or wait"
@@ -263,6 +263,3 @@ fn remember(record: &Record) -> Option<(Ticket, IndexEntry)> {
 fn digest(text: &str) -> Option<[u8; 32]> {
     from_hex(text)?.try_into().ok()
 }
-
-#[cfg(test)]
-mod tests;

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 /// A value without duplicate keys, because one of their values would be lost. `1.0` is the integer 1, as in JSON Schema
 /// and some programming languages.
 #[derive(Debug)]
-pub(crate) struct Strict(pub(crate) Value);
+pub struct Strict(pub Value);
 
 impl<'de> Deserialize<'de> for Strict {
     fn deserialize<D: Deserializer<'de>>(json: D) -> Result<Self, D::Error> {
@@ -80,25 +80,4 @@ fn whole(float: f64) -> Option<i64> {
     const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
     let is_whole = float.fract() == 0.0 && float.abs() < EXACT_MAX;
     is_whole.then(|| format!("{float:.0}").parse().ok())?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_are_read_in_one_way_and_keys_once() {
-        let read = |text: &str| {
-            let value = serde_json::from_str::<Strict>(text).map(|Strict(value)| value.to_string());
-            value.unwrap_or_else(|error| error.to_string())
-        };
-        for (text, expected) in [
-            (r#"{"a":18116.0,"b":[1e3,{"c":-2.0}]}"#, r#"{"a":18116,"b":[1000,{"c":-2}]}"#),
-            (r#"{"a":1.5,"b":"1.0","c":null,"d":true}"#, r#"{"a":1.5,"b":"1.0","c":null,"d":true}"#),
-            ("[18446744073709551615]", "[18446744073709551615]"),
-        ] {
-            assert_eq!(read(text), expected, "{text}");
-        }
-        assert!(read(r#"{"a":{"cpus":1,"cpus":2}}"#).starts_with("\"cpus\" appears twice"));
-    }
 }

@@ -34,9 +34,38 @@ pub use config::Config;
 
 use crate::{app::App, idempotency::IdempotencyStore};
 
+/// Internal items that `tests/it/parts.rs` tests. No other code may use them.
+#[doc(hidden)]
+pub mod parts {
+    pub use crate::{
+        access::{Reason, secret},
+        call::read_body,
+        host::{is_our_origin, is_ours},
+        idempotency::{BeginOutcome, Fingerprint, IdempotencyStore, Stage, StoredResponse, Ticket, full},
+        json::Strict,
+        limits::{ANSWER_KEPT_MS, ANSWERS_PER_KEY_MAX},
+        picture::scaled,
+        problem::Refusal,
+        resources::{
+            health::moment,
+            messages::read as read_messages,
+            scrape::{AGE_MAX_MS, Lines, SCORE},
+        },
+        serve::{
+            Connection, OpenConnections,
+            stream::{LINGER, WriteTimeoutStream},
+        },
+    };
+}
+
 /// The HTTP API daemon.
 #[derive(Debug)]
 pub struct Api;
+
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Api>()
+}
 
 impl Daemon for Api {
     const NOUN: &'static str = "api";
@@ -62,10 +91,7 @@ pub async fn start(config: &Config, context: &Context) -> Result<SocketAddr, Fat
     let answers = IdempotencyStore::open(context.paths.state.join("answers"))
         .map_err(|error| Fatal::of_state(format!("the stored responses cannot be read: {error}"), error))?;
     let operations = resources::all();
-    let document = serde_json::to_vec(&document::of(&operations));
-    let document =
-        document.map_err(|error| Fatal::internal(format!("the OpenAPI document cannot be written: {error}")))?;
-    let app = Arc::new(App::new(context, answers, document.into()));
+    let app = Arc::new(App::new(context, answers));
     let _server = context.serve(Router::new())?;
     let local = context.take_listener("http");
     let bound =

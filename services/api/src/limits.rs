@@ -86,12 +86,12 @@ pub(crate) const REFUSAL_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum length of an idempotency key. UUIDs and hashes fit.
 pub(crate) const IDEMPOTENCY_KEY_MAX: usize = 255;
 /// Retention time of stored responses in milliseconds.
-pub(crate) const ANSWER_KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
+pub const ANSWER_KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
 /// Maximum number of stored responses. They usually need 2 MiB on disk and, while the API starts, in memory; at most 32
 /// MiB.
 pub(crate) const ANSWERS_MAX: usize = 4_096;
 /// Maximum number of stored responses of one API key, so that one key cannot use all of them.
-pub(crate) const ANSWERS_PER_KEY_MAX: usize = 1_024;
+pub const ANSWERS_PER_KEY_MAX: usize = 1_024;
 /// Maximum size of a stored response body in bytes. Of a larger response, only the status is stored.
 pub(crate) const ANSWER_BYTES_MAX: usize = 8 * 1024;
 /// Interval for the removal of expired responses, in milliseconds.

@@ -17,10 +17,11 @@ use crate::{
     call::Call,
     limits::BODY_BYTES_MAX,
     parameter::{self, Parameter},
-    response::{ApiResponse, JSON, Reply, ResponseSpec, Schemas, collect, reference},
+    response::{ApiResponse, JSON, Reply, ResponseSpec, Schemas, TypeSchema, collect, reference},
 };
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type AddSchemas = Box<dyn Fn(&mut Schemas) + Send + Sync>;
 pub(crate) type Handler = Arc<dyn Fn(Call) -> BoxFuture<Result<Reply, Failure>> + Send + Sync>;
 
 /// HTTP method of an operation.
@@ -122,7 +123,10 @@ pub(crate) struct Operation {
     pub(crate) query: Vec<&'static Parameter>,
     pub(crate) body: Option<BodySpec>,
     pub(crate) possible: Vec<ResponseSpec>,
-    pub(crate) schemas: Schemas,
+    /// Add the schemas of the responses, of the body, and of other parts. Only the OpenAPI document calls them.
+    pub(crate) response_schemas: AddSchemas,
+    pub(crate) body_schemas: AddSchemas,
+    pub(crate) schemas: Vec<fn(&mut Schemas)>,
     /// Whether the response contains a secret, which is shown once and not stored.
     pub(crate) is_secret: bool,
     /// Whether the response is a stream of events.
@@ -144,12 +148,35 @@ impl Operation {
         F: Future<Output = Result<A, Failure>> + Send + 'static,
         A: ApiResponse,
     {
-        let mut schemas = Schemas::new();
-        A::schemas(&mut schemas);
         let handler: Handler = Arc::new(move |call| {
             let answer = handler(call);
             Box::pin(async move { answer.await?.into_reply() })
         });
+        let response_schemas: fn(&mut Schemas) = A::schemas;
+        let operation = Self::with_handler(verb, path, id, about, handler);
+        Self { possible: A::possible(), response_schemas: Box::new(response_schemas), ..operation }
+    }
+
+    /// Documents the JSON response of a handler that returns an untyped value.
+    pub(crate) fn returns(mut self, schema: TypeSchema) -> Self {
+        self.possible.iter_mut().for_each(|response| response.content = Some((JSON, schema.reference())));
+        Self { response_schemas: Box::new(move |schemas| schema.collect(schemas)), ..self }
+    }
+
+    /// Documents the required body of a handler that takes an untyped value.
+    pub(crate) fn accepts(self, schema: TypeSchema) -> Self {
+        let body = self.body.map(|body| BodySpec { schema: schema.reference(), is_required: true, ..body });
+        Self { body, body_schemas: Box::new(move |schemas| schema.collect(schemas)), ..self }
+    }
+
+    /// Creates an operation without responses.
+    pub(crate) fn with_handler(
+        verb: Verb,
+        path: &'static str,
+        id: &'static str,
+        about: &str,
+        handler: Handler,
+    ) -> Self {
         let wait = (verb != Verb::Get).then_some(&parameter::WAIT);
         Self {
             verb,
@@ -161,8 +188,10 @@ impl Operation {
             is_of_node: false,
             query: std::iter::once(&parameter::TIMEOUT_MS).chain(wait).collect(),
             body: None,
-            possible: A::possible(),
-            schemas,
+            possible: Vec::new(),
+            response_schemas: Box::new(|_schemas| {}),
+            body_schemas: Box::new(|_schemas| {}),
+            schemas: Vec::new(),
             is_secret: false,
             is_watch: false,
             handler,
@@ -177,16 +206,6 @@ impl Operation {
         A: ApiResponse,
     {
         Self::new(Verb::Get, path, id, about, handler)
-    }
-
-    /// Creates an operation that deletes (DELETE).
-    pub(crate) fn delete<H, F, A>(path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self
-    where
-        H: Fn(Call) -> F + Send + Sync + 'static,
-        F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: ApiResponse,
-    {
-        Self::new(Verb::Delete, path, id, about, handler)
     }
 
     /// Creates an action without a body (POST).
@@ -221,22 +240,8 @@ impl Operation {
         Self::taking(Verb::Patch, path, id, about, handler)
     }
 
-    /// Creates an operation that replaces a whole spec of the type `S` (PUT).
-    pub(crate) fn put<S, B, H, F, A>(path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self
-    where
-        S: ToSchema,
-        B: DeserializeOwned + ToSchema,
-        H: Fn(Call, B) -> F + Send + Sync + 'static,
-        F: Future<Output = Result<A, Failure>> + Send + 'static,
-        A: ApiResponse,
-    {
-        let mut operation = Self::taking(Verb::Put, path, id, about, handler);
-        collect::<S>(&mut operation.schemas);
-        operation.body = operation.body.map(|body| BodySpec { schema: reference::<S>(), is_required: true, ..body });
-        operation
-    }
-
-    fn taking<B, H, F, A>(verb: Verb, path: &'static str, id: &'static str, about: &'static str, handler: H) -> Self
+    /// Creates an operation with a body.
+    pub(crate) fn taking<B, H, F, A>(verb: Verb, path: &'static str, id: &'static str, about: &str, handler: H) -> Self
     where
         B: DeserializeOwned + ToSchema,
         H: Fn(Call, B) -> F + Send + Sync + 'static,
@@ -249,7 +254,8 @@ impl Operation {
             let answer = read.map(|body| handler(call, body));
             async move { answer?.await }
         });
-        collect::<B>(&mut operation.schemas);
+        let body_schemas: fn(&mut Schemas) = collect::<B>;
+        operation.body_schemas = Box::new(body_schemas);
         let is_required = serde_json::from_str::<B>("{}").is_err();
         operation.body = Some(BodySpec {
             schema: reference::<B>(),

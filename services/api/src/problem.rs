@@ -40,7 +40,7 @@ pub(crate) struct Problem {
 
 /// A rejected request: HTTP status and failure.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Refusal {
+pub struct Refusal {
     pub(crate) status: StatusCode,
     /// Last part of the problem's type URI.
     kind: &'static str,
@@ -142,27 +142,27 @@ impl Refusal {
     }
 
     /// Response if the idempotency key was used for a different request.
-    pub(crate) fn other_request() -> Self {
+    pub fn other_request() -> Self {
         let text = "this Idempotency-Key was used for a different request in the last 24 hours: use a new one";
         let failure = Failure::invalid(text);
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, "IdempotencyMismatch", "The key is another request's", failure)
     }
 
     /// Response if the request with this idempotency key is still being executed.
-    pub(crate) fn still_running() -> Self {
+    pub fn still_running() -> Self {
         let text = "the request with this Idempotency-Key is still being executed: repeat it to get the response";
         let failure = Failure::new(Code::Conflict, text);
         Self::new(StatusCode::CONFLICT, "IdempotencyRunning", "It is being executed", failure)
     }
 
     /// Response if the request with this idempotency key was executed, but its response was not stored.
-    pub(crate) fn answer_not_kept(why: &str) -> Self {
+    pub fn answer_not_kept(why: &str) -> Self {
         let failure = Failure::precondition(format!("the request with this Idempotency-Key was executed; {why}"));
         Self::new(StatusCode::CONFLICT, "IdempotencyAnswerNotKept", "It was executed already", failure)
     }
 
     /// Response if the API was restarted while it executed the request with this idempotency key.
-    pub(crate) fn outcome_unknown() -> Self {
+    pub fn outcome_unknown() -> Self {
         let text = "the API was restarted while it executed the request with this Idempotency-Key, so the result is \
             unknown: check whether the change was made, then use a new key";
         let failure = Failure::precondition(text).changed(Change::Unknown);

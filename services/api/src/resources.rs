@@ -3,15 +3,15 @@
 
 mod declared;
 mod exec;
-mod health;
+pub(crate) mod health;
 mod history;
 mod introspection;
 mod jobs;
-mod messages;
+pub(crate) mod messages;
 mod nodes;
 mod objects;
 mod plan;
-mod scrape;
+pub(crate) mod scrape;
 mod services;
 mod storage;
 mod systems;

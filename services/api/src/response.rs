@@ -66,13 +66,38 @@ pub(crate) trait ApiResponse: Send + 'static {
 
 /// Returns a reference to the schema of a type. [`collect`] adds the schema itself.
 pub(crate) fn reference<T: ToSchema>() -> RefOr<Schema> {
-    Ref::from_schema_name(T::name()).into()
+    TypeSchema::of::<T>().reference()
 }
 
 /// Adds the schema of a type and of all types that it refers to.
 pub(crate) fn collect<T: ToSchema>(schemas: &mut Schemas) {
-    schemas.push((T::name().into_owned(), T::schema()));
-    T::schemas(schemas);
+    TypeSchema::of::<T>().collect(schemas);
+}
+
+/// The schema of a type, for code without type parameters.
+#[derive(Clone, Copy)]
+pub(crate) struct TypeSchema {
+    pub(crate) name: fn() -> std::borrow::Cow<'static, str>,
+    pub(crate) schema: fn() -> RefOr<Schema>,
+    /// Adds the schemas that the type refers to.
+    pub(crate) parts: fn(&mut Schemas),
+}
+
+impl TypeSchema {
+    pub(crate) const fn of<T: ToSchema>() -> Self {
+        Self { name: T::name, schema: T::schema, parts: T::schemas }
+    }
+
+    /// Returns a reference to the schema.
+    pub(crate) fn reference(self) -> RefOr<Schema> {
+        Ref::from_schema_name((self.name)()).into()
+    }
+
+    /// Adds the schema, and all that it refers to.
+    pub(crate) fn collect(self, schemas: &mut Schemas) {
+        schemas.push(((self.name)().into_owned(), (self.schema)()));
+        (self.parts)(schemas);
+    }
 }
 
 pub(crate) fn json<T: Serialize>(status: StatusCode, location: Option<String>, value: &T) -> Result<Reply, Failure> {

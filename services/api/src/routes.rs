@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::{
     app::App,
-    document::DOCUMENT_PATH,
+    document::{DOCUMENT, DOCUMENT_PATH},
     host, metrics,
     operation::{Operation, Verb},
     page,
@@ -29,8 +29,7 @@ pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id"
 /// Returns the router with all routes.
 pub(crate) fn router(app: &Arc<App>, operations: Vec<Operation>) -> Router {
     let mut router = page::routes();
-    let document = app.document.clone();
-    router = router.route(DOCUMENT_PATH, on(MethodFilter::GET, move || std::future::ready(whole(JSON, document))));
+    router = router.route(DOCUMENT_PATH, on(MethodFilter::GET, || std::future::ready(whole(JSON, DOCUMENT.clone()))));
     for operation in operations {
         let operation = Arc::new(operation);
         for place in operation.places() {

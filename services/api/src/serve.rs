@@ -1,6 +1,6 @@
 //! HTTP server: accepts connections, limits their number, and closes those of slow clients.
 
-mod stream;
+pub(crate) mod stream;
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +32,7 @@ use crate::{
 
 /// A connection as seen by its requests.
 #[derive(Debug, Default)]
-pub(crate) struct Connection {
+pub struct Connection {
     work: Arc<()>,
     /// Whether it is to the Unix socket, where the web interface's server names the address of its client.
     pub(crate) is_local: bool,
@@ -40,12 +40,12 @@ pub(crate) struct Connection {
 
 /// Marks a connection as busy with an authenticated request while this value exists.
 #[derive(Clone, Debug)]
-pub(crate) struct BusyGuard {
+pub struct BusyGuard {
     _work: Arc<()>,
 }
 
 impl Connection {
-    pub(crate) fn work(self: &Arc<Self>) -> BusyGuard {
+    pub fn work(self: &Arc<Self>) -> BusyGuard {
         BusyGuard { _work: Arc::clone(&self.work) }
     }
 
@@ -56,16 +56,21 @@ impl Connection {
 
 /// The open connections, oldest first.
 #[derive(Debug)]
-struct OpenConnections {
+pub struct OpenConnections {
     max: usize,
-    connections: BTreeMap<u64, (Weak<Connection>, Option<AbortHandle>)>,
+    pub connections: BTreeMap<u64, (Weak<Connection>, Option<AbortHandle>)>,
     next: u64,
 }
 
 impl OpenConnections {
+    /// Creates a list with room for `max` connections.
+    pub const fn new(max: usize) -> Self {
+        Self { max, connections: BTreeMap::new(), next: 0 }
+    }
+
     /// Reserves a place for a new connection. If all are taken, closes the oldest connection without an authenticated
     /// request, so that clients without a key cannot block others.
-    fn admit(&mut self, connection: &Arc<Connection>) -> Option<u64> {
+    pub fn admit(&mut self, connection: &Arc<Connection>) -> Option<u64> {
         if self.connections.len() >= self.max {
             metrics::displaced();
             let mut all = self.connections.iter();
@@ -123,7 +128,7 @@ pub(crate) async fn start(
     let cannot = |error: std::io::Error| Fatal::temporary(format!("cannot listen on {address}: {error}"));
     let listener = TcpListener::bind(address).await.map_err(cannot)?;
     let bound = listener.local_addr().map_err(cannot)?;
-    let open = OpenConnections { max: CONNECTIONS_MAX, connections: BTreeMap::new(), next: 0 };
+    let open = OpenConnections::new(CONNECTIONS_MAX);
     let server = Server {
         router: TowerToHyperService::new(router),
         http: http(),
@@ -203,26 +208,4 @@ fn prepared(stream: TcpStream) -> TcpStream {
         tracing::debug!(%error, "cannot set the socket options of a connection");
     }
     stream
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn who_only_connects_gives_way_and_who_works_does_not() {
-        let mut open = OpenConnections { max: 2, connections: BTreeMap::new(), next: 0 };
-        let (one, two, three) = (Arc::default(), Arc::default(), Arc::default());
-        let working = Connection::work(&one);
-        assert_eq!((open.admit(&one), open.admit(&two)), (Some(0), Some(1)));
-        assert_eq!(open.admit(&three), Some(2), "the second was idle");
-        assert_eq!(open.connections.keys().copied().collect::<Vec<_>>(), [0, 2]);
-        let also = Connection::work(&three);
-        assert_eq!(open.admit(&Arc::default()), None, "all work");
-        drop(also);
-        assert_eq!(open.admit(&Arc::default()), Some(3));
-        drop(working);
-        assert_eq!(open.admit(&Arc::default()), Some(4), "the oldest gives way first");
-        assert_eq!(open.connections.keys().copied().collect::<Vec<_>>(), [3, 4]);
-    }
 }

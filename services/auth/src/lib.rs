@@ -9,6 +9,7 @@ mod password_sign_in;
 mod provider_sign_in;
 mod recheck;
 mod sessions;
+mod signatures;
 mod status;
 mod throttle;
 mod totp;
@@ -26,6 +27,11 @@ use crate::app::App;
 /// The daemon `acp-auth`.
 #[derive(Debug)]
 pub struct Auth;
+
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Auth>()
+}
 
 impl Daemon for Auth {
     const NOUN: &'static str = "auth";

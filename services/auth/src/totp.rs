@@ -1,6 +1,6 @@
 //! One-time codes (RFC 6238) as authenticator apps make them: HMAC-SHA-1, 6 digits, 30 s.
 
-use aws_lc_rs::hmac;
+use ring::hmac;
 
 use crate::vault::is_same;
 

@@ -3,12 +3,13 @@
 use acp_base::{Failure, from_hex, to_hex};
 use acp_io_daemon::wall_now;
 use acp_wire_model::resource::Secret;
-use aws_lc_rs::{
-    aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},
-    constant_time::verify_slices_are_equal,
+use ring::{
+    aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     digest::{SHA256, digest},
+    rand::{SecureRandom as _, SystemRandom},
 };
 use serde::{Serialize, de::DeserializeOwned};
+use subtle::ConstantTimeEq as _;
 
 use crate::app::denied;
 
@@ -17,27 +18,34 @@ const TICKET_LIFETIME_MS: u64 = 10 * 60 * 1_000;
 
 /// The key for credentials and tickets.
 #[derive(Debug)]
-pub(crate) struct Vault(RandomizedNonceKey);
+pub(crate) struct Vault(LessSafeKey);
 
 impl Vault {
     pub(crate) fn new(key: &Secret) -> Result<Self, Failure> {
-        let key = from_hex(key.reveal()).and_then(|key| RandomizedNonceKey::new(&AES_256_GCM, &key).ok());
-        key.map(Self).ok_or_else(|| Failure::internal("the hub has sent an invalid key for credentials"))
+        let key = from_hex(key.reveal()).and_then(|key| UnboundKey::new(&AES_256_GCM, &key).ok());
+        key.map(LessSafeKey::new)
+            .map(Self)
+            .ok_or_else(|| Failure::internal("the hub has sent an invalid key for credentials"))
     }
 
     /// Encrypts a value. It can only be opened for the same purpose, for example the credentials of the same user.
     pub(crate) fn seal(&self, purpose: &str, value: &impl Serialize) -> Result<String, Failure> {
         let mut bytes = serde_json::to_vec(value).expect("it has text for keys");
-        let nonce = self.0.seal_in_place_append_tag(Aad::from(purpose), &mut bytes);
-        let nonce = nonce.map_err(|error| Failure::internal(format!("cannot encrypt: {error}")))?;
-        Ok(to_hex(nonce.as_ref()) + &to_hex(&bytes))
+        let nonce = random::<NONCE_LEN>()?;
+        let sealed =
+            self.0.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(purpose), &mut bytes);
+        sealed.map_err(|error| Failure::internal(format!("cannot encrypt: {error}")))?;
+        Ok(to_hex(&nonce) + &to_hex(&bytes))
     }
 
     /// Decrypts a value; `None` if it is damaged, or has another key or purpose.
     pub(crate) fn open<T: DeserializeOwned>(&self, purpose: &str, sealed: &str) -> Option<T> {
         let mut bytes = from_hex(sealed)?;
         let (nonce, data) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
-        serde_json::from_slice(self.0.open_in_place(Nonce::from(&*nonce), Aad::from(purpose), data).ok()?).ok()
+        serde_json::from_slice(
+            self.0.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(purpose), data).ok()?,
+        )
+        .ok()
     }
 
     /// Encrypts the state of a sign-in, which the client returns with its next step.
@@ -55,7 +63,7 @@ impl Vault {
 /// Returns random bytes.
 pub(crate) fn random<const BYTES: usize>() -> Result<[u8; BYTES], Failure> {
     let mut bytes = [0; BYTES];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|error| Failure::internal(format!("no random numbers: {error}")))?;
+    SystemRandom::new().fill(&mut bytes).map_err(|error| Failure::internal(format!("no random numbers: {error}")))?;
     Ok(bytes)
 }
 
@@ -66,7 +74,7 @@ pub(crate) fn sha256(text: &str) -> Vec<u8> {
 
 /// Compares two secrets in constant time.
 pub(crate) fn is_same(one: &[u8], other: &[u8]) -> bool {
-    verify_slices_are_equal(one, other).is_ok()
+    one.ct_eq(other).into()
 }
 
 #[cfg(test)]

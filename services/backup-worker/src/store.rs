@@ -163,13 +163,13 @@ impl Store {
 
     /// Creates the folders of a repository.
     pub(crate) fn create(&self) -> Result<(), WorkerError> {
-        let name = &self.name;
+        // On a node that runs from a checkout, the user has no name.
+        let (name, user) = (&self.name, rustix::process::getuid().as_raw());
         either!(self, place => place.create()).map_err(WorkerError::io(match &self.location {
             Location::Directory(_) => {
-                format!("create the repository in {name}; to allow it: install -d -o acp-backup {name}")
+                format!("create the repository in {name}; to allow it: install -d -o {user} {name}")
             }
             Location::Nfs(_) => {
-                let user = rustix::process::getuid().as_raw();
                 format!("create the repository in {name}; the server must let the user with id {user} write there")
             }
             Location::Rest(_) | Location::S3(_) | Location::Sftp(_) => format!("create the repository in {name}"),

@@ -42,6 +42,11 @@ use api::Api;
 #[derive(Clone, Copy, Debug)]
 pub struct Backup;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Backup>()
+}
+
 impl Daemon for Backup {
     const NOUN: &'static str = "backup";
     const INTERFACES: fn() -> Vec<Interface> =

@@ -225,12 +225,12 @@ impl Repository {
     }
 }
 
-/// Replaces the failure if the program of the worker is missing. Packages contain it, but a checkout builds it only on
-/// request.
+/// Replaces the failure if the program of the worker is missing. Packages contain it, but in a checkout it is built
+/// after the node has started.
 fn explain(failure: Failure) -> Failure {
     match std::env::current_exe() {
         Ok(own) if !own.with_file_name(PROGRAM).exists() => Failure::precondition(format!(
-            "this node lacks the program {PROGRAM}, which stores backups; to build it: cargo xtask backup-worker"
+            "this node lacks the program {PROGRAM}, which stores backups; install the package acp again, or in a checkout let `cargo xtask up` finish"
         )),
         Ok(_) | Err(_) => failure,
     }

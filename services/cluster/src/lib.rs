@@ -79,6 +79,11 @@ const ROOM_PERIOD: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug)]
 pub struct Cluster;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Cluster>()
+}
+
 impl Daemon for Cluster {
     const NOUN: &'static str = "cluster";
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::cluster::interface()];

@@ -17,6 +17,11 @@ pub use config::Config;
 #[derive(Debug)]
 pub struct Dns;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Dns>()
+}
+
 impl Daemon for Dns {
     const NOUN: &'static str = "dns";
     const INTERFACES: fn() -> Vec<Interface> = Vec::new;

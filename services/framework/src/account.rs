@@ -107,16 +107,15 @@ pub(crate) fn acp_gid(base: u32) -> io::Result<u32> {
 }
 
 #[cfg(test)]
-mod tests {
+mod slow {
     use super::*;
 
     #[test]
+    #[ignore = "needs a host without the users acp-*; run `cargo xtask test --all`"]
     fn numbers_are_as_promised_where_there_are_no_users() {
         let accounts = Accounts::open(61_000).expect("the account database can be read");
-        if group("acp").expect("readable").is_some() || user("acp-cluster").expect("readable").is_some() {
-            eprintln!("skipped: this system has users acp-*");
-            return;
-        }
+        let has_users = group("acp").expect("readable").is_some() || user("acp-cluster").expect("readable").is_some();
+        assert!(!has_users, "unmet need: a host without the users acp-*");
         assert_eq!(accounts.acp_gid, 61_000);
         assert_eq!(accounts.shim(), Account { uid: 61_001, gid: 61_000 });
         assert_eq!(accounts.named("dnsmasq"), Some(Account { uid: 61_006, gid: 61_006 }));

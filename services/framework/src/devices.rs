@@ -115,11 +115,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root; run `cargo xtask test`"]
     fn a_private_device_is_given_and_recorded_and_others_are_left_alone() {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped: changing groups needs root");
-            return;
-        }
         let run = tempfile::tempdir().expect("a directory");
         let mut devices = Devices::open(run.path(), 61_007).expect("no record");
         let private = file(run.path(), "kvm", 0o600);

@@ -50,6 +50,11 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub struct Framework;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Framework>()
+}
+
 impl Daemon for Framework {
     const NOUN: &'static str = "framework";
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::framework::interface()];

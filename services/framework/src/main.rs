@@ -1,5 +1,5 @@
-//! Program of the framework daemon.
+//! The framework daemon as its own program. Only the integration tests of this crate start it; nodes run `acp`.
 
 fn main() -> std::process::ExitCode {
-    acp_io_daemon::main::<acp_framework::Framework>()
+    acp_framework::main()
 }

@@ -60,6 +60,11 @@ const CHECKPOINT_KEY_FILE: &str = "checkpoint.key";
 #[derive(Clone, Copy, Debug)]
 pub struct Hub;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Hub>()
+}
+
 impl Daemon for Hub {
     const NOUN: &'static str = "hub";
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::hub::interface()];

@@ -1,5 +1,5 @@
-//! Program of the hub daemon.
+//! The hub daemon as its own program. Only the integration tests of this crate start it; nodes run `acp`.
 
 fn main() -> std::process::ExitCode {
-    acp_io_daemon::main::<acp_hub::Hub>()
+    acp_hub::main()
 }

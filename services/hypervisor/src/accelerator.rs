@@ -283,6 +283,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(60);
 
     #[tokio::test]
+    #[ignore = "needs QEMU; run `cargo xtask test`"]
     async fn the_boot_sector_boots() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let booted = boot("qemu-system-x86_64", Accelerator::Tcg, directory.path(), LIMIT).await;
@@ -307,6 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs QEMU; run `cargo xtask test`"]
     async fn the_machine_types_of_qemu_are_read() {
         let [oldest, newest] = machines("qemu-system-x86_64").await.expect("it knows some");
         assert!(oldest < newest, "{oldest} to {newest}");

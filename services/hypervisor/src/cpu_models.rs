@@ -78,6 +78,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs QEMU; run `cargo xtask test`"]
     async fn emulation_lacks_only_avx_512_and_a_missing_qemu_proves_nothing() {
         let best = probe("qemu-system-x86_64", Accelerator::Tcg, Vendor::Intel).await.expect("QEMU answers");
         assert_eq!(best.model, CpuModel::V3, "{best:?}");

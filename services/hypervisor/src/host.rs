@@ -224,6 +224,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs the time zone database; run `cargo xtask test`"]
     fn local_time_follows_daylight_saving_time() {
         let at = |zone, time: &str| local_time(zone, time.parse().expect("a time"));
         assert_eq!(at("Europe/Oslo", "2026-03-29T00:59:59.5Z").expect("known"), "2026-03-29T01:59:59");

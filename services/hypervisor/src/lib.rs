@@ -47,6 +47,11 @@ pub use passthrough::{bind_device, serve_usb};
 #[derive(Clone, Copy, Debug)]
 pub struct Hypervisor;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Hypervisor>()
+}
+
 impl Daemon for Hypervisor {
     const NOUN: &'static str = "hypervisor";
     const INTERFACES: fn() -> Vec<Interface> =

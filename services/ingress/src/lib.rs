@@ -18,6 +18,11 @@ pub use config::Config;
 #[derive(Debug)]
 pub struct Ingress;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Ingress>()
+}
+
 impl Daemon for Ingress {
     const NOUN: &'static str = "ingress";
     const INTERFACES: fn() -> Vec<Interface> = Vec::new;

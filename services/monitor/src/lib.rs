@@ -43,6 +43,11 @@ const TROUBLES_SHOWN: usize = 20;
 #[derive(Debug)]
 pub struct Monitor;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Monitor>()
+}
+
 impl Daemon for Monitor {
     const NOUN: &'static str = "monitor";
     const INTERFACES: fn() -> Vec<Interface> = || vec![monitor::interface()];

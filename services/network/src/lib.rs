@@ -44,6 +44,11 @@ const KINDS: [Kind; 6] = [Kind::Firewall, Kind::Ingress, Kind::Network, Kind::No
 #[derive(Debug)]
 pub struct Network;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Network>()
+}
+
 impl Daemon for Network {
     const NOUN: &'static str = "network";
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::network::interface()];

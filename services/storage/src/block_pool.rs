@@ -53,6 +53,11 @@ pub struct BlockPoolServer {
     joined: Arc<Mutex<Result<Arc<BlockPool>, Failure>>>,
 }
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<BlockPoolServer>()
+}
+
 impl Daemon for BlockPoolServer {
     const NOUN: &'static str = TEMPLATE;
     const INTERFACES: fn() -> Vec<Interface> = || vec![api::interface()];

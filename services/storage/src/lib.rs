@@ -43,6 +43,11 @@ use view::View;
 #[derive(Clone, Copy, Debug)]
 pub struct Storage;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Storage>()
+}
+
 impl Daemon for Storage {
     const NOUN: &'static str = "storage";
     const INTERFACES: fn() -> Vec<Interface> =

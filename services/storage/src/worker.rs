@@ -294,8 +294,13 @@ where
     T: Send + 'static,
     F: FnOnce() -> Result<T, WorkerError> + Send + 'static,
 {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) => Err(WorkerError::Defect(error.to_string())),
-    }
+    let result = on_thread(Box::new(|| Ok(Box::new(work()?)))).await?;
+    Ok(*result.downcast().expect("the work returns this type"))
+}
+
+/// Result of blocking work. Its type is erased, so that tokio's code for tasks is compiled once instead of 90 times.
+type AnyResult = Result<Box<dyn std::any::Any + Send>, WorkerError>;
+
+async fn on_thread(work: Box<dyn FnOnce() -> AnyResult + Send>) -> AnyResult {
+    tokio::task::spawn_blocking(work).await.map_err(|error| WorkerError::Defect(error.to_string()))?
 }

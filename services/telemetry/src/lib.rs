@@ -32,6 +32,11 @@ const REPLAYS_MAX: usize = 16;
 #[derive(Clone, Copy, Debug)]
 pub struct Telemetry;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Telemetry>()
+}
+
 impl Daemon for Telemetry {
     const NOUN: &'static str = "telemetry";
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::telemetry::interface()];

@@ -37,6 +37,11 @@ pub struct Pipeline;
 #[serde(deny_unknown_fields)]
 pub struct PipelineConfig {}
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Pipeline>()
+}
+
 impl Daemon for Pipeline {
     const NOUN: &'static str = "pipeline";
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::pipeline::interface()];

@@ -34,6 +34,11 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub struct Vmm;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_daemon::main::<Vmm>()
+}
+
 impl Daemon for Vmm {
     const NOUN: &'static str = "vmm";
     const INTERFACES: fn() -> Vec<Interface> = || vec![acp_wire_api::vmm::interface()];

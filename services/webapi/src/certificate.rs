@@ -38,7 +38,9 @@ pub(crate) fn open(config: &Config, state: &Path, node: &str) -> Result<Certific
     let first = chain.first().ok_or_else(|| unusable(&certificate, &"it holds no certificate"))?;
     let fingerprint = Fingerprint::of(first).to_string();
     let secret = PrivateKeyDer::from_pem_file(&key).map_err(|error| unusable(&key, &error))?;
-    let server = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, secret);
+    let server = ServerConfig::builder_with_protocol_versions(&[&rustls::version::TLS13])
+        .with_no_client_auth()
+        .with_single_cert(chain, secret);
     let mut server = server.map_err(|error| unusable(&certificate, &error))?;
     server.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Certificate { server: Arc::new(server), fingerprint })

@@ -37,6 +37,12 @@ use crate::{app::App, assets::Assets};
 #[derive(Debug)]
 pub struct Webapi;
 
+/// Runs the daemon until it is stopped.
+pub fn main() -> std::process::ExitCode {
+    acp_io_pki::install_provider();
+    acp_io_daemon::main::<Webapi>()
+}
+
 impl Daemon for Webapi {
     const NOUN: &'static str = "webapi";
     const INTERFACES: fn() -> Vec<Interface> = || vec![webapi::interface()];

@@ -6,11 +6,18 @@ use std::{
     process::{Command, Stdio},
 };
 
+use acp_dev_fixtures::packages;
 use acp_dev_testkit::objects;
 use anyhow::{Context as _, Result, ensure};
 
 use super::Repository;
-use crate::world::World;
+use crate::fixtures::world::World;
+
+cases! {
+    slow {
+        files_are_restored_from_lvm_btrfs_xfs_and_luks: all_file_systems, needs packages::GUEST_FILES;
+    }
+}
 
 /// Commands of guestfish that create the file systems. The last one is not unmounted, so its log must be replayed.
 const DISKS: &str = r#"run
@@ -47,7 +54,7 @@ write /logged xfs
 debug sh "xfs_io -x -c fsync -c shutdown /sysroot/logged"
 "#;
 
-pub(crate) fn all_file_systems(world: &World) -> Result<()> {
+fn all_file_systems(world: &World) -> Result<()> {
     let _nas = Repository::create(world, "files", &world.scratch("files")?)?;
     let run = |arguments: &[&str]| world.node.run(arguments);
     let disks = [("a", 64), ("b", 64), ("c", 128), ("d", 64), ("e", 320)];

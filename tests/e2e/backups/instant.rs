@@ -5,12 +5,18 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 
 use super::{FREE, Repository, holds, write};
-use crate::{
+use crate::fixtures::{
     failpoints::{Failpoints, Mode},
     world::{BOOT_LIMIT, World},
 };
 
-pub(crate) fn survives(world: &World) -> Result<()> {
+cases! {
+    slow {
+        a_guest_boots_from_its_backup_while_processes_die: survives;
+    }
+}
+
+fn survives(world: &World) -> Result<()> {
     let nas = Repository::create(world, "quick", &world.scratch("quick")?)?;
     let run = |arguments: &[&str]| world.node.run(arguments);
     world.create("lost")?;

@@ -9,26 +9,28 @@ use acp_dev_testkit::{
 use anyhow::{Result, ensure};
 
 use super::{make_image, tool};
-use crate::{
-    harness::Stage as _,
-    world::{LIMIT, World},
-};
+use crate::fixtures::world::{LIMIT, World};
 
-/// A node of its own with the image `box`, and a directory.
-pub(super) struct Bench {
-    pub(super) world: World,
+cases! {
+    slow {
+        a_failing_health_check_does_not_stop_the_program: checks;
+        a_container_waits_for_its_dependencies: dependencies;
+        a_new_image_runs_no_old_code: new_images;
+    }
+}
+
+/// Node with the image `box`, and a directory.
+pub(super) struct Bench<'a> {
+    pub(super) world: &'a World,
     pub(super) dir: PathBuf,
 }
 
-impl Bench {
-    /// Runs a test, and ends the node.
-    pub(super) fn with(case: &str, test: impl FnOnce(&Self) -> Result<()>) -> Result<()> {
-        let world = World::start()?;
-        let bench = Self { dir: world.scratch(case)?, world };
+impl<'a> Bench<'a> {
+    pub(super) fn new(world: &'a World) -> Result<Self> {
+        let bench = Self { dir: world.scratch("bench")?, world };
         make_image(&bench.dir)?;
         bench.import("box", "")?;
-        test(&bench)?;
-        bench.world.end()
+        Ok(bench)
     }
 
     /// Changes the image in the directory with a script, and imports it.
@@ -76,29 +78,29 @@ impl Bench {
 const COUNTED: &str = "--image box --command \"sh -c 'echo >> /starts; exec busybox sleep 1000'\" \
     --check \"sh -c 'echo >> /checks; test -e /ready'\" --check-every 1s --check-failures 1 --check-grace 1s";
 
-pub(crate) fn checks(_shared: &World) -> Result<()> {
-    Bench::with("checks", |bench| {
-        // The program is still the first one after further failed checks.
-        let survives = |name: &str| {
-            bench.wait(name, "health check fails")?;
-            let wait = "busybox rm /checks; until [ \"$(busybox wc -l < /checks)\" -ge 3 ]; do busybox usleep 100000; done 2>&-";
-            bench.inside(name, &format!("{wait}; busybox wc -l < /starts"), "1\n")
-        };
-        let recovers_and_fails = |name: &str| {
-            bench.inside(name, "busybox touch /ready", "")?;
-            bench.wait(name, "\"healthy\":true")?;
-            bench.inside(name, "busybox rm /ready", "")
-        };
-        bench.run(&format!("system create plain {COUNTED} --start"), 4, "health check fails")?;
-        survives("plain")?;
-        recovers_and_fails("plain")?;
-        survives("plain")?;
+fn checks(world: &World) -> Result<()> {
+    let bench = Bench::new(world)?;
+    // The program is still the first one after further failed checks.
+    let survives = |name: &str| {
+        bench.wait(name, "health check fails")?;
+        let wait =
+            "busybox rm /checks; until [ \"$(busybox wc -l < /checks)\" -ge 3 ]; do busybox usleep 100000; done 2>&-";
+        bench.inside(name, &format!("{wait}; busybox wc -l < /starts"), "1\n")
+    };
+    let recovers_and_fails = |name: &str| {
+        bench.inside(name, "busybox touch /ready", "")?;
+        bench.wait(name, "\"healthy\":true")?;
+        bench.inside(name, "busybox rm /ready", "")
+    };
+    bench.run(&format!("system create plain {COUNTED} --start"), 4, "health check fails")?;
+    survives("plain")?;
+    recovers_and_fails("plain")?;
+    survives("plain")?;
 
-        bench.run(&format!("system create healed {COUNTED} --restart-unhealthy --start"), 4, "health check fails")?;
-        survives("healed")?;
-        recovers_and_fails("healed")?;
-        bench.wait("healed", "\"restarts\":1")
-    })
+    bench.run(&format!("system create healed {COUNTED} --restart-unhealthy --start"), 4, "health check fails")?;
+    survives("healed")?;
+    recovers_and_fails("healed")?;
+    bench.wait("healed", "\"restarts\":1")
 }
 
 /// The database is ready when the file `ready` exists. The job takes longer than a program needs to count as running.
@@ -125,42 +127,41 @@ services:
 volumes: {data: {}}
 "#;
 
-pub(crate) fn dependencies(_shared: &World) -> Result<()> {
-    Bench::with("dependencies", |bench| {
-        let apply = |job_status: &str, status, expected| {
-            fs::write(bench.dir.join("compose.yaml"), STACK.replace("STATUS", job_status))?;
-            bench.run("apply -f DIR/compose.yaml", status, expected)
-        };
-        let log = |expected| bench.inside("app-db", "echo $(busybox cat /v/log)", expected);
-        apply("3", 4, "status 3")?;
-        log("job\n")?;
-        bench.run("system start app-web", 4, "waits for app-job to complete")?;
-        bench.run("system restart app-web", 4, "waits for app-job to complete")?;
-        bench.reboot()?;
-        bench.wait("app-web", "waits for app-job to complete (its program has ended with status 3)")?;
-        bench.wait("app-db", "\"healthy\":true")?;
-        log("job\n")?;
+fn dependencies(world: &World) -> Result<()> {
+    let bench = Bench::new(world)?;
+    let apply = |job_status: &str, status, expected| {
+        fs::write(bench.dir.join("compose.yaml"), STACK.replace("STATUS", job_status))?;
+        bench.run("apply -f DIR/compose.yaml", status, expected)
+    };
+    let log = |expected| bench.inside("app-db", "echo $(busybox cat /v/log)", expected);
+    apply("3", 4, "status 3")?;
+    log("job\n")?;
+    bench.run("system start app-web", 4, "waits for app-job to complete")?;
+    bench.run("system restart app-web", 4, "waits for app-job to complete")?;
+    bench.reboot()?;
+    bench.wait("app-web", "waits for app-job to complete (its program has ended with status 3)")?;
+    bench.wait("app-db", "\"healthy\":true")?;
+    log("job\n")?;
 
-        apply("0", 0, "app-job has finished")?;
-        log("job job web\n")?;
+    apply("0", 0, "app-job has finished")?;
+    log("job job web\n")?;
 
-        // The start order alone would release the application after a minute. The job is not repeated.
-        bench.inside("app-db", "busybox touch /v/slow", "")?;
-        bench.reboot()?;
-        bench.wait("app-db", "\"healthy\":false")?;
-        bench.inside("app-db", "busybox sleep 65", "")?;
-        bench.wait("app-web", "waits for app-db to become healthy")?;
-        bench.inside("app-db", "busybox touch /v/ready", "")?;
-        bench.wait("app-web", "\"healthy\":true")?;
-        log("job job web web\n")?;
+    // The start order alone would release the application after a minute. The job is not repeated.
+    bench.inside("app-db", "busybox touch /v/slow", "")?;
+    bench.reboot()?;
+    bench.wait("app-db", "\"healthy\":false")?;
+    bench.inside("app-db", "busybox sleep 65", "")?;
+    bench.wait("app-web", "waits for app-db to become healthy")?;
+    bench.inside("app-db", "busybox touch /v/ready", "")?;
+    bench.wait("app-web", "\"healthy\":true")?;
+    log("job job web web\n")?;
 
-        // An update runs the job of the new version before the application.
-        bench.import("two", "umoci config --image image:1 --config.env VERSION=2")?;
-        bench.run("system update app-job app-web --image two", 0, "app-job has completed with image two")?;
-        log("job job web web job2 web2\n")?;
-        bench.run("system rename app-job app-migrate", 0, "")?;
-        bench.run("-o json system show app-web", 0, "app-migrate")
-    })
+    // An update runs the job of the new version before the application.
+    bench.import("two", "umoci config --image image:1 --config.env VERSION=2")?;
+    bench.run("system update app-job app-web --image two", 0, "app-job has completed with image two")?;
+    log("job job web web job2 web2\n")?;
+    bench.run("system rename app-job app-migrate", 0, "")?;
+    bench.run("-o json system show app-web", 0, "app-migrate")
 }
 
 /// Script that gives the image the file `/app/version`, and a volume with a file.
@@ -171,36 +172,35 @@ fn version(number: u8) -> String {
     )
 }
 
-pub(crate) fn new_images(_shared: &World) -> Result<()> {
-    Bench::with("new-images", |bench| {
-        bench.import("one", &version(1))?;
-        bench.import("two", &version(2))?;
-        // Changing the owner copies the file to the upper layer.
-        let program = "--command \"sh -c 'busybox chown -R 33 /app; exec busybox sleep 1000'\"";
-        let state = "echo $(busybox cat /app/version /data/seed /data/rows /note 2>&-)";
-        for (name, disk) in [("bare", ""), ("whole", "--disk own,size=32MiB,mount=/")] {
-            bench.run(&format!("system create {name} --image one {program} {disk} --start"), 0, "")?;
-            bench.inside(name, "echo rows > /data/rows; echo note > /note", "")?;
-            bench.run(&format!("system update {name} --image two"), 0, "")?;
-            bench.inside(name, state, "2 1 rows\n")?;
-            bench.run(&format!("system log {name}"), 0, "set aside for 7 days")?;
-            bench.run(&format!("system update {name} --back"), 0, "")?;
-            bench.inside(name, state, "1 1 rows note\n")?;
-        }
-        // The same holds without `update`, and a new disk takes over the files of the volume.
-        bench.run("system set bare --image two --disk data,size=32MiB,mount=/data", 0, "")?;
-        bench.run("system restart bare", 0, "")?;
-        bench.inside("bare", state, "2 1 rows\n")?;
+fn new_images(world: &World) -> Result<()> {
+    let bench = Bench::new(world)?;
+    bench.import("one", &version(1))?;
+    bench.import("two", &version(2))?;
+    // Changing the owner copies the file to the upper layer.
+    let program = "--command \"sh -c 'busybox chown -R 33 /app; exec busybox sleep 1000'\"";
+    let state = "echo $(busybox cat /app/version /data/seed /data/rows /note 2>&-)";
+    for (name, disk) in [("bare", ""), ("whole", "--disk own,size=32MiB,mount=/")] {
+        bench.run(&format!("system create {name} --image one {program} {disk} --start"), 0, "")?;
+        bench.inside(name, "echo rows > /data/rows; echo note > /note", "")?;
+        bench.run(&format!("system update {name} --image two"), 0, "")?;
+        bench.inside(name, state, "2 1 rows\n")?;
+        bench.run(&format!("system log {name}"), 0, "set aside for 7 days")?;
+        bench.run(&format!("system update {name} --back"), 0, "")?;
+        bench.inside(name, state, "1 1 rows note\n")?;
+    }
+    // The same holds without `update`, and a new disk takes over the files of the volume.
+    bench.run("system set bare --image two --disk data,size=32MiB,mount=/data", 0, "")?;
+    bench.run("system restart bare", 0, "")?;
+    bench.inside("bare", state, "2 1 rows\n")?;
 
-        // A volume without a name is kept too.
-        let apply = |image: &str| {
-            let service = format!("{{image: {image}, command: busybox sleep 1000, volumes: [/cache]}}");
-            fs::write(bench.dir.join("compose.yaml"), format!("{{name: app, services: {{web: {service}}}}}"))?;
-            bench.run("apply -f DIR/compose.yaml", 0, "")
-        };
-        apply("one")?;
-        bench.inside("app-web", "echo kept > /cache/file; echo note > /note", "")?;
-        apply("two")?;
-        bench.inside("app-web", &format!("{state}; busybox cat /cache/file"), "2 1\nkept\n")
-    })
+    // A volume without a name is kept too.
+    let apply = |image: &str| {
+        let service = format!("{{image: {image}, command: busybox sleep 1000, volumes: [/cache]}}");
+        fs::write(bench.dir.join("compose.yaml"), format!("{{name: app, services: {{web: {service}}}}}"))?;
+        bench.run("apply -f DIR/compose.yaml", 0, "")
+    };
+    apply("one")?;
+    bench.inside("app-web", "echo kept > /cache/file; echo note > /note", "")?;
+    apply("two")?;
+    bench.inside("app-web", &format!("{state}; busybox cat /cache/file"), "2 1\nkept\n")
 }

@@ -1,11 +1,18 @@
-//! Test of PostgreSQL from a compose file. `cargo xtask soak postgres` builds its image.
+//! Test of PostgreSQL from a compose file.
 
 use std::fs;
 
+use acp_dev_fixtures::recipe;
 use anyhow::Result;
 
 use super::parity::Bench;
-use crate::world::World;
+use crate::fixtures::world::World;
+
+cases! {
+    slow {
+        postgres_finishes_a_slow_first_import: slow_import;
+    }
+}
 
 /// The check fails during the import, because the temporary server listens only on its socket.
 const STACK: &str = r#"
@@ -32,32 +39,34 @@ const SCRIPTS: [(&str, &str); 3] = [
     ("3.sql", "create table orders as select generate_series(1, 50000) id;"),
 ];
 
-pub(crate) fn slow_import(_shared: &World) -> Result<()> {
-    Bench::with("postgres", |bench| {
-        let query = |sql: &str, rows| bench.inside("shop-db", &format!("psql -U postgres -Atc '{sql}'"), rows);
-        bench.run(&format!("image import postgres '{}'", std::env::var("ACP_POSTGRES")?), 0, "")?;
-        fs::create_dir(bench.dir.join("init"))?;
-        SCRIPTS.iter().try_for_each(|(name, sql)| fs::write(bench.dir.join("init").join(name), sql))?;
-        fs::write(bench.dir.join("compose.yaml"), STACK)?;
+fn slow_import(world: &World) -> Result<()> {
+    let bench = Bench::new(world)?;
+    let query = |sql: &str, rows| bench.inside("shop-db", &format!("psql -U postgres -Atc '{sql}'"), rows);
+    bench.run(
+        &format!("image import postgres '{}'", recipe::build("oci-images")?.join("postgres.tar").display()),
+        0,
+        "",
+    )?;
+    fs::create_dir(bench.dir.join("init"))?;
+    SCRIPTS.iter().try_for_each(|(name, sql)| fs::write(bench.dir.join("init").join(name), sql))?;
+    fs::write(bench.dir.join("compose.yaml"), STACK)?;
 
-        // As under Docker, the command gives up, and the database goes on.
-        bench.run("apply -f DIR/compose.yaml", 4, "health check fails")?;
-        let is_up = || bench.inside("shop-db", "pg_isready -q -h 127.0.0.1", "").map_err(|error| format!("{error:#}"));
-        acp_dev_testkit::wait_for("the import to end", crate::world::BOOT_LIMIT, is_up)?;
-        query("select (select count(*) from customers), (select count(*) from orders)", "1000|50000\n")?;
-        bench.wait("shop-db", "\"healthy\":true")?;
-        bench.run("apply -f DIR/compose.yaml", 0, "shop-migrate has finished")?;
-        query("table totals", "50000\n")?;
-        bench.run("system restart shop-db", 0, "")?;
-        bench.wait("shop-db", "\"healthy\":true")?;
-        bench.run("system log shop-db", 0, "Skipping initialization")?;
-        query("table totals", "50000\n")?;
+    // As under Docker, the command gives up, and the database goes on.
+    bench.run("apply -f DIR/compose.yaml", 4, "health check fails")?;
+    let is_up = || bench.inside("shop-db", "pg_isready -q -h 127.0.0.1", "").map_err(|error| format!("{error:#}"));
+    acp_dev_testkit::wait_for("the import to end", crate::fixtures::world::BOOT_LIMIT, is_up)?;
+    query("select (select count(*) from customers), (select count(*) from orders)", "1000|50000\n")?;
+    bench.wait("shop-db", "\"healthy\":true")?;
+    bench.run("apply -f DIR/compose.yaml", 0, "shop-migrate has finished")?;
+    query("table totals", "50000\n")?;
+    bench.run("system restart shop-db", 0, "")?;
+    bench.wait("shop-db", "\"healthy\":true")?;
+    bench.run("system log shop-db", 0, "Skipping initialization")?;
+    query("table totals", "50000\n")?;
 
-        // With a start period, one command waits for the whole import.
-        let patient =
-            STACK.replace("name: shop", "name: patient").replace("retries: 3", "retries: 3, start_period: 5m");
-        fs::write(bench.dir.join("compose.yaml"), patient)?;
-        bench.run("apply -f DIR/compose.yaml", 0, "patient-migrate has finished")?;
-        bench.inside("patient-db", "psql -U postgres -Atc 'table totals'", "50000\n")
-    })
+    // With a start period, one command waits for the whole import.
+    let patient = STACK.replace("name: shop", "name: patient").replace("retries: 3", "retries: 3, start_period: 5m");
+    fs::write(bench.dir.join("compose.yaml"), patient)?;
+    bench.run("apply -f DIR/compose.yaml", 0, "patient-migrate has finished")?;
+    bench.inside("patient-db", "psql -U postgres -Atc 'table totals'", "50000\n")
 }

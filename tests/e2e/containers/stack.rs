@@ -12,9 +12,18 @@ use anyhow::{Result, ensure};
 use super::{REGISTRY, Registry};
 use crate::{
     backups::Repository,
-    harness::Stage as _,
-    world::{LIMIT, World},
+    fixtures::world::{LIMIT, World},
 };
+
+cases! {
+    gate {
+        a_compose_stack_runs_unchanged: whole_life;
+    }
+    slow {
+        an_update_can_be_undone: updates;
+        a_stack_starts_in_order_with_its_node: reboots;
+    }
+}
 
 /// The stack `shop`.
 struct Shop<'a> {
@@ -73,7 +82,7 @@ impl<'a> Shop<'a> {
     }
 }
 
-pub(crate) fn whole_life(world: &World) -> Result<()> {
+fn whole_life(world: &World) -> Result<()> {
     let (shop, before) = (Shop::prepare(world, "stack")?, world.specs()?);
     let plan = shop.run("apply -f DIR --plan", 0, &["+ system shop-db", "6 to create", "box-1 will be fetched"])?;
     ensure!(world.specs()? == before && !plan.contains("hunter2"), "{plan}");
@@ -148,7 +157,7 @@ fn files_are_copied(shop: &Shop<'_>) -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn updates(world: &World) -> Result<()> {
+fn updates(world: &World) -> Result<()> {
     let shop = Shop::prepare(world, "updates")?;
     shop.log_in()?;
     shop.run("apply -f DIR", 0, &[])?;
@@ -177,11 +186,9 @@ pub(crate) fn updates(world: &World) -> Result<()> {
     shop.delete()
 }
 
-/// Uses a node of its own, because other cases expect theirs to keep its network namespace.
-pub(crate) fn reboots(_shared: &World) -> Result<()> {
-    let world = World::start()?;
+fn reboots(world: &World) -> Result<()> {
     {
-        let shop = Shop::prepare(&world, "reboots")?;
+        let shop = Shop::prepare(world, "reboots")?;
         shop.log_in()?;
         shop.run("apply -f DIR", 0, &[])?;
         shop.run("system set shop-migrate --autostart", 0, &[])?;
@@ -195,6 +202,5 @@ pub(crate) fn reboots(_shared: &World) -> Result<()> {
     wait_for("the migration to have copied the rows", LIMIT, || {
         let read = world.node.run(&["system", "exec", "shop-web", "--", "busybox", "cat", "/srv/uploads/copy"]);
         read.map_err(|error| format!("{error:#}")).and_then(|read| if read == "later" { Ok(()) } else { Err(read) })
-    })?;
-    world.end()
+    })
 }

@@ -14,10 +14,10 @@ use acp_dev_testkit::{objects, varlink::Conversation, wait_for};
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::five::{Five, LIMIT, NODES, ask};
-use crate::{
+use crate::fixtures::{
     cluster::{CallError, granted},
-    soak::Random,
+    five::{Five, LIMIT, NODES, ask},
+    random::Random,
 };
 
 /// Number of simultaneous clients.

@@ -9,14 +9,13 @@ use acp_dev_testkit::wait_for;
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use super::five::{Five, LIMIT, NODES, groups, others};
-use crate::harness::Case;
+use crate::fixtures::five::{Five, LIMIT, NODES, groups, others};
 
-/// Cases of this scenario.
-pub(crate) const CASES: &[Case<Five>] = &[Case {
-    name: "quorum::verdicts_a_silent_node_is_down_within_seconds_and_online_again_when_it_is_heard",
-    run: silence,
-}];
+cases! {
+    alone {
+        a_silent_node_is_down_within_seconds_and_online_when_it_returns: silence;
+    }
+}
 
 /// Maximum median time from the silence to the verdict. The promise is 3 s without other load.
 const DOWN_MEDIAN_MAX: Duration = Duration::from_millis(3_000 + 2_000);

@@ -12,12 +12,20 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::quorum::five::{Five, LIMIT, NODES, groups, others};
+use crate::fixtures::{
+    five::{Five, LIMIT, NODES, groups, others},
+    times,
+};
 
-/// Environment variable with the number of rounds, set by `cargo xtask soak alarms`. In each round, a problem begins
-/// and monitors are disturbed.
-const ROUNDS: &str = "ACP_ALARM_ROUNDS";
-const ROUNDS_DEFAULT: usize = 8;
+cases! {
+    alone {
+        alarms_are_delivered_and_repetitions_are_marked: alarms;
+    }
+}
+
+/// Number of rounds. In each one, a problem begins and monitors are disturbed. Every fourth round has two faults, so
+/// this makes 200 in a quarter of an hour.
+const ROUNDS: u32 = 160;
 
 /// Pipeline that takes the alarms.
 const TOLD: &str = "told";
@@ -32,8 +40,8 @@ const LASTS: usize = 5;
 /// a problem must last for some time.
 const TOLD_LIMIT: Duration = Duration::from_secs(150);
 
-pub(super) fn alarms(five: &Five) -> Result<()> {
-    let rounds = std::env::var(ROUNDS).map_or(Ok(ROUNDS_DEFAULT), |rounds| rounds.parse()).context(ROUNDS)?;
+fn alarms(five: &Five) -> Result<()> {
+    let rounds = usize::try_from(ROUNDS * times()?)?;
     five.run(1, &["pipeline", "create", TOLD, "--takes", "alarm", "--run", "cat >> told"])?;
     let uid = five.json(1, &["pipeline", "show", TOLD])?["uid"].as_str().context("it has one")?.replace('-', "");
     let before = five.json(1, &["primary", "show", "monitor"])?["version"].as_u64().context("it has a version")?;

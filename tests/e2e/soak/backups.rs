@@ -4,19 +4,28 @@
 //! **Invariants**: a backup that was reported as complete stays until it is deleted. Each restored disk equals the disk at
 //! its restore point. Restic can read everything.
 
-use std::{collections::BTreeMap, fs, process::ExitCode, time::Duration};
+use std::{collections::BTreeMap, fs, time::Duration};
 
 use acp_dev_testkit::{mount::Mount, node, wait_for};
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{Plan, random::Random};
+use super::{report, rounds};
 use crate::{
     backups::{Disks, Repository, write},
-    harness::Stage as _,
-    world::{LIMIT, World},
+    fixtures::{
+        random::Random,
+        seed,
+        world::{LIMIT, World},
+    },
 };
+
+cases! {
+    alone {
+        backups_survive_crashes_and_a_full_repository: with_a_small_repository;
+    }
+}
 
 /// Processes that are killed.
 const UNITS: [&str; 6] = ["backup-worker@nas", "backup", "storage", "storage-worker@default", "hypervisor", "cluster"];
@@ -66,52 +75,20 @@ struct Soak<'a> {
     kills: u32,
 }
 
-/// Runs the soak test on its own node.
-#[expect(clippy::print_stdout, reason = "the output contains the results")]
-pub(super) fn run_alone(plan: Plan) -> ExitCode {
-    println!("soak of backups, {} rounds with seed {}", plan.rounds(), plan.seed);
-    match run_on_own_node(plan) {
-        Ok(said) => {
-            println!("\n{said}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            println!(
-                "FAILED: {error:#}\nagain: cargo xtask soak backup --rounds {} --seed {}",
-                plan.rounds(),
-                plan.seed
-            );
-            ExitCode::from(101)
-        }
-    }
-}
-
-#[expect(clippy::print_stdout, reason = "the output contains the results")]
-fn run_on_own_node(plan: Plan) -> Result<String> {
-    if let Some(reason) = World::lacks() {
-        bail!("cannot soak: {reason}");
-    }
-    let world = World::start()?;
+fn with_a_small_repository(world: &World) -> Result<()> {
     let space = Mount::small(&world.scratch("nas")?, SIZE)?;
-    let result = run(&world, &space, plan);
-    if result.is_err() {
-        println!("{}", world.evidence("soak::backups"));
-    }
-    // The node ends only if nothing is mounted below its directory.
-    drop(space);
-    let ended = world.end().context("the node leaves something behind");
-    result.and_then(|said| ended.map(|()| said))
+    run(world, &space, rounds()?, seed()?).map(|summary| report(&summary))
 }
 
 #[expect(clippy::print_stdout, reason = "the output contains the progress")]
-fn run(world: &World, space: &Mount, plan: Plan) -> Result<String> {
+fn run(world: &World, space: &Mount, rounds: u64, seed: u64) -> Result<String> {
     let nas = Repository::create(world, "nas", &space.path.join("repository"))?;
     world.create("safe")?;
     world.node.run(&["system", "set", "safe", "--disk", "data,size=16MiB"])?;
-    let (random, known) = (Random::stream(plan.seed, 0), BTreeMap::new());
+    let (random, known) = (Random::stream(seed, 0), BTreeMap::new());
     let mut soak = Soak { world, random, nas, space, known, starts: 0, words: 0, kills: 0 };
     soak.start()?;
-    for round in 1..=plan.rounds() {
+    for round in 1..=rounds {
         let deed = soak.random.weighed(&WEIGHTS).context("there are operations")?;
         println!("round {round}: {deed:?}, {} backups", soak.known.len());
         soak.perform(deed).with_context(|| format!("round {round}: {deed:?}"))?;

@@ -14,7 +14,6 @@ mod specs;
 
 use std::{
     collections::BTreeSet,
-    process::ExitCode,
     sync::{MutexGuard, PoisonError},
     thread,
     time::{Duration, Instant},
@@ -31,27 +30,32 @@ use self::{
     specs::Specs,
 };
 use super::{
-    Plan, SoakKind,
+    Plan,
     load::{self, NodeAccess, Shared},
     look,
     model::{Kind, Model},
+    report, verify,
+};
+use crate::fixtures::{
+    cluster::plan_with,
+    five::{Five, NODES},
+    host::Release,
     random::Random,
-    verify,
-};
-use crate::{
-    harness::{Case, Stage as _},
-    quorum::{Five, five::NODES},
-    world::World,
+    run_in,
 };
 
-/// A short run for `cargo xtask soak cases`.
-pub(crate) const CASES: &[Case<Five>] = &[
-    Case { name: "soak::cluster_seed_1", run: seed_1 },
-    Case { name: "soak::alarms_are_delivered_and_repetitions_are_marked", run: super::alarms::alarms },
-];
+cases! {
+    slow {
+        a_cluster_survives_the_faults_of_seed_1: seed_1;
+    }
+    alone {
+        a_cluster_survives_ten_minutes_of_faults: with_release_programs;
+    }
+}
 
-/// Duration of the failures in such a run, without preparation, comparisons and cleanup.
+/// Duration of the failures in a short and in a long run, without preparation, comparisons and cleanup.
 const SHORT: Duration = Duration::from_secs(20);
+const LONG: Duration = Duration::from_secs(10 * 60);
 /// Number of failures between two complete comparisons.
 const FAULTS_PER_LOOK: u64 = 20;
 /// Time limit until all nodes have the same state, without failures and changes.
@@ -67,37 +71,13 @@ const CONDUCTOR: u64 = 0;
 const SPECS_FROM: u64 = 100;
 
 fn seed_1(five: &Five) -> Result<()> {
-    run(five, Plan { what: SoakKind::Cluster, time: SHORT, seed: 1 }, &Sites::few(), &|_line| {}).map(drop)
+    run(five, Plan { time: SHORT, seed: 1 }, &Sites::few(), &report).map(drop)
 }
 
-/// Runs the soak test on its own cluster.
-#[expect(clippy::print_stdout, reason = "the output contains the results")]
-pub(super) fn run_alone(plan: Plan) -> ExitCode {
-    println!("soak of a cluster of five, {} s with seed {}", plan.time.as_secs(), plan.seed);
-    match run_on_own_cluster(plan) {
-        Ok(table) => {
-            println!("\n{table}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            println!("FAILED: {error:#}\nagain: cargo xtask soak cluster --seed {}", plan.seed);
-            ExitCode::from(101)
-        }
-    }
-}
-
-#[expect(clippy::print_stdout, reason = "the output contains the results")]
-fn run_on_own_cluster(plan: Plan) -> Result<String> {
-    if let Some(reason) = World::lacks() {
-        bail!("cannot soak: {reason}");
-    }
-    let five = Five::start()?;
-    let result = run(&five, plan, &Sites::all(), &|line| println!("{line}"));
-    if result.is_err() {
-        println!("{}", five.evidence("soak::cluster"));
-    }
-    let ended = five.end().context("the lab leaves something behind");
-    result.and_then(|table| ended.map(|()| table))
+fn with_release_programs(release: &Release) -> Result<()> {
+    run_in(Five::start_with(|dir| plan_with(dir, 5, &release.bin))?, |five| {
+        run(five, Plan::random(LONG)?, &Sites::all(), &report).map(|table| report(&table))
+    })
 }
 
 /// State that all threads share.

@@ -19,12 +19,11 @@ use super::{
     load::{self, NodeAccess, Shared},
     look,
     model::{Kind, Model},
-    random::Random,
     tight::{self, SmallFileSystem},
     verify,
     witness::Witness,
 };
-use crate::world::World;
+use crate::fixtures::{random::Random, world::World};
 
 /// Number of failures between two complete comparisons.
 const FAULTS_PER_LOOK: u64 = 20;

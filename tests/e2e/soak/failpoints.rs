@@ -4,8 +4,7 @@ use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt as _, path::Pa
 
 use anyhow::{Context as _, Result};
 
-use super::random::Random;
-use crate::world::World;
+use crate::fixtures::{random::Random, world::World};
 
 fn directory(world: &World) -> PathBuf {
     world.node.layout().run().join("failpoints")

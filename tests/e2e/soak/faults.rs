@@ -12,8 +12,11 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{conductor::Soak, failpoints, look, random::Random, witness};
-use crate::world::{LIMIT, World};
+use super::{conductor::Soak, failpoints, look, witness};
+use crate::fixtures::{
+    random::Random,
+    world::{LIMIT, World},
+};
 
 /// Daemons with their own sockets that the framework always starts.
 pub(super) const DAEMONS: &[&str] = NOUNS.split_at(1).1;

@@ -18,9 +18,9 @@ use super::{
     journal::Journal,
     look,
     model::{Existence, Item, Kind, Model, Power, Verb},
-    random::Random,
     stop::Stop,
 };
+use crate::fixtures::random::Random;
 
 /// Number of simultaneous clients. Together with the witness, this is the number of guests that two processors can
 /// emulate.

@@ -10,8 +10,14 @@ use serde_json::{Value, json};
 
 use crate::{
     cli::API,
-    world::{LIMIT, World},
+    fixtures::{host::Programs, world::LIMIT},
 };
+
+cases! {
+    slow {
+        acknowledged_messages_are_delivered_or_counted: messages;
+    }
+}
 
 /// Number of requests, and number of messages in each.
 const REQUESTS: u64 = 200;
@@ -20,8 +26,8 @@ const TOGETHER: u64 = 25;
 /// Time limit for the receivers to catch up. While they are not available, the pauses between attempts grow to minutes.
 const CATCH_UP: Duration = Duration::from_secs(120);
 
-pub(super) fn messages(world: &World) -> Result<()> {
-    let node = Node::prepare(&world.bin)?;
+fn messages(programs: &Programs) -> Result<()> {
+    let node = Node::prepare(&programs.bin)?;
     let disk = Mount::small(&node.layout().state().join("telemetry"), "12m")?;
     fs::write(node.layout().etc().join("telemetry.toml"), "queue_bytes_max = 4194304\n")?;
     node.boot()?;

@@ -13,7 +13,7 @@ use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use serde_json::json;
 
 use super::ask::must;
-use crate::world::{LIMIT, World};
+use crate::fixtures::world::{LIMIT, World};
 
 /// Name of the pool.
 pub(super) const POOL: &str = "soak-tight";

@@ -16,7 +16,7 @@ use super::{
     model::{Existence, Item, Kind, Model, PREFIX, Power},
     tight,
 };
-use crate::world::units;
+use crate::fixtures::world::units;
 
 /// Stable states of a system.
 const SETTLED: [&str; 3] = ["stopped", "running", "failed"];

@@ -11,7 +11,7 @@ use acp_dev_testkit::{process::Identity, wait_for};
 use anyhow::{Context as _, Result};
 
 use super::{ask::must, journal::Journal, stop::Stop};
-use crate::world::{BOOT_LIMIT, LIMIT, World};
+use crate::fixtures::world::{BOOT_LIMIT, LIMIT, World};
 
 /// Name of its system and of its network, which no failure affects directly.
 pub(super) const NAME: &str = "soak-witness";

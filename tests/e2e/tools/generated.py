@@ -56,7 +56,7 @@ def call(client, operation, *name, body=None, **query):
 
 
 def import_image(client):
-    image = Path(os.environ["ACP_E2E_IMAGE"])
+    image = Path(os.environ["TEST_IMAGE"])
     handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=image.parent)
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()

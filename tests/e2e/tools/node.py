@@ -12,7 +12,7 @@ import threading
 from pathlib import Path
 from urllib.parse import urlsplit
 
-BIN = Path(os.environ["ACP_E2E_BIN"])
+BIN = Path(os.environ["TEST_BIN"])
 # Maximum time of one command.
 COMMAND_MAX_S = 400
 

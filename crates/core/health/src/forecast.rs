@@ -15,18 +15,3 @@ pub fn days_until_full(daily_free_bytes: &[Option<f64>], free_bytes: f64) -> Opt
     let rate = (losses.len() >= CHANGES_MIN).then(|| losses[(losses.len() - 1) / 2]).filter(|rate| *rate > 0.0)?;
     (1..=DAYS_MAX).find(|days| f64::from(*days) * rate >= free_bytes)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_steady_growth_gives_a_forecast() {
-        let days =
-            |free: &[u32]| days_until_full(&free.iter().map(|free| Some(f64::from(*free))).collect::<Vec<_>>(), 95.0);
-        assert_eq!(days(&[140, 130, 120, 110, 100]), Some(10));
-        assert_eq!(days(&[40, 30, 120, 110, 100]), Some(10), "the pool was enlarged");
-        assert_eq!(days(&[900, 900, 500, 100, 100]), None, "a single import");
-        assert_eq!(days(&[120, 110, 100]), None, "the pool is too new");
-    }
-}

@@ -193,7 +193,10 @@ fn complaints_of(kind: Kind, slot: &Slot) -> Vec<Complaint> {
     // Drop a deficiency that consists only of the prefix `is degraded: `.
     let lack = Some((text, mend)).filter(|(text, _)| !(text.is_empty() || repeated.is_some() && text.ends_with(": ")));
     let repeated = repeated.map(|text| (format!("{REPEATED}{text}"), RemedyKind::Repeated));
-    lack.into_iter().chain(repeated).filter_map(|(text, mend)| complaint(slot, text, mend)).collect()
+    // The start time of a running system says nothing about a problem that it has now, like a failing health check.
+    let is_running = kind == Kind::System && slot.data["state"] == "running";
+    let complaints = lack.into_iter().chain(repeated).filter_map(|(text, mend)| complaint(slot, text, mend));
+    complaints.map(|one| Complaint { since_ms: one.since_ms.filter(|_| !is_running), ..one }).collect()
 }
 
 fn complaint(slot: &Slot, text: String, mend: RemedyKind) -> Option<Complaint> {

@@ -89,7 +89,7 @@ impl Certificates {
 
     fn acceptor(&self) -> Result<TlsAcceptor> {
         let (roots, chain, key) = self.load()?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider)).build()?;
         let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
         let mut config = builder.with_client_cert_verifier(verifier).with_single_cert(chain, key)?;
@@ -99,7 +99,7 @@ impl Certificates {
 
     fn connector(&self) -> Result<TlsConnector> {
         let (roots, chain, key) = self.load()?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13])?;
         let mut config = builder.with_root_certificates(roots).with_client_auth_cert(chain, key)?;
         config.resumption = rustls::client::Resumption::disabled();

@@ -5,6 +5,8 @@
 //! **Invariant**: both sides of a comparison are measured alternately in the same run, on the same machine, under the
 //! same load.
 
+#![cfg(feature = "program")]
+
 pub mod alarm;
 pub mod api;
 pub mod bare_tls;

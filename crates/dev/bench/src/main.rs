@@ -29,6 +29,7 @@ struct Arguments {
     json: bool,
 }
 
+// xtask reads the names of the benchmarks from these lines, up to the first hidden variant.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Bench {
     /// Calls to a daemon on the same node, compared with a plain exchange of the same bytes

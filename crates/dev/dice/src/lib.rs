@@ -1,5 +1,9 @@
 //! Decisions of simulations: the same seed gives the same run on every machine. Nothing secret rests on them.
 
+mod tier;
+
+pub use tier::{Tier, seed, times};
+
 /// A stream of numbers: SplitMix64 (Steele, Lea, Flood 2014).
 #[derive(Clone, Debug)]
 pub struct Random(u64);

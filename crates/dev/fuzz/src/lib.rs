@@ -2,7 +2,7 @@
 //! many random edits of these inputs.
 //!
 //! The corpus is in `corpus/<target>` in the crate of the decoder. It contains real messages, and inputs that once
-//! caused a defect. By default, every run is the same. `ACP_FUZZ_CASES` sets the number of inputs, and `ACP_FUZZ_SEED`
+//! caused a defect. By default, every run is the same. `ACP_TIMES` multiplies the number of inputs, and `ACP_SEED` sets
 //! the random seed. There is no guidance by coverage, because that needs instrumented builds. Edits start from valid
 //! messages, so they still reach deep code.
 //!
@@ -39,6 +39,11 @@ const SHRINK_STEPS_MAX: u32 = 2_000;
 /// # Panics
 /// Panics if an input violates the property.
 pub fn check(crate_dir: &str, target: &str, property: impl Fn(&[u8])) {
+    let cases = CASES.saturating_mul(acp_dev_dice::times());
+    check_with(crate_dir, target, cases, acp_dev_dice::seed().unwrap_or_default(), property);
+}
+
+fn check_with(crate_dir: &str, target: &str, cases: u32, seed: u64, property: impl Fn(&[u8])) {
     let folder = Path::new(crate_dir).join("corpus").join(target);
     let corpus = read(&folder);
     for (name, input) in &corpus {
@@ -47,7 +52,7 @@ pub fn check(crate_dir: &str, target: &str, property: impl Fn(&[u8])) {
         property(input);
     }
     let inputs: Vec<Vec<u8>> = corpus.into_iter().map(|(_, input)| input).collect();
-    let mut runner = TestRunner::new_with_rng(config(), rng());
+    let mut runner = TestRunner::new_with_rng(config(cases), rng(seed));
     let made = (any::<Index>(), vec(edit::strategy(), 1..=EDITS_MAX))
         .prop_map(|(start, edits)| FuzzInput { bytes: apply(&edits, &inputs[start.index(inputs.len())], &inputs) });
     let outcome = runner.run(&made, |made| {
@@ -96,21 +101,14 @@ fn read(folder: &Path) -> Vec<(String, Vec<u8>)> {
     corpus
 }
 
-fn config() -> Config {
-    let cases = setting("ACP_FUZZ_CASES").map_or(CASES, |cases| u32::try_from(cases).unwrap_or(u32::MAX));
+fn config(cases: u32) -> Config {
     Config { cases, failure_persistence: None, max_shrink_iters: SHRINK_STEPS_MAX, ..Config::default() }
 }
 
-fn rng() -> TestRng {
-    let number = setting("ACP_FUZZ_SEED").unwrap_or_default();
+fn rng(number: u64) -> TestRng {
     let mut seed = [7; 32];
     seed[..8].copy_from_slice(&number.to_le_bytes());
     TestRng::from_seed(RngAlgorithm::ChaCha, &seed)
-}
-
-fn setting(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_error| panic!("{name}={text} is no number")))
 }
 
 #[cfg(test)]
@@ -126,7 +124,8 @@ mod tests {
             let is_call = text.starts_with("{\"method\":\"") && text.ends_with('}');
             assert!(!(is_call && text.contains("4294967296")), "too large a number");
         };
-        let found = catch_unwind(AssertUnwindSafe(|| super::check(HERE, "sample", deep))).expect_err("it is there");
+        let found = catch_unwind(AssertUnwindSafe(|| super::check_with(HERE, "sample", super::CASES, 0, deep)))
+            .expect_err("it is there");
         let said = found.downcast::<String>().expect("a text");
         assert!(said.contains("corpus/sample\n{\\\"method") && said.contains("4294967296"), "{said}");
     }
@@ -135,7 +134,7 @@ mod tests {
     fn every_run_checks_the_same_inputs() {
         let seen = || {
             let inputs = std::cell::RefCell::new(Vec::new());
-            super::check(HERE, "sample", |input| inputs.borrow_mut().push(input.to_vec()));
+            super::check_with(HERE, "sample", super::CASES, 0, |input| inputs.borrow_mut().push(input.to_vec()));
             inputs.into_inner()
         };
         let first = seen();

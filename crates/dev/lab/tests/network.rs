@@ -95,19 +95,9 @@ fn share(lab: &Lab) -> Result<usize> {
     Ok(arrived)
 }
 
-fn lacks_root() -> bool {
-    let lacks = !rustix::process::geteuid().is_root();
-    if lacks {
-        eprintln!("SKIPPED: network namespaces need root");
-    }
-    lacks
-}
-
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn cuts_losses_and_silence_do_what_they_say_and_heal() {
-    if lacks_root() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let mut wired = LabGuard::new(dir.path(), 3, 2).expect("wired");
     let all = ["n1>n2", "n1>n3", "n2>n1", "n2>n3", "n3>n1", "n3>n2"];
@@ -130,10 +120,8 @@ fn cuts_losses_and_silence_do_what_they_say_and_heal() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_domain_hears_its_own_multicast_alone() {
-    if lacks_root() {
-        return;
-    }
     let dir = tempfile::tempdir().expect("a directory");
     let wired = LabGuard::new(dir.path(), 3, 2).expect("wired");
     let sockets: Vec<UdpSocket> = wired
@@ -156,10 +144,8 @@ fn a_domain_hears_its_own_multicast_alone() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn two_labs_never_meet_and_nothing_is_left() {
-    if lacks_root() {
-        return;
-    }
     let (one, other) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     let first = LabGuard::new(one.path(), 2, 1).expect("wired");
     let second = LabGuard::new(other.path(), 2, 1).expect("wired");

@@ -1,13 +1,14 @@
-//! Entry point of `cargo xtask`: builds `xtask` and executes it.
+//! Entry point of `cargo xtask`: checks the host, builds `xtask` and executes it.
 //!
-//! With a quiet alias, Cargo shows no progress while it builds. With a normal alias, it adds two lines to every
-//! command. This launcher builds in a second. It shows the progress of the first build, and is silent afterwards.
+//! The launcher builds in a second, so a missing requirement is reported before any long build. It shows the progress
+//! of the first build, and is silent afterwards.
 //!
 //! **Invariant**: every cargo below it has the same compiler, so nothing is compiled twice (ADR 0009).
 
+mod requirements;
+
 use std::{
-    env,
-    io::{self, Write as _},
+    env, io,
     os::unix::process::CommandExt as _,
     path::Path,
     process::{Command, ExitCode, Stdio},
@@ -16,46 +17,53 @@ use std::{
 /// Clippy compiles what it reads; with it in the compiler's place, checks, tests and nodes share one build.
 const COMPILER: &str = "clippy-driver";
 
+/// Exit status if the host lacks something.
+const EXIT_UNMET_REQUIREMENT: u8 = 77;
+
 fn main() -> ExitCode {
-    match launch() {
-        Ok(status) => status,
-        Err(error) => {
-            // Nothing can be done about an output that is closed.
-            drop(writeln!(io::stderr(), "error: cannot run cargo or what it has built: {error}"));
-            ExitCode::FAILURE
-        }
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("three folders below the workspace");
+    let arguments: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let host = requirements::Host::read(root);
+    let problems = host.problems(&arguments);
+    if !problems.is_empty() {
+        problems.iter().for_each(|problem| eprintln!("error: {problem}"));
+        return ExitCode::from(EXIT_UNMET_REQUIREMENT);
     }
+    launch(root, &host).unwrap_or_else(|error| {
+        eprintln!("error: cannot run cargo or what it has built: {error}");
+        ExitCode::FAILURE
+    })
 }
 
-fn launch() -> io::Result<ExitCode> {
-    let wrapper = env::var_os("RUSTC_WORKSPACE_WRAPPER").or_else(|| has_clippy().then(|| COMPILER.into()));
-    let with_wrapper = |command: &mut Command| {
-        if let Some(wrapper) = &wrapper {
-            command.env("RUSTC_WORKSPACE_WRAPPER", wrapper);
-        }
-    };
-    let program = env::current_exe()?.with_file_name("xtask");
+fn launch(root: &Path, host: &requirements::Host) -> io::Result<ExitCode> {
+    // A newer clippy has new lints, and some of them are errors.
+    if env::var_os("RUSTC_WORKSPACE_WRAPPER").is_none() && host.has_oldest_rust() && has_clippy() {
+        env::set_var("RUSTC_WORKSPACE_WRAPPER", COMPILER);
+    }
+    // Cargo describes this package in these variables. If they reach another cargo, it builds `ring` again.
+    let names = env::vars_os().filter_map(|(name, _value)| name.into_string().ok());
+    names
+        .filter(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
+        .for_each(|name| env::remove_var(name));
+    // All commands look for their programs there, whatever the user's configuration of cargo says.
+    env::set_var("CARGO_TARGET_DIR", root.join("target"));
+    let program = root.join("target/debug/xtask");
     let mut build = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    build.args(["build", "--package", "xtask"]).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")));
-    with_wrapper(&mut build);
+    build.args(["build", "--workspace", "--bin", "xtask"]).current_dir(root);
     if program.exists() {
         build.arg("--quiet");
     } else {
-        writeln!(io::stderr(), "▸ the project's own commands, built once")?;
+        eprintln!("▸ the project's own commands, built once");
     }
-    let built = build.status()?;
-    if !built.success() {
+    if !build.status()?.success() {
         return Ok(ExitCode::FAILURE);
     }
-    let mut xtask = Command::new(program);
-    xtask.args(env::args_os().skip(1));
-    with_wrapper(&mut xtask);
-    Err(xtask.exec())
+    Err(Command::new(program).args(env::args_os().skip(1)).exec())
 }
 
 /// Whether clippy is installed: rustup has a name for it in the search path also when it is not.
 fn has_clippy() -> bool {
     let mut version = Command::new(COMPILER);
     version.arg("-V").stdout(Stdio::null()).stderr(Stdio::null());
-    version.status().is_ok_and(|status| status.success())
+    version.status().map_or(false, |status| status.success())
 }

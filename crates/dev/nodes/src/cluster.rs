@@ -56,7 +56,7 @@ impl ClusterStandIn {
     /// # Panics
     /// If its socket cannot be created.
     pub fn start(directory: &Path, reporter: &'static str) -> Self {
-        let context = crate::context("cluster", directory, reporter);
+        let context = Context::for_test("cluster", directory, Vec::new());
         let (database, extras, changed, hook) = Default::default();
         let cluster = Self { database, extras, changed, hook, context };
         let genesis = Action::Genesis { cluster: CLUSTER, node: Self::NODE, node_name: name("test") };

@@ -58,7 +58,7 @@ impl FrameworkStandIn {
         start: impl Fn(&SpawnUnitRequest) -> Option<Context> + Send + Sync + 'static,
     ) -> Self {
         // The hypervisor may call all methods of this fake.
-        let context = crate::context("framework", directory, "hypervisor");
+        let context = Context::for_test("framework", directory, Vec::new());
         let (units, adjustment, is_ending, hook) = Default::default();
         let framework = Self { units, start: Arc::new(start), adjustment, is_ending, hook, context };
         framework.context.serve(framework.router()).expect("a free socket");

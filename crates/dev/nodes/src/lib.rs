@@ -15,15 +15,14 @@ mod hub;
 
 use std::{
     collections::VecDeque,
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, MutexGuard},
     time::Duration,
 };
 
 use acp_base::{Failure, Mutex, Name};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_daemon::{Context, Identities, Router};
+use acp_io_daemon::{Context, Router};
 use acp_wire_api::{Interface, Method, agent::OpenRequest};
 use tokio_util::sync::CancellationToken;
 
@@ -134,14 +133,6 @@ impl Drop for Nodes {
             daemon.drain.cancel();
         }
     }
-}
-
-/// Creates the context of a fake that identifies every caller as the daemon `caller`, whichever user runs the test.
-fn context(noun: &'static str, directory: &Path, caller: &str) -> Context {
-    let mut context = Context::for_test(noun, directory, Vec::new());
-    let uid = directory.metadata().expect("the test has created it").uid();
-    context.identities = Identities::parse(&format!("{caller}={uid}")).expect("well-formed");
-    context
 }
 
 /// Stops a daemon and waits for its tasks.

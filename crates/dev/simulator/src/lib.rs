@@ -40,7 +40,7 @@ pub enum Mistake {
 /// # Errors
 /// Returns the violated invariant, its time, and the command to repeat the run.
 pub fn run(seed: u64, mistake: Mistake) -> Result<Summary, String> {
-    World::new(seed, mistake)
-        .run()
-        .map_err(|broken| format!("seed {seed}: {broken}; to repeat: ACP_SEED={seed} cargo test -p acp-dev-simulator"))
+    World::new(seed, mistake).run().map_err(|broken| {
+        format!("seed {seed}: {broken}; to repeat: cargo xtask test --all --seed {seed} with_every_seed")
+    })
 }

@@ -105,11 +105,8 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root; run `cargo xtask test`"]
     fn a_namespace_comes_with_its_loopback_and_goes_without_a_trace() {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("SKIPPED: a network namespace needs root");
-            return;
-        }
         let namespace = Namespace::named(&format!("acp-test-{}", std::process::id()));
         namespace.ensure().expect("made");
         namespace.ensure().expect("there");

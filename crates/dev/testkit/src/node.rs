@@ -220,24 +220,29 @@ impl Node {
     }
 }
 
-/// Installs ACP's programs from one directory into another. Existing programs are replaced by renaming, as by a package
-/// manager.
+/// Programs of a node: all daemons in one program, their shim, the command line, and the worker for backups.
+pub const PROGRAMS: [&str; 4] = ["acp", "acp-shim", "acpctl", "acp-backup-worker"];
+
+/// Installs ACP's programs from one directory into another, and links the names of the daemons. Existing programs are
+/// replaced by renaming, as by a package manager.
 pub fn install(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
-    for entry in std::fs::read_dir(from).with_context(|| format!("cannot list {}", from.display()))? {
-        let path = entry?.path();
-        let is_program = path.extension().is_none() && path.is_file();
-        let Some(name) = path.file_name().and_then(|name| name.to_str()).filter(|name| name.starts_with("acp")) else {
-            continue;
-        };
-        if is_program {
-            let aside = to.join(format!("{name}.new"));
-            std::fs::hard_link(&path, &aside)
-                .or_else(|_other_file_system| std::fs::copy(&path, &aside).map(drop))
-                .with_context(|| format!("cannot install {}", path.display()))?;
-            std::fs::rename(&aside, to.join(name)).with_context(|| format!("cannot install {name}"))?;
-        }
+    for name in PROGRAMS.into_iter().filter(|name| *name == "acp" || from.join(name).exists()) {
+        let (path, aside) = (from.join(name), to.join(format!("{name}.new")));
+        // A rename between two links to the same file leaves both.
+        drop(std::fs::remove_file(&aside));
+        std::fs::hard_link(&path, &aside)
+            .or_else(|_other_file_system| std::fs::copy(&path, &aside).map(drop))
+            .with_context(|| format!("cannot install {}", path.display()))?;
+        std::fs::rename(&aside, to.join(name)).with_context(|| format!("cannot install {name}"))?;
     }
+    link(to)
+}
+
+/// Links the names of the daemons to the program `acp` in a directory.
+pub fn link(dir: &Path) -> Result<()> {
+    let out = Command::new(dir.join("acp")).arg("link").output().context("cannot run acp")?;
+    ensure!(out.status.success(), "`acp link` has failed: {}", String::from_utf8_lossy(&out.stderr));
     Ok(())
 }
 

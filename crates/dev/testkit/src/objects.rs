@@ -24,8 +24,8 @@ pub struct RequiredObject<'a> {
     pub create: Vec<&'a str>,
 }
 
-/// Returns the objects: pool, zone and network `default`, and the image `demo` from this file.
-pub fn needed(image: &str) -> [RequiredObject<'_>; 4] {
+/// Returns the pool, the zone and the network `default`.
+pub fn defaults() -> [RequiredObject<'static>; 3] {
     [
         RequiredObject { kind: "pool", name: "default", create: vec!["pool", "create", "default"] },
         RequiredObject { kind: "zone", name: "default", create: vec!["zone", "create", "default"] },
@@ -34,8 +34,13 @@ pub fn needed(image: &str) -> [RequiredObject<'_>; 4] {
             name: "default",
             create: vec!["network", "create", "default", "--address", GUESTS_ADDRESS],
         },
-        RequiredObject { kind: "image", name: "demo", create: vec!["image", "import", "demo", image] },
     ]
+}
+
+/// Returns the defaults, and the image `demo` from this file.
+pub fn needed(image: &str) -> Vec<RequiredObject<'_>> {
+    let demo = RequiredObject { kind: "image", name: "demo", create: vec!["image", "import", "demo", image] };
+    defaults().into_iter().chain([demo]).collect()
 }
 
 /// Time limit for an object that another node creates at the same time. It appears on this node soon, or can then be

@@ -10,14 +10,6 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-/// Environment variable with the path of the program. `cargo xtask test` installs the program and sets the variable.
-pub const PROGRAM: &str = "ACP_SCHEMATHESIS";
-
-/// Returns the program, if the environment variable is set.
-pub fn program() -> Option<OsString> {
-    std::env::var_os(PROGRAM)
-}
-
 /// Tests the API at `url`, such as `http://127.0.0.1:9933`, for about `budget`. Reading the API description takes a few
 /// more seconds.
 ///
@@ -33,7 +25,7 @@ pub fn check(program: &OsString, url: &str, key: &str, budget: Duration, enter: 
     let script = script();
     let mut words = enter.iter().map(OsString::from).chain([script.into_os_string()]);
     let mut command = Command::new(words.next().context("there is a script")?);
-    command.args(words).arg(url).env(PROGRAM, program).env("ACP_KEY", key);
+    command.args(words).arg(url).env("ACP_SCHEMATHESIS", program).env("ACP_KEY", key);
     command.env("ACP_SCHEMATHESIS_SECONDS", budget.as_secs().max(1).to_string()).stdin(Stdio::null());
     let output = command.output().context("cannot run schemathesis")?;
     let said = String::from_utf8_lossy(&output.stdout);

@@ -105,11 +105,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root; run `cargo xtask test`"]
     fn everybody_reaches_what_lies_in_a_closed_directory() {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("SKIPPED: a mount namespace needs root");
-            return;
-        }
         let closed = PathBuf::from(format!("/tmp/acp-view-{}", std::process::id()));
         let (open, secret) = (closed.join("a/open"), closed.join("a/secret"));
         fs::create_dir_all(&open).expect("a directory");

@@ -19,26 +19,37 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Each pause is twice the one before, up to this: looks leave the processors to those that are waited for.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
+/// An expensive look, like a run of `acpctl`, is followed by a pause of this many times its duration. The pause is also at
+/// most this fraction of the wait so far, so that short waits stay short.
+const PAUSE_FACTOR: u32 = 6;
+/// Longest pause after an expensive look.
+const LONG_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// One wait: what for, how long, and how long the next pause is.
 struct Wait<'a> {
     what: &'a str,
     started: Instant,
     limit: Duration,
     pause: Duration,
+    /// Time since the start at which the last look began.
+    looked: Duration,
 }
 
 impl<'a> Wait<'a> {
     fn start(what: &'a str, limit: Duration) -> Self {
-        Self { what, started: Instant::now(), limit, pause: PAUSE_MIN }
+        Self { what, started: Instant::now(), limit, pause: PAUSE_MIN, looked: Duration::ZERO }
     }
 
     /// How long to pause after a look that saw this; fails when the limit has passed.
     fn next_pause(&mut self, seen: impl Display) -> Result<Duration> {
-        if self.started.elapsed() >= self.limit {
+        let waited = self.started.elapsed();
+        if waited >= self.limit {
             bail!("waited {:.1} s for {}; last seen: {seen}", self.limit.as_secs_f64(), self.what);
         }
-        let pause = self.pause;
-        self.pause = (pause * 2).min(PAUSE_MAX);
+        let for_cost = (waited.saturating_sub(self.looked) * PAUSE_FACTOR).min(waited / PAUSE_FACTOR);
+        let pause = self.pause.max(for_cost.min(LONG_PAUSE_MAX));
+        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        self.looked = waited + pause;
         Ok(pause)
     }
 }

@@ -1,67 +1,88 @@
 //! Runs the checks that need no tests (`check`), and fixes what tools can fix (`fix`).
 
-use std::process::{Command, Stdio};
+use std::{
+    path::PathBuf,
+    process::{Command, Stdio},
+};
 
+use acp_dev_fixtures::tools::provider_directory;
 use anyhow::{Result, bail, ensure};
 
 use crate::{
-    backup_worker,
-    command::{cargo, exists, run},
-    deny, layers,
+    command::{cargo, command, output, run, workspace},
+    layers,
     metadata::Metadata,
     out,
-    soak::tools::provider_directory,
-    test::EVERYTHING,
-    tidy,
+    programs::{Build, EVERYTHING},
+    promises, tidy,
 };
 
 /// Name of a check, and the function that runs it.
-type Check = (&'static str, fn(&mut String) -> Result<()>);
+pub(crate) type Check = (&'static str, fn(&mut String) -> Result<()>);
 
-/// All checks, cheapest first.
-const CHECKS: [Check; 6] = [
-    ("fmt", |_note| {
-        run(&mut cargo(&["fmt", "--all", "--check"]))?;
-        run(cargo(&["fmt", "--check"]).current_dir(provider_directory()))?;
-        run(&mut backup_worker::cargo_there(&["fmt", "--check"]))
-    }),
+/// Checks that need no build.
+pub(crate) const SOURCES: [Check; 3] = [
+    ("fmt", |_note| format_sources(&["--check"])),
     ("tidy", |note| {
         *note = tidy::check()?;
         Ok(())
     }),
     ("layers", |_note| layers::check(&Metadata::load()?)),
-    ("deny", |note| {
-        *note = deny::check(&Metadata::load()?)?;
-        deny::check(&Metadata::load_from(provider_directory())?)?;
-        deny::check(&Metadata::load_from(backup_worker::directory())?).map(drop)
-    }),
-    ("clippy", |_note| {
-        clippy(|| {
-            let mut build = cargo(&["build", "--bins", "--tests", "--examples"]);
-            build.args(EVERYTHING);
-            build
-        })
-    }),
-    ("clippy of the backup worker", |_note| clippy(|| backup_worker::cargo_there(&backup_worker::DEBUG))),
 ];
 
-/// Runs clippy in place of the compiler, as every build does, so that nothing is compiled twice (ADR 0009). Elsewhere,
-/// warnings are not errors: a newer compiler has new ones, and must still build a first node.
-///
-/// `--all-targets` would link each daemon again for benchmarks that it does not have.
-fn clippy(build: impl Fn() -> Command) -> Result<()> {
-    ensure!(exists("clippy-driver"), "clippy is missing: `rustup component add clippy`");
-    run(&mut build())?;
-    // Cargo repeats the warnings of packages that it does not rebuild.
-    let repeated = build().stdin(Stdio::null()).output()?;
-    let said = String::from_utf8_lossy(&repeated.stderr);
-    ensure!(!said.lines().any(|line| line.starts_with("warning: ")), "there are warnings:\n{said}");
+/// Checks that follow the build.
+pub(crate) const LINTS: [Check; 1] = [("lints", |note| {
+    if !has_reference_clippy() {
+        *note = format!("not checked, because they are errors only with the clippy of Rust {RUST_VERSION}");
+    }
+    deny_warnings(&mut build_command())
+})];
+
+const RUST_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
+
+/// Returns the directory of the launcher, which is a Cargo workspace of its own.
+pub(crate) fn launcher_directory() -> PathBuf {
+    workspace().join("crates/dev/launcher")
+}
+
+fn format_sources(options: &[&str]) -> Result<()> {
+    run(cargo(&["fmt", "--all"]).args(options))?;
+    run(cargo(&["fmt"]).args(options).current_dir(launcher_directory()))?;
+    run(cargo(&["fmt"]).args(options).current_dir(provider_directory()))
+}
+
+fn build_command() -> Command {
+    let mut command = cargo(&["build", "--bins", "--tests"]);
+    command.args(EVERYTHING);
+    command
+}
+
+/// Builds the debug programs and all tests. Clippy runs in place of the compiler, as in every build, so that nothing is
+/// compiled twice (ADR 0009).
+pub(crate) fn build() -> Result<()> {
+    out::noisy_step("programs and tests", |_note| run(&mut build_command()))?;
+    Build::Debug.link()
+}
+
+/// Returns whether clippy has the version of `rust-version`. Other versions have other lints, and must not fail.
+fn has_reference_clippy() -> bool {
+    let version = output(&mut command("clippy-driver", &["--version"])).unwrap_or_default();
+    version.starts_with(&format!("clippy 0.{RUST_VERSION} "))
+}
+
+/// Fails if a build that has just run has warnings. Cargo repeats them for packages that it does not rebuild.
+pub(crate) fn deny_warnings(build: &mut Command) -> Result<()> {
+    if has_reference_clippy() {
+        let repeated = build.env("CARGO_TERM_COLOR", "never").stdin(Stdio::null()).output()?;
+        let said = String::from_utf8_lossy(&repeated.stderr);
+        ensure!(!said.lines().any(|line| line.starts_with("warning: ")), "there are warnings:\n{said}");
+    }
     Ok(())
 }
 
-/// Runs every check, even after a failure. Returns the names of the failed checks.
-pub(crate) fn failed() -> Vec<&'static str> {
-    let failed = CHECKS.iter().filter(|(name, check)| {
+/// Runs these checks, even after a failure. Returns the names of the failed checks.
+pub(crate) fn failed(checks: &[Check]) -> Vec<&'static str> {
+    let failed = checks.iter().filter(|(name, check)| {
         let result = out::noisy_step(name, check);
         if let Err(error) = &result {
             out::line(format_args!("{error:#}"));
@@ -73,8 +94,10 @@ pub(crate) fn failed() -> Vec<&'static str> {
 
 /// Runs every check and fails if any failed.
 pub(crate) fn check() -> Result<()> {
-    let failed = failed();
-    if failed.is_empty() { Ok(()) } else { bail!("failed: {}", failed.join(", ")) }
+    let mut names = failed(&SOURCES);
+    build()?;
+    names.extend(failed(&LINTS));
+    if names.is_empty() { Ok(()) } else { bail!("failed: {}", names.join(", ")) }
 }
 
 /// Fixes formatting, simple lints and generated pages.
@@ -82,12 +105,9 @@ pub(crate) fn fix() -> Result<()> {
     out::noisy_step("clippy --fix", |_note| {
         run(&mut cargo(&["clippy", "--fix", "--allow-dirty", "--allow-staged", "--workspace", "--all-targets"]))
     })?;
-    out::noisy_step("fmt", |_note| {
-        run(&mut cargo(&["fmt", "--all"]))?;
-        run(cargo(&["fmt"]).current_dir(provider_directory()))?;
-        run(&mut backup_worker::cargo_there(&["fmt"]))
-    })?;
+    out::noisy_step("fmt", |_note| format_sources(&[]))?;
     out::noisy_step("generated files", |_note| {
+        promises::generate()?;
         run(cargo(&["test", "--quiet", "--package", "acp-contract"]).env("ACP_BLESS", "1"))
     })
 }

@@ -16,10 +16,9 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 
 use crate::{
-    backup_worker,
-    command::{cargo, command, output, run, workspace},
+    command::{command, output, run, workspace},
     out, packages,
-    programs::{Build, SHIPPED},
+    programs::{self, BACKUP_WORKER, Build, EVERYTHING},
 };
 
 /// Options of `dist`.
@@ -43,7 +42,7 @@ pub(crate) struct Dist {
 const PROGRAMS: [(&str, &str); 4] = [
     ("acp", "usr/lib/acp/acp"),
     ("acp-shim", "usr/lib/acp/acp-shim"),
-    (backup_worker::PROGRAM, "usr/lib/acp/acp-backup-worker"),
+    (BACKUP_WORKER, "usr/lib/acp/acp-backup-worker"),
     ("acpctl", "usr/bin/acpctl"),
 ];
 
@@ -77,19 +76,16 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "usr/share/fish/vendor_completions.d/acpctl.fish"),
 ];
 
-/// Builds the programs, unless the tests have built them, and packs them.
+/// Builds the programs and packs them.
 pub(crate) fn dist(options: &Dist) -> Result<()> {
     let version = env!("CARGO_PKG_VERSION");
     let (programs, version) = if options.debug {
-        backup_worker::build_for(Build::Debug)?;
+        Build::Debug.run()?;
         (Build::Debug.dir(), format!("{version}~debug"))
     } else {
-        let mut build = cargo(&["build", "--profile", "dist"]);
-        build.args(SHIPPED.iter().flat_map(|package| ["--package", package]));
-        out::noisy_step("optimised programs", |_note| {
-            run(&mut build)?;
-            run(&mut backup_worker::cargo_there(&["build", "--profile", "dist", "--locked"]))
-        })?;
+        let mut build = programs::optimised("dist");
+        build.args(EVERYTHING).args(programs::PROGRAMS.iter().flat_map(|program| ["--bin", program]));
+        out::noisy_step("optimised programs", |_note| run(&mut build))?;
         (workspace().join("target/dist"), version.to_owned())
     };
     let own_keys = || Some(std::env::home_dir()?.join(".config/acp/signing"));
@@ -252,10 +248,8 @@ mod tests {
     /// Runs in its own network namespace. A link with the host's address and default route becomes a port of a
     /// network's bridge.
     #[test]
+    #[ignore = "needs root; run `cargo xtask test`"]
     fn a_host_keeps_its_address_when_the_package_is_removed() {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
         let removal = r#"printf '#!/bin/sh\nexit 1\n' >"$root/bin/nft"; chmod +x "$root/bin/nft"
             unshare --net --mount sh -ec '
                 mount -t sysfs sysfs /sys

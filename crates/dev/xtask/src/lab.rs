@@ -15,7 +15,7 @@ use acp_dev_testkit::{
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 
-use crate::{command::workspace, image, needs_root, out, packages, programs::Programs};
+use crate::{command::workspace, image, needs_root, node_programs::Programs, out, packages};
 
 /// Options of `lab`.
 #[derive(Args, Debug)]
@@ -174,6 +174,7 @@ fn up(dir: &Path, plan: Plan, programs: &Programs) -> Result<()> {
     if plan.machines.is_some() {
         out::step("kernel and first files of the machines", |note| image::vm_boot::ensure(kernel, note))?;
     }
+    programs.complete()?;
     raise(dir, plan, image.to_str().context("the image's path is no UTF-8")?)?;
     print_next(dir, nodes);
     Ok(())

@@ -2,33 +2,35 @@
 //!
 //! xtask never does the work of a node. It starts the real daemons and calls them.
 //!
-//! **Invariant**: `test` and `check` do not change the sources; `fix` does. Everything is written to the workspace's
-//! `target`, except for Debian packages, whose installation is reported.
+//! **Invariant**: `test` and `check` do not change the sources; `fix` does, and `test --all` records its results.
+//! Everything else is written to the workspace's `target`, except for Debian packages, whose installation is reported.
 
-mod backup_worker;
+mod bench;
 mod check;
-mod command;
-mod deny;
 mod dist;
-mod image;
+mod journey;
 mod lab;
 mod layers;
 mod metadata;
 mod mutants;
 mod new_service;
-mod out;
-mod packages;
+mod node_programs;
+mod package_tests;
 mod peers;
-mod programs;
-mod soak;
+mod promises;
 mod test;
 mod tidy;
 mod ui;
 mod up;
 mod web;
 
-use std::process::ExitCode;
+use std::{io::Write as _, process::ExitCode};
 
+use acp_dev_fixtures::{
+    command,
+    host::{NeedsRoot, needs_root},
+    image, out, packages, programs, recipe,
+};
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 
@@ -53,17 +55,14 @@ enum Action {
     Web(web::Web),
     /// Builds the optimised programs of a node in target/release.
     Build,
-    /// Builds the backup worker, which `up` and `lab` do not build by themselves.
-    BackupWorker(backup_worker::Options),
     /// Builds the Debian package target/dist/acp_VERSION_amd64.deb.
     Dist(dist::Dist),
-    /// Runs the checks and tests that every change must pass: about 25 minutes on two cores, 5 less once everything is
-    /// built.
+    /// Runs the checks and tests that every change must pass, or with --all every test of the project.
     ///
     /// Needs root and Debian, and installs missing packages. Nodes run in network namespaces, which are removed
-    /// afterwards. To run one test: `cargo nextest run WORD`, or end to end `cargo test --package acp-e2e -- WORD`.
+    /// afterwards. To run some tests: `cargo xtask test WORD`.
     Test(test::Test),
-    /// Runs the checks that need no tests: fmt, tidy, layers, deny, clippy.
+    /// Runs the checks that need no tests: fmt, tidy, layers, clippy.
     Check,
     /// Fixes formatting, simple lints and generated pages.
     Fix,
@@ -75,15 +74,19 @@ enum Action {
     Ui,
     /// Measures a promised figure, and compares it with another program where there is one.
     Bench {
-        /// local-call, system-start, footprint, recover, watch, remote-call, tunnel, api, join, spec-write, failover-leader,
-        /// linear-read, local-read, catch-up, lease-load, scale, propagate or detect
-        name: String,
+        /// Name of the benchmark [default: list the names]
+        name: Option<String>,
         /// Prints one line of JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Runs long tests: all end-to-end cases, random faults, and whole Debian machines.
-    Soak(soak::Soak),
+    /// Runs one user's whole job with real software, from an empty node to the result.
+    Journey(journey::Arguments),
+    /// Builds a fixture of tests/fixtures if necessary, and prints its directory.
+    Fixture {
+        /// Name of the recipe, without `.sh`
+        name: String,
+    },
     /// Applies known defects to a copy of the sources, and checks that the tests detect them.
     Mutants {
         /// Only patches whose names contain one of these words
@@ -98,23 +101,6 @@ enum Action {
     },
     /// Builds the demo image in target/acp-image if it does not exist.
     Image,
-}
-
-/// Error: an operation needs root, and xtask runs as another user.
-#[derive(Debug)]
-struct NeedsRoot(String);
-
-impl std::fmt::Display for NeedsRoot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} needs root; run it as root or with sudo", self.0)
-    }
-}
-
-impl std::error::Error for NeedsRoot {}
-
-/// Fails with this purpose unless xtask runs as root.
-fn needs_root(purpose: &str) -> Result<()> {
-    if rustix::process::geteuid().is_root() { Ok(()) } else { Err(NeedsRoot(purpose.to_owned()).into()) }
 }
 
 fn main() -> ExitCode {
@@ -135,8 +121,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
         Action::Up(options) => up::up(&options),
         Action::Down(options) => up::down(&options),
         Action::Web(options) => web::web(&options),
-        Action::Build => programs::Build::Release.run(),
-        Action::BackupWorker(options) => backup_worker::make(&options),
+        Action::Build => programs::release().map(drop),
         Action::Dist(options) => dist::dist(&options),
         Action::Test(options) => test::test(&options),
         Action::Check => check::check(),
@@ -147,12 +132,19 @@ fn dispatch(action: Action) -> Result<ExitCode> {
             *note = tidy::check()?;
             Ok(())
         }),
-        Action::Bench { name, json } => test::bench(&name, json),
-        Action::Soak(options) => soak::soak(&options),
+        Action::Bench { name, json } => bench::bench(name.as_deref(), json),
+        Action::Journey(arguments) => journey::command(&arguments),
+        Action::Fixture { name } => fixture(&name),
         Action::Mutants { words } => mutants::mutants(&words),
         Action::Lab(arguments) => return lab::run(arguments),
         Action::NewService { noun } => new_service::make(&noun),
         Action::Image => image::step().map(drop),
     };
     done.map(|()| ExitCode::SUCCESS)
+}
+
+fn fixture(name: &str) -> Result<()> {
+    out::to_standard_error();
+    let directory = recipe::build(name)?;
+    Ok(writeln!(std::io::stdout(), "{}", directory.display())?)
 }

@@ -8,6 +8,8 @@
 //! # cargo test -p acp-core-cdb --test it
 //! ```
 //!
+//! The command also runs ignored tests, but not those in the modules `slow` and `alone`.
+//!
 //! The defects are chosen by hand, because these are the mistakes that matter. None are generated.
 //!
 //! **Invariant**: the checkout does not change. Patches are applied to a copy in `target/mutants`, which keeps its own
@@ -18,7 +20,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -26,6 +28,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crate::{
     command::{cargo, command, output, workspace},
     out,
+    test::GATE_TESTS,
 };
 
 /// Folder of the patches.
@@ -38,11 +41,10 @@ const TIMED_OUT: i32 = 124;
 /// A patch, and the claim in its first two lines.
 #[derive(Clone, Debug)]
 struct Mutant {
-    name: String,
     path: PathBuf,
     /// Description of the defect
     breaks: String,
-    /// Arguments after `cargo` of the command that must fail
+    /// Arguments after `cargo test` of the command that must fail, with a `--` before those of the test program
     test: Vec<String>,
 }
 
@@ -54,34 +56,54 @@ enum Verdict {
     Survived,
 }
 
+/// The copy of the checkout in which mutants are tested.
+#[derive(Debug, Default)]
+pub(crate) struct Sandbox {
+    /// Tests that have passed without a defect
+    verified: BTreeSet<Vec<String>>,
+}
+
+impl Sandbox {
+    /// Applies a patch, and fails if its test does not detect the defect.
+    pub(crate) fn test(&mut self, name: &str) -> Result<()> {
+        let mutant = Mutant::read(&workspace().join(PATCHES).join(format!("{name}.patch")))?;
+        let tree = workspace().join("target/mutants/tree");
+        copy(&tree)?;
+        // The failure of a test proves nothing unless it passes without the defect.
+        if !self.verified.contains(&mutant.test) {
+            out::step(&format!("unbroken: cargo test {}", mutant.test.join(" ")), |_note| {
+                ensure!(judge(&tree, &mutant.test)? == Verdict::Survived, "the test fails without a defect");
+                Ok(())
+            })?;
+            self.verified.insert(mutant.test.clone());
+        }
+        out::step(name, |note| {
+            apply(&tree, &mutant.path, &[])?;
+            let verdict = judge(&tree, &mutant.test)?;
+            *note = format!("{}{}", mutant.breaks, if verdict == Verdict::Hung { " (the test hung)" } else { "" });
+            ensure!(verdict != Verdict::Survived, "the test has not detected the defect");
+            Ok(())
+        })
+    }
+}
+
 /// Applies every patch, or those whose names contain one of the words, and fails if a test does not detect its defect.
 pub(crate) fn mutants(words: &[String]) -> Result<()> {
-    let wanted = |mutant: &Mutant| words.is_empty() || words.iter().any(|word| mutant.name.contains(word));
-    let mutants: Vec<Mutant> = all()?.into_iter().filter(wanted).collect();
-    ensure!(!mutants.is_empty(), "no patch in {PATCHES} has a matching name");
-    let tree = workspace().join("target/mutants/tree");
-    out::step("copy of the checkout", |_note| copy(&tree))?;
-    whole(&tree, &mutants)?;
-    let mut rows = Vec::new();
-    for mutant in &mutants {
-        let began = Instant::now();
-        let verdict = out::step(&mutant.name, |note| {
-            *note = mutant.breaks.clone();
-            mutant.run(&tree)
-        })?;
-        rows.push((mutant, verdict, began.elapsed()));
+    let mut names = names()?;
+    names.retain(|name| words.is_empty() || words.iter().any(|word| name.contains(word.as_str())));
+    ensure!(!names.is_empty(), "no patch in {PATCHES} has a matching name");
+    let mut sandbox = Sandbox::default();
+    let failures: Vec<String> =
+        names.iter().filter_map(|name| sandbox.test(name).err().map(|error| format!("{name}: {error:#}"))).collect();
+    if !failures.is_empty() {
+        bail!("{} of {} mutants were not caught:\n{}", failures.len(), names.len(), failures.join("\n"));
     }
-    out::line("");
-    for (mutant, verdict, took) in &rows {
-        let said = match verdict {
-            Verdict::Caught => "caught",
-            Verdict::Hung => "caught (hung)",
-            Verdict::Survived => "SURVIVED",
-        };
-        out::line(format_args!("{:<34} {said:<14} {:>12}  {}", mutant.name, out::seconds(*took), mutant.breaks));
-    }
-    let survived = rows.iter().filter(|(_, verdict, _)| *verdict == Verdict::Survived).count();
-    if survived == 0 { Ok(()) } else { bail!("{survived} of {} mutants survived", rows.len()) }
+    Ok(())
+}
+
+/// Lists the names of the patches.
+pub(crate) fn names() -> Result<Vec<String>> {
+    Ok(paths()?.iter().filter_map(|path| path.file_stem()?.to_str()).map(str::to_owned).collect())
 }
 
 /// Checks the patches without running tests: each must have its description and apply to the checkout.
@@ -108,10 +130,6 @@ fn paths() -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-fn all() -> Result<Vec<Mutant>> {
-    paths()?.iter().map(|path| Mutant::read(path)).collect()
-}
-
 impl Mutant {
     fn read(path: &Path) -> Result<Self> {
         let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -119,40 +137,24 @@ impl Mutant {
         let mut claim = || lines.next().and_then(|line| line.strip_prefix("# ")).map(str::to_owned);
         let breaks = claim().context("the first line must describe the defect, after `# `")?;
         let test = claim().context("the second line must be the command that must fail, after `# `")?;
-        let words = test.strip_prefix("cargo ").context("the second line must begin with `# cargo `")?;
-        let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-        Ok(Self { name, path: path.to_owned(), breaks, test: words.split(' ').map(str::to_owned).collect() })
-    }
-
-    fn run(&self, tree: &Path) -> Result<Verdict> {
-        apply(tree, &self.path, &[])?;
-        let verdict = judge(tree, &self.test);
-        copy(tree)?;
-        verdict
+        let words = test.strip_prefix("cargo test ").context("the second line must begin with `# cargo test `")?;
+        let mut test: Vec<String> = words.split(' ').map(str::to_owned).collect();
+        if !test.iter().any(|word| word == "--") {
+            test.push("--".to_owned());
+        }
+        Ok(Self { path: path.to_owned(), breaks, test })
     }
 }
 
-/// Checks that the tests pass without defects. Otherwise their failure would prove nothing.
-fn whole(tree: &Path, mutants: &[Mutant]) -> Result<()> {
-    let tests: BTreeSet<&Vec<String>> = mutants.iter().map(|mutant| &mutant.test).collect();
-    for test in tests {
-        out::step(&format!("unbroken: cargo {}", test.join(" ")), |_note| match judge(tree, test)? {
-            Verdict::Survived => Ok(()),
-            Verdict::Caught | Verdict::Hung => bail!("the test fails without a defect"),
-        })?;
-    }
-    Ok(())
-}
-
-/// Builds and runs a test. A defect that does not compile is an error.
+/// Builds and runs a test. A defect that does not compile is an error, and so is a command that selects no test.
 fn judge(tree: &Path, test: &[String]) -> Result<Verdict> {
-    // The words after `--` are arguments of the test program.
-    let for_cargo: Vec<&String> = test.iter().take_while(|word| *word != "--").collect();
-    output(in_tree(tree, &mut cargo(&[])).args(&for_cargo).args(["--no-run", "--locked", "--quiet"]))
-        .context("it does not build")?;
+    let mut build = cargo(&["test", "--locked", "--quiet"]);
+    build.args(test).args(GATE_TESTS);
     let mut run = command("timeout", &["--kill-after=5", &TEST_LIMIT.as_secs().to_string()]);
-    let cargo = cargo(&[]);
-    let status = in_tree(tree, run.arg(cargo.get_program()).args(test))
+    run.arg(build.get_program()).args(build.get_args());
+    let listed = output(in_tree(tree, &mut build).arg("--list")).context("it does not build")?;
+    ensure!(listed.lines().any(|line| line.ends_with(": test")), "the command selects no test");
+    let status = in_tree(tree, &mut run)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())

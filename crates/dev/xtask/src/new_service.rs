@@ -7,10 +7,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use crate::{command::workspace, out};
 
 /// Template files. `@noun@` and `@Noun@` are replaced by the service's noun.
-const TEMPLATE: [(&str, &str); 7] = [
+const TEMPLATE: [(&str, &str); 6] = [
     ("Cargo.toml", include_str!("../templates/service/Cargo.toml.in")),
     ("README.md", include_str!("../templates/service/README.md.in")),
-    ("src/main.rs", include_str!("../templates/service/main.rs.in")),
     ("src/lib.rs", include_str!("../templates/service/lib.rs.in")),
     ("src/config.rs", include_str!("../templates/service/config.rs.in")),
     ("src/service.rs", include_str!("../templates/service/service.rs.in")),
@@ -25,11 +24,7 @@ const PLACES: [(&str, &str, &str); 6] = [
         "];\n\n/// Nouns of a node's daemons",
         "    Daemon { noun: \"@noun@\", purpose: \"purpose in half a sentence\", user: @user@, ..PLAIN },\n",
     ),
-    (
-        "services/acp/src/daemons.rs",
-        "];\n\nfn daemon_with_tls",
-        "    (\"acp-@noun@\", daemon::<acp_@noun@::@Noun@>),\n",
-    ),
+    ("services/acp/src/daemons.rs", "    (\"acp-vmm\"", "    (\"acp-@noun@\", acp_@noun@::main),\n"),
     ("services/acp/Cargo.toml", "acp-vmm.workspace", "acp-@noun@.workspace = true\n"),
     ("Cargo.toml", "acp-vmm = {", "acp-@noun@ = { path = \"services/@noun@\" }\n"),
     ("crates/dev/lab/src/node_vm.rs", "\"webapi\"", "\"@noun@\", "),

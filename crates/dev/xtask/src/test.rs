@@ -1,274 +1,127 @@
-//! `test`: runs all test suites, and compares their duration with a time budget.
+//! `test`: runs the gate, or with `--all` every test of the project (ADR 0036).
+//!
+//! **Invariant**: no test is retried, and a filter that matches nothing is an error.
 
-use std::{
-    io::{BufRead as _, BufReader},
-    ops::AddAssign,
-    path::PathBuf,
-    process::{Command, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
+mod all;
+mod gate;
+mod nextest;
+mod plan;
+mod record;
+mod tasks;
 
-use anyhow::{Context as _, Result, bail};
+use std::{path::PathBuf, thread};
+
+use acp_dev_fixtures::python;
+use anyhow::{Result, ensure};
 use clap::Args;
 
 use crate::{
-    backup_worker, check,
-    command::{cargo, command, exists, output, run, workspace},
-    image, needs_root, out, packages, peers,
-    programs::Build,
+    command::{cargo, exists, run, workspace},
+    image, out, packages,
 };
 
-/// Version of the reference Varlink client that calls our sockets in tests.
-const VARLINK_PACKAGE: &str = "varlink==31.0.0";
+/// Arguments of a test program that select the tests of the gate.
+pub(crate) const GATE_TESTS: [&str; 5] = ["--include-ignored", "--skip", "slow::", "--skip", "alone::"];
 
-/// Version of schemathesis, which generates requests to the HTTP API.
-const SCHEMATHESIS_PACKAGE: &str = "schemathesis==4.32.5";
-
-/// Version of Playwright, which tests the web interface in Debian's Chromium.
-const PLAYWRIGHT_PACKAGE: &str = "playwright==1.66.1";
-
-/// Version of axe for Playwright, which finds accessibility problems.
-const AXE_PACKAGE: &str = "axe-playwright-python==0.1.8";
+/// Modules whose tests are not part of the gate.
+pub(crate) const TIERS: [&str; 2] = ["slow", "alone"];
 
 /// Options of `test`.
 #[derive(Args, Debug)]
 pub(crate) struct Test {
-    /// Skips the end-to-end tests, which boot nodes and guests: half the time.
+    /// Runs only the tests whose names contain one of these words, and no checks
+    #[arg(value_name = "FILTER")]
+    filters: Vec<String>,
+    /// Also runs slow tests, journeys, benchmarks, mutants and tasks, and writes tests/results.tsv.
     #[arg(long)]
-    quick: bool,
+    all: bool,
+    /// Starts only tests that are expected to end within this time. Failures and the oldest passes come first.
+    #[arg(long, value_name = "N", requires = "all")]
+    minutes: Option<u32>,
+    /// Shows failures, tests that have never run and the oldest passes. Runs nothing.
+    #[arg(long, requires = "all")]
+    list: bool,
+    /// Multiplies the rounds, seeds and durations of slow tests.
+    #[arg(long, value_name = "N", requires = "all", value_parser = clap::value_parser!(u16).range(1..))]
+    times: Option<u16>,
+    /// Runs the tests in random order.
+    #[arg(long, conflicts_with = "all")]
+    shuffle: bool,
+    /// Repeats an earlier run: the order with --shuffle, otherwise the decisions of random tests.
+    #[arg(long, value_name = "S")]
+    seed: Option<u64>,
 }
 
-/// Result of a test suite.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Counts {
-    passed: u64,
-    failed: u64,
-    skipped: u64,
-}
-
-impl AddAssign for Counts {
-    fn add_assign(&mut self, other: Self) {
-        self.passed += other.passed;
-        self.failed += other.failed;
-        self.skipped += other.skipped;
+impl Test {
+    /// Returns the variables that configure tests.
+    fn environment(&self) -> Vec<(&'static str, String)> {
+        let seed = self.seed.filter(|_seed| !self.shuffle).map(|seed| ("ACP_SEED", seed.to_string()));
+        seed.into_iter().chain(self.times.map(|times| ("ACP_TIMES", times.to_string()))).collect()
     }
 }
 
-/// A suite with its time budget on two cores, starting without build results.
-struct Suite {
-    name: &'static str,
-    budget: Duration,
-    work: fn() -> Result<Counts>,
-}
-
-const fn minutes(count: u64) -> Duration {
-    Duration::from_secs(count * 60)
-}
-
-const QUICK: [Suite; 2] = [
-    Suite { name: "check and build", budget: minutes(6), work: checks },
-    Suite { name: "unit, property, integration", budget: minutes(3), work: unit },
-];
-
-const END_TO_END: [Suite; 1] = [Suite { name: "end to end", budget: minutes(6), work: end_to_end }];
-
-/// Time budget of the whole gate. It exceeds the sum of the suites by the time to install and build the gate's own
-/// tools.
-const GATE_BUDGET: Duration = minutes(15);
-
-/// Arguments of every cargo call in the gate. The same packages have the same features, so everything is built once
-/// (ADR 0009).
-pub(crate) const EVERYTHING: [&str; 2] = ["--workspace", "--locked"];
-
-/// Most integration tests mainly wait for processes. `.config/nextest.toml` lists those that run alone.
-const TESTS_PER_PROCESSOR: usize = 4;
-
-/// Runs every suite and prints the totals. Fails if a test has failed.
+/// Runs the selected tests. Fails if one has failed.
 pub(crate) fn test(options: &Test) -> Result<()> {
-    needs_root("testing (namespaces, cgroups, users)")?;
-    let started = Instant::now();
-    let suites: Vec<&Suite> = QUICK.iter().chain(if options.quick { &[] } else { END_TO_END.as_slice() }).collect();
-    let parts: Vec<String> =
-        suites.iter().map(|suite| format!("{} ({})", suite.name, out::seconds(suite.budget))).collect();
-    out::line(format_args!("suites, with their time budgets on two idle cores: {}", parts.join(", ")));
-    packages::install(&[packages::NODE, packages::IMAGE, packages::TESTS].concat())?;
-    let mut sum = Counts::default();
-    let mut report = Vec::new();
-    for suite in suites {
-        let (counts, line) = suite.run();
-        sum += counts;
-        report.push(line);
-    }
-    out::line("");
-    report.iter().for_each(out::line);
-    out::line(format_args!("the whole gate took {}", against(started.elapsed(), GATE_BUDGET)));
-    let skipped = if sum.skipped == 0 { String::new() } else { format!(", {} skipped", sum.skipped) };
-    out::line(format_args!("{} passed, {} failed{skipped}", sum.passed, sum.failed));
-    if sum.failed == 0 { Ok(()) } else { bail!("the gate has failed") }
+    if options.all { all::run(options) } else { gate::run(options) }
 }
 
-impl Suite {
-    fn run(&self) -> (Counts, String) {
-        out::line(format_args!("\n── {} (budget {})", self.name, out::seconds(self.budget)));
-        let started = Instant::now();
-        let counts = (self.work)().unwrap_or_else(|error| {
-            out::line(format_args!("{}: {error:#}", self.name));
-            Counts { failed: 1, ..Counts::default() }
+/// Runs `work` while the packages, the Python tools and the image that tests need are prepared.
+fn while_preparing(work: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+    // The checks need git immediately.
+    if !exists("git") {
+        packages::install(&["git"])?;
+    }
+    thread::scope(|scope| {
+        let preparation = scope.spawn(|| -> Result<()> {
+            packages::install(&[packages::NODE, packages::FEATURES, packages::IMAGE, packages::TESTS].concat())?;
+            out::quiet_step("Python tools", |_note| python::interpreter())?;
+            image::step().map(drop)
         });
-        let time = against(started.elapsed(), self.budget);
-        let line = format!("{:<30} {:>5} passed {:>3} failed   {time}", self.name, counts.passed, counts.failed);
-        out::line(&line);
-        (counts, line)
-    }
-}
-
-/// Formats a duration and its budget, and marks an exceeded budget.
-fn against(took: Duration, budget: Duration) -> String {
-    let over = if took > budget { "  OVER BUDGET" } else { "" };
-    format!("{} of {}{over}", out::seconds(took), out::seconds(budget))
-}
-
-fn checks() -> Result<Counts> {
-    let failed = thread::scope(|scope| {
-        // Downloads for the next suites while this one compiles. If a download fails, the next suites try again and
-        // report the error.
-        scope.spawn(|| schemathesis().and_then(|_program| image::step()));
-        check::failed().len()
-    });
-    let failed = u64::try_from(failed)?;
-    Ok(Counts { failed, ..Counts::default() })
-}
-
-fn unit() -> Result<Counts> {
-    let schemathesis = out::step("schemathesis", |_note| schemathesis())?;
-    let has_nextest = exists("cargo-nextest");
-    let runner: &[&str] = if has_nextest { &["nextest", "run"] } else { &["test"] };
-    let mut all = cargo(runner);
-    all.args(EVERYTHING).arg("--no-fail-fast").env("ACP_SCHEMATHESIS", schemathesis);
-    if has_nextest {
-        let processors = thread::available_parallelism()?.get();
-        let threads = format!("--test-threads={}", processors * TESTS_PER_PROCESSOR);
-        all.args(["--filterset", "not package(acp-e2e)", &threads]);
-    } else {
-        all.args(["--exclude", "acp-e2e"]);
-    }
-    let mut counts = counted(&mut all)?;
-    counts += counted(backup_worker::cargo_there(runner).args(["--locked", "--no-fail-fast"]))?;
-    Ok(counts)
-}
-
-/// Runs the end-to-end tests with the debug programs of the previous suite, which have failpoints.
-fn end_to_end() -> Result<Counts> {
-    out::noisy_step("programs under test", |_note| run(cargo(&["build", "--bins", "--tests"]).args(EVERYTHING)))?;
-    backup_worker::build_for(Build::Debug)?;
-    image::step()?;
-    let python = out::step("Python with varlink, schemathesis and Playwright", |_note| tests_python())?;
-    // Skipped tests are errors here, because everything that they need is installed.
-    let mut all = cargo(&["test", "--test", "e2e"]);
-    all.args(EVERYTHING)
-        .env("ACP_E2E_PYTHON", python)
-        .env("ACP_SCHEMATHESIS", schemathesis()?)
-        .env("ACP_E2E_STRICT", "1");
-    counted(&mut all)
-}
-
-/// Returns the schemathesis program in `target/venv`.
-fn schemathesis() -> Result<PathBuf> {
-    Ok(tests_python()?.with_file_name("schemathesis"))
-}
-
-/// Returns a Python in `target/venv` with the PyPI packages that tests use.
-pub(crate) fn tests_python() -> Result<PathBuf> {
-    let venv = workspace().join("target/venv");
-    let python = venv.join("bin/python3");
-    let present = || {
-        output(Command::new(&python).args(["-c", "import varlink, schemathesis, playwright, axe_playwright_python"]))
-            .is_ok()
-    };
-    if present() {
-        return Ok(python);
-    }
-    let make = || output(command("python3", &["-m", "venv", "--clear"]).arg(&venv));
-    if !exists("python3") || make().is_err() {
-        packages::ensure(&["python3", "python3-venv"])?;
-        make()?;
-    }
-    output(Command::new(&python).args([
-        "-m",
-        "pip",
-        "install",
-        "--quiet",
-        "--disable-pip-version-check",
-        VARLINK_PACKAGE,
-        SCHEMATHESIS_PACKAGE,
-        PLAYWRIGHT_PACKAGE,
-        AXE_PACKAGE,
-    ]))
-    .context("cannot install the reference Varlink client, schemathesis and Playwright from PyPI")?;
-    if present() { Ok(python) } else { bail!("the installed packages cannot be imported") }
-}
-
-/// Runs a test runner, passes its output on, and reads the test counts from it.
-fn counted(command: &mut Command) -> Result<Counts> {
-    let (reader, writer) = std::io::pipe().context("cannot make a pipe")?;
-    let mut child = command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
-    // The command holds copies of the pipe's write end. While they are open, the output does not end.
-    command.stdout(Stdio::null()).stderr(Stdio::null());
-    let mut counts = Counts::default();
-    for line in BufReader::new(reader).lines() {
-        let line = line.context("the test runner's output is not UTF-8")?;
-        out::line(&line);
-        if let Some(found) = counts_in(&line) {
-            counts += found;
-        }
-    }
-    let status = child.wait()?;
-    if !status.success() && counts.failed == 0 {
-        bail!("the test runner ended with {status}");
-    }
-    Ok(counts)
-}
-
-/// Parses the summary line of nextest or cargo test. Our end-to-end tests use the format of cargo test.
-fn counts_in(line: &str) -> Option<Counts> {
-    // nextest indents the repeated output of failed tests.
-    let is_cargos = line.starts_with("test result: ");
-    let line = line.trim();
-    let closing = is_cargos || line.starts_with("Summary [");
-    closing.then(|| Counts {
-        passed: number_before(line, "passed"),
-        failed: number_before(line, "failed") + number_before(line, "timed out"),
-        skipped: number_before(line, "ignored"),
+        let worked = work();
+        worked.and(preparation.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
 }
 
-/// Returns the number before a word, or 0 if the word is missing.
-fn number_before(line: &str, word: &str) -> u64 {
-    let Some(at) = line.find(word) else { return 0 };
-    line[..at].split_whitespace().next_back().and_then(|number| number.parse().ok()).unwrap_or_default()
+/// Returns the names that contain a filter, or all names if there is no filter.
+fn select(names: &[String], filters: &[String]) -> Result<Vec<String>> {
+    ensure!(!names.is_empty(), "there are no tests");
+    for filter in filters {
+        ensure!(names.iter().any(|name| name.contains(filter.as_str())), "no test has {filter:?} in its name");
+    }
+    let is_wanted = |name: &&String| filters.is_empty() || filters.iter().any(|filter| name.contains(filter.as_str()));
+    Ok(names.iter().filter(is_wanted).cloned().collect())
 }
 
-/// Runs the benchmarks, each in a separate node.
-pub(crate) fn bench(name: &str, json: bool) -> Result<()> {
-    needs_root("measuring a node (namespaces, cgroups, users)")?;
-    if json {
-        out::to_standard_error();
+/// Returns whether a test is inside a module of this name.
+fn is_in_module(name: &str, module: &str) -> bool {
+    let path = name.rsplit(' ').next().unwrap_or(name);
+    path.rsplit("::").skip(1).any(|segment| segment == module)
+}
+
+fn is_in_gate(name: &str) -> bool {
+    !TIERS.iter().any(|tier| is_in_module(name, tier))
+}
+
+/// Returns the directory in which tools are installed, with their programs in `bin`.
+fn tools_directory() -> PathBuf {
+    workspace().join("target/tools")
+}
+
+/// Finds a program in the search path or among the installed tools.
+fn find_tool(program: &str) -> Option<PathBuf> {
+    let installed = tools_directory().join("bin").join(program);
+    if exists(program) { Some(program.into()) } else { installed.is_file().then_some(installed) }
+}
+
+/// Returns the program of a crate, and installs it first if it is missing.
+fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
+    if let Some(program) = find_tool(name) {
+        return Ok(program);
     }
-    packages::install(&[packages::NODE, packages::IMAGE].concat())?;
-    out::step("peers", |note| {
-        *note = peers::ensure(name)?;
-        Ok(())
-    })?;
-    Build::Release.run()?;
-    let image = image::step()?;
-    let mut command = cargo(&["run", "--quiet", "--release", "--package", "acp-dev-bench", "--", name]);
-    command.arg("--bin-dir").arg(Build::Release.dir()).arg("--image").arg(image);
-    command.arg("--peers").arg(peers::dir());
-    if json {
-        command.arg("--json");
-    }
-    run(&mut command)
+    let mut install = cargo(&["install", "--locked", name, "--version", version, "--root"]);
+    install.arg(tools_directory()).env_remove("RUSTC_WORKSPACE_WRAPPER").env_remove("CARGO_TARGET_DIR");
+    out::noisy_step(&format!("{name}, installed once"), |_note| run(&mut install))?;
+    Ok(tools_directory().join("bin").join(name))
 }
 
 #[cfg(test)]
@@ -276,13 +129,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn closing_lines_are_read() {
-        let counts = |passed, failed, skipped| Some(Counts { passed, failed, skipped });
-        let nextest = "     Summary [   1.2s] 34 tests run: 31 passed (1 slow), 2 failed, 1 timed out, 5 skipped";
-        assert_eq!(counts_in(nextest), counts(31, 3, 0));
-        let cargo = "test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; finished in 0.01s";
-        assert_eq!(counts_in(cargo), counts(3, 1, 2));
-        assert_eq!(counts_in(&format!("    {cargo}")), None);
-        assert_eq!(counts_in("test a::b ... ok, 3 passed"), None);
+    fn every_filter_must_match() {
+        let names = ["a::it x::one", "a::it y::two", "bench watch"].map(String::from);
+        let count = |filters: &[&str]| {
+            let filters: Vec<String> = filters.iter().copied().map(String::from).collect();
+            select(&names, &filters).map(|selected| selected.len()).ok()
+        };
+        assert_eq!([count(&[]), count(&["a::it"]), count(&["one", "bench "])], [Some(3), Some(2), Some(2)]);
+        assert_eq!(count(&["one", "three"]), None);
+        assert!(select(&[], &[]).is_err());
+    }
+
+    #[test]
+    fn the_tier_is_a_whole_module_name() {
+        assert!(["a slow::x", "a::it b::alone::c::x", "slow::x"].iter().all(|name| !is_in_gate(name)));
+        assert!(["a b::slow", "a too_slow::x", "a::slow x"].iter().all(|name| is_in_gate(name)));
     }
 }

@@ -11,7 +11,7 @@ mod words;
 use anyhow::{Result, bail};
 
 pub(crate) use self::files::File;
-use crate::{command::workspace, mutants};
+use crate::{command::workspace, mutants, promises};
 
 /// Maximum number of findings to print.
 const FINDINGS_MAX: usize = 60;
@@ -27,6 +27,7 @@ pub(crate) fn check() -> Result<String> {
     findings.extend(services::check(&files));
     findings.extend(words::check(&files));
     findings.extend(mutants::findings()?);
+    findings.extend(promises::finding()?);
     if !findings.is_empty() {
         findings.sort();
         let more = findings.len().saturating_sub(FINDINGS_MAX);

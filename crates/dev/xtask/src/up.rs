@@ -20,11 +20,7 @@ use acp_dev_testkit::{
 use anyhow::{Context as _, Result};
 use clap::Args;
 
-use crate::{
-    command::workspace,
-    image, needs_root, out, packages,
-    programs::{Build, Programs},
-};
+use crate::{command::workspace, image, needs_root, node_programs::Programs, out, packages, programs::Build};
 
 /// Message of the demo guest when it has booted; its address follows.
 const GREETING: &str = "Welcome to ACP: demo is up at ";
@@ -35,7 +31,7 @@ const GREETING_LIMIT: Duration = Duration::from_secs(120);
 /// Options of `up`.
 #[derive(Args, Debug)]
 pub(crate) struct Up {
-    /// Starts only the node: no image, network or guest.
+    /// Starts the node with its pool and network, but without the demo image and guest.
     #[arg(long)]
     no_demo: bool,
     /// Uses the host's network instead of a network namespace.
@@ -71,14 +67,23 @@ impl NodeLocation {
     }
 }
 
-/// Starts the node and, unless disabled, the demo system.
+/// Starts the node and, unless disabled, the demo system. Everything that the first guest does not need comes after it.
 pub(crate) fn up(options: &Up) -> Result<()> {
     needs_root("starting a node (network, cgroups, users of its own)")?;
     let layout = options.place.layout(&options.programs.dir()?)?;
     let image =
         options.programs.ready(packages::NODE, || if options.no_demo { Ok(None) } else { image::step().map(Some) })?;
     out::step("node", |note| start_node(&layout, options.host_network, note))?;
-    let shown = image.map(|image| demo(&layout, &image, options.host_network)).transpose()?;
+    let image = image.as_deref().map(|path| path.to_str().context("the image's path is no UTF-8")).transpose()?;
+    for RequiredObject { kind, name, create } in image.map_or_else(|| objects::defaults().into(), objects::needed) {
+        ensure_object(&layout, kind, name, &create)?;
+    }
+    let shown = image.map(|_image| demo(&layout, options.host_network)).transpose()?;
+    if let Some(shown) = &shown {
+        out::line(format_args!("\n{}\n\n{}\n", shown.greeting, shown.page.trim_end()));
+    }
+    out::line(format_args!("The node works; in another terminal: {}", export(&layout)));
+    options.programs.complete()?;
     print_next(&layout, options.host_network, shown.as_ref());
     Ok(())
 }
@@ -108,11 +113,7 @@ struct DemoGuestOutput {
     page: String,
 }
 
-fn demo(layout: &Layout, image: &Path, host_network: bool) -> Result<DemoGuestOutput> {
-    let image = image.to_str().context("the image's path is no UTF-8")?;
-    for RequiredObject { kind, name, create } in objects::needed(image) {
-        ensure_object(layout, kind, name, &create)?;
-    }
+fn demo(layout: &Layout, host_network: bool) -> Result<DemoGuestOutput> {
     let create = ["system", "create", "demo", "--image", "demo", "--network", "default"];
     ensure_object(layout, "system", "demo", &create)?;
     out::step("system demo started", |note| {
@@ -167,15 +168,15 @@ fn fetch(layout: &Layout, host_network: bool, address: IpAddr) -> Result<String>
     if host_network { http::get(address) } else { layout.namespace().run(|| http::get(address)) }
 }
 
-fn print_next(layout: &Layout, host_network: bool, shown: Option<&DemoGuestOutput>) {
-    if let Some(shown) = shown {
-        out::line(format_args!("\n{}\n", shown.greeting));
-        out::line(shown.page.trim_end());
-    }
+/// Returns the shell command after which `acpctl` reaches the node.
+fn export(layout: &Layout) -> String {
     let bin = here(layout.bin());
     let bin = if bin.is_absolute() { bin.display().to_string() } else { format!("$PWD/{}", bin.display()) };
-    out::line("\nGo on with:\n");
-    out::line(format_args!("  export ACP_RUN_DIR={} PATH=\"{bin}:$PATH\"", here(&layout.near_run()).display()));
+    format!("export ACP_RUN_DIR={} PATH=\"{bin}:$PATH\"", here(&layout.near_run()).display())
+}
+
+fn print_next(layout: &Layout, host_network: bool, shown: Option<&DemoGuestOutput>) {
+    out::line(format_args!("\nGo on with:\n\n  {}", export(layout)));
     out::line("  acpctl status");
     out::line("  acpctl service list");
     if let Some(shown) = shown {

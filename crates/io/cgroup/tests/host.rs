@@ -16,17 +16,12 @@ struct Folder {
 }
 
 impl Folder {
-    /// Creates the directory. Returns `None` and prints a message if this user may not create groups.
-    fn open(test: &str) -> Option<Self> {
-        let is_root = rustix::process::geteuid().is_root();
-        let opened = Cgroups::open(&format!("acp-test-{test}-{}", std::process::id()), "own");
-        match opened {
-            Ok(cgroups) if is_root && cgroups.layout().version() != Version::None => Some(Self { cgroups }),
-            other => {
-                eprintln!("skipped: needs root and control groups: {other:?}");
-                None
-            }
-        }
+    /// Creates the directory.
+    fn open(test: &str) -> Self {
+        let cgroups = Cgroups::open(&format!("acp-test-{test}-{}", std::process::id()), "own");
+        let cgroups = cgroups.expect("root may create control groups");
+        assert!(cgroups.layout().version() != Version::None, "this host has no control groups");
+        Self { cgroups }
     }
 }
 
@@ -54,8 +49,9 @@ fn run_in(group: &Group, script: &str) -> Child {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn members_are_counted_measured_and_killed_with_their_children() {
-    let Some(folder) = Folder::open("kill") else { return };
+    let folder = Folder::open("kill");
     let group = folder.cgroups.group("unit@1");
     group.create().expect("made");
     group.create().expect("making again is harmless");
@@ -76,31 +72,9 @@ fn members_are_counted_measured_and_killed_with_their_children() {
 }
 
 #[test]
-fn the_memory_limit_holds_and_its_kills_are_counted() {
-    let Some(folder) = Folder::open("oom") else { return };
-    if !folder.cgroups.layout().controllers().contains(&"memory".to_owned()) {
-        eprintln!("skipped: this host has no memory controller");
-        return;
-    }
-    let group = folder.cgroups.group("hungry");
-    group.create().expect("made");
-    group
-        .limit(&Limits { memory_bytes: Some(16 << 20), cpu_percent: Some(100), cpu_weight: Some(50), tasks: Some(20) })
-        .expect("set");
-    group.limit_cpu(&Limits { cpu_percent: Some(90), ..Limits::default() }).expect("set");
-    for limit in group.folders().iter().filter_map(|folder| std::fs::read_to_string(folder.join("pids.max")).ok()) {
-        assert_eq!(limit.trim(), "20", "a new processor limit changes no other limit");
-    }
-    assert_eq!(group.oom_kills(), 0);
-    let mut child = run_in(&group, "exec tail /dev/zero");
-    wait_for("the kernel's kill", LIMIT, || seen(group.oom_kills(), |kills| *kills > 0)).expect("it is counted");
-    let status = child.wait().expect("a child");
-    assert!(!status.success(), "it was killed: {status}");
-}
-
-#[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn the_caller_has_a_group_too() {
-    let Some(folder) = Folder::open("own") else { return };
+    let folder = Folder::open("own");
     let before = std::fs::read_to_string("/proc/self/cgroup").expect("readable");
     let own = folder.cgroups.adopt_self("own").expect("entered");
     let is_member = own.processes().contains(&std::process::id());
@@ -117,4 +91,35 @@ fn the_caller_has_a_group_too() {
     }
     assert!(is_member);
     remove(&own);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root and the memory controller; run `cargo xtask test --all`"]
+    fn the_memory_limit_holds_and_its_kills_are_counted() {
+        let folder = Folder::open("oom");
+        let has_controller = folder.cgroups.layout().controllers().contains(&"memory".to_owned());
+        assert!(has_controller, "unmet need: this host has no memory controller");
+        let group = folder.cgroups.group("hungry");
+        group.create().expect("made");
+        group
+            .limit(&Limits {
+                memory_bytes: Some(16 << 20),
+                cpu_percent: Some(100),
+                cpu_weight: Some(50),
+                tasks: Some(20),
+            })
+            .expect("set");
+        group.limit_cpu(&Limits { cpu_percent: Some(90), ..Limits::default() }).expect("set");
+        for limit in group.folders().iter().filter_map(|folder| std::fs::read_to_string(folder.join("pids.max")).ok()) {
+            assert_eq!(limit.trim(), "20", "a new processor limit changes no other limit");
+        }
+        assert_eq!(group.oom_kills(), 0);
+        let mut child = run_in(&group, "exec tail /dev/zero");
+        wait_for("the kernel's kill", LIMIT, || seen(group.oom_kills(), |kills| *kills > 0)).expect("it is counted");
+        let status = child.wait().expect("a child");
+        assert!(!status.success(), "it was killed: {status}");
+    }
 }

@@ -15,6 +15,8 @@ use crate::Fatal;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identities {
     by_uid: BTreeMap<u32, String>,
+    /// User who counts as root. Only [`Self::for_test`] sets it; no configuration can.
+    test_user: Option<u32>,
 }
 
 impl Identities {
@@ -28,7 +30,18 @@ impl Identities {
             };
             by_uid.insert(uid, noun.to_owned());
         }
-        Ok(Self { by_uid })
+        Ok(Self { by_uid, test_user: None })
+    }
+
+    /// Creates the identities of a daemon inside a test process. The user who runs the test counts as root, so that the
+    /// result is the same for every user.
+    pub(crate) fn for_test() -> Self {
+        Self { by_uid: BTreeMap::new(), test_user: Some(rustix::process::geteuid().as_raw()) }
+    }
+
+    /// Returns the peer as the access rules see it.
+    pub(crate) fn identify(&self, peer: Peer) -> Peer {
+        if self.test_user == Some(peer.uid) { Peer { uid: 0, ..peer } } else { peer }
     }
 
     /// Returns the daemon that runs as this user, if there is one.

@@ -128,7 +128,8 @@ impl Context {
         self.node_file.identity().uid
     }
 
-    /// Creates a context for a daemon in a test. Its socket and its state are in `directory`.
+    /// Creates a context for a daemon in a test. Its socket and its state are in `directory`. The user who runs
+    /// the test counts as root.
     pub fn for_test(noun: &'static str, directory: &Path, interfaces: Vec<acp_wire_api::Interface>) -> Self {
         let paths = Paths {
             run: directory.to_owned(),
@@ -148,7 +149,7 @@ impl Context {
             drain: CancellationToken::new(),
             incarnation: crate::wall_now().0,
             health: Health::default(),
-            identities: Identities::default(),
+            identities: Identities::for_test(),
             log: LogControl::detached(),
             interfaces: Arc::new(crate::entry::with_common(interfaces)),
             listeners: Arc::default(),

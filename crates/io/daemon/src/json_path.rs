@@ -3,8 +3,16 @@
 //! The path is computed from the position of the error, and only if there is an error. A deserializer that tracks the
 //! path would have to be compiled for each type.
 
+/// Describes an error in a JSON text by the path of its value and the reason, like `disks[1].size: invalid type`. Line
+/// and column are left out, because they do not help a user who typed a command.
+pub fn explain_json_error(text: &str, error: &serde_json::Error) -> String {
+    let (path, message) = (place(text, error), error.to_string());
+    let reason = message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _position)| reason);
+    if path.is_empty() { reason.to_owned() } else { format!("{path}: {reason}") }
+}
+
 /// Returns the path of the value that caused `error`; empty for the whole text.
-pub(crate) fn place(text: &str, error: &serde_json::Error) -> String {
+fn place(text: &str, error: &serde_json::Error) -> String {
     let line_start: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
     let end = line_start.saturating_add(error.column()).min(text.len());
     path(&text.as_bytes()[..end])

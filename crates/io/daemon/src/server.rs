@@ -93,7 +93,7 @@ impl Shared {
 
 fn accept_connection(socket: OwnedFd, shared: &Arc<Shared>) {
     let peer = match Peer::of(&socket) {
-        Ok(peer) => peer,
+        Ok(peer) => shared.context.identities.identify(peer),
         Err(error) => {
             tracing::warn!(%error, "rejected a connection: cannot get the credentials of the caller");
             return;

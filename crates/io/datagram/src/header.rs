@@ -1,7 +1,7 @@
 //! Header of a datagram. It is not encrypted, but authenticated: `docs/datagrams.md`.
 
 use acp_base::Uid;
-use aws_lc_rs::{
+use ring::{
     aead::{NONCE_LEN, Nonce},
     digest::{SHA256, digest},
 };

@@ -3,13 +3,13 @@
 use std::{fmt, sync::Arc};
 
 use acp_base::Uid;
-use aws_lc_rs::{
+use ring::{
     aead::{AES_256_GCM, LessSafeKey, UnboundKey},
-    constant_time::verify_slices_are_equal,
     error::Unspecified,
     hkdf::{HKDF_SHA256, Salt},
-    rand,
+    rand::{SecureRandom as _, SystemRandom},
 };
+use subtle::ConstantTimeEq as _;
 use zeroize::{Zeroize as _, Zeroizing};
 
 /// Size of the secret of a group key, in bytes.
@@ -59,7 +59,7 @@ impl GroupKey {
     /// Fails if no random numbers are available.
     pub fn generate(number: u32) -> Result<Self, CryptoError> {
         let mut secret = [0; SECRET_BYTES];
-        rand::fill(&mut secret)?;
+        SystemRandom::new().fill(&mut secret)?;
         Ok(Self::new(number, &mut secret))
     }
 
@@ -75,7 +75,7 @@ impl GroupKey {
 
     /// Compares the secrets of two keys in constant time.
     pub fn has_secret_of(&self, other: &Self) -> bool {
-        verify_slices_are_equal(&self.0.secret, &other.0.secret).is_ok()
+        self.0.secret.ct_eq(&other.0.secret).into()
     }
 
     /// Derives the key of one process of a node: HKDF-SHA256 of the secret, with the identity of the process as salt.
@@ -104,7 +104,7 @@ impl RunId {
     /// copied.
     pub(crate) fn begin(incarnation: u64) -> Result<Self, CryptoError> {
         let mut random = [0; 8];
-        rand::fill(&mut random)?;
+        SystemRandom::new().fill(&mut random)?;
         Ok(Self::of(incarnation, u64::from_be_bytes(random)))
     }
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use acp_base::{BootInstant, Uid};
-use aws_lc_rs::aead::{Aad, LessSafeKey};
+use ring::aead::{Aad, LessSafeKey};
 
 use crate::{
     Identity, KeyRing, Refusal,

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use acp_base::Uid;
-use aws_lc_rs::aead::{Aad, LessSafeKey};
+use ring::aead::{Aad, LessSafeKey};
 
 use crate::{
     KeyRing,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::{BootInstant, Uid};
-use aws_lc_rs::aead::LessSafeKey;
+use ring::aead::LessSafeKey;
 
 use crate::{KeyRing, Refusal, header::Header, key::RunId, limits::SENDERS_MAX, path::Path, window::Window};
 

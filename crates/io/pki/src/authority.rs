@@ -3,13 +3,13 @@
 use std::{fmt, path::Path, time::Duration};
 
 use acp_base::Uid;
-use aws_lc_rs::{
-    hmac,
-    signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey},
-};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType, SerialNumber, SigningKey as _, date_time_ymd,
+};
+use ring::{
+    hmac,
+    signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey},
 };
 use rustls::pki_types::{CertificateDer, UnixTime, pem::PemObject as _};
 

@@ -62,7 +62,7 @@ fn pair(
     if certificate.key != key.fingerprint() {
         return Err(PkiError::BadCertificate);
     }
-    let signing = rustls::crypto::aws_lc_rs::sign::any_ecdsa_type(&key.private()).map_err(PkiError::crypto)?;
+    let signing = rustls::crypto::ring::sign::any_ecdsa_type(&key.private()).map_err(PkiError::crypto)?;
     let chain = vec![certificate.der.clone(), authority.clone()];
     Ok((CertifiedKey::new(chain, signing), certificate))
 }

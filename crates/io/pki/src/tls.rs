@@ -26,10 +26,10 @@ pub struct Side {
     pub client: Arc<ClientConfig>,
 }
 
-/// Makes aws-lc-rs the cryptography provider of this process. Call this first in `main`. Further calls have no effect.
+/// Makes ring the cryptography provider of this process. Call this first in `main`. Further calls have no effect.
 pub fn install_provider() {
     // A previous call has installed the same provider. There is no other one.
-    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
+    drop(rustls::crypto::ring::default_provider().install_default());
 }
 
 /// Returns the server name for TLS connections to a node. It contains the ID of the expected node.
@@ -94,7 +94,7 @@ fn join_config(authority: Option<Fingerprint>, protocols: &[&[u8]]) -> Result<Ar
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 /// Disables session resumption. A resumed session would not verify the certificate again, so a removed node could

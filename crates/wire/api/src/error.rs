@@ -102,16 +102,3 @@ pub fn interface() -> Interface {
         errors,
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_failure_survives_the_wire() {
-        for code in Code::ALL {
-            let failure = Failure::new(code, "why").changed(acp_base::Change::Partial).busy_with("leave");
-            assert_eq!(to_failure(&error_name(code), &parameters(&failure)), failure);
-        }
-    }
-}

@@ -2,6 +2,7 @@
 
 use acp_wire_model::user::UserScope;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::value::RawValue;
 use zlink::{idl, introspect::Type};
 
 use crate::layout::lay_out;
@@ -150,13 +151,24 @@ pub trait Method: Send + Sync + 'static {
     type Request: Serialize + DeserializeOwned + Type + Send + Sync + std::fmt::Debug + 'static;
     /// Parameters of a reply.
     type Reply: Serialize + DeserializeOwned + Type + Send + Sync + std::fmt::Debug + 'static;
+
+    // These functions have no type parameters, so this crate compiles them once for all daemons, clients and tests.
+
+    /// Parses a request from JSON.
+    fn read_request(text: &str) -> serde_json::Result<Self::Request>;
+    /// Parses a reply from JSON.
+    fn read_reply(text: &str) -> serde_json::Result<Self::Reply>;
+    /// Encodes a request as JSON.
+    fn write_request(request: &Self::Request) -> serde_json::Result<Box<RawValue>>;
+    /// Encodes a reply as JSON.
+    fn write_reply(reply: &Self::Reply) -> serde_json::Result<Box<RawValue>>;
 }
 
 /// Receives the types of all methods with an operation in the REST API.
 #[cfg(feature = "openapi")]
 pub trait Visitor {
     /// Receives a method.
-    fn visit<M: Method<Request: Clone + utoipa::ToSchema, Reply: utoipa::ToSchema>>(&mut self);
+    fn visit<M: Method<Request: utoipa::ToSchema, Reply: utoipa::ToSchema>>(&mut self);
 }
 
 /// Request or reply without parameters.
@@ -196,7 +208,7 @@ impl MethodDescription {
             target: M::TARGET,
             verb: M::VERB,
             doc: M::DOC,
-            reads: |text| serde_json::from_str::<M::Request>(text).map(drop),
+            reads: |text| M::read_request(text).map(drop),
             input: <M::Request as Type>::TYPE,
             output: <M::Reply as Type>::TYPE,
         }
@@ -354,6 +366,22 @@ macro_rules! interface {
                 const DOC: &'static [&'static str] = &[$($doc),*];
                 type Request = $request;
                 type Reply = $reply;
+
+                fn read_request(text: &str) -> serde_json::Result<$request> {
+                    serde_json::from_str(text)
+                }
+
+                fn read_reply(text: &str) -> serde_json::Result<$reply> {
+                    serde_json::from_str(text)
+                }
+
+                fn write_request(request: &$request) -> serde_json::Result<Box<serde_json::value::RawValue>> {
+                    serde_json::value::to_raw_value(request)
+                }
+
+                fn write_reply(reply: &$reply) -> serde_json::Result<Box<serde_json::value::RawValue>> {
+                    serde_json::value::to_raw_value(reply)
+                }
             }
         )*
 
@@ -374,42 +402,4 @@ macro_rules! interface {
             visitor
         }
     };
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::Target;
-
-    #[test]
-    fn every_interface_renders_and_names_are_unique() {
-        let mut seen = BTreeSet::new();
-        for interface in crate::all() {
-            let text = interface.to_idl();
-            assert!(text.contains(&format!("interface {}", interface.name)), "{text}");
-            for method in &interface.methods {
-                assert!(seen.insert(method.name), "{} is declared twice", method.name);
-                assert!(!method.doc.is_empty(), "{} says nothing about itself", method.name);
-            }
-        }
-    }
-
-    #[test]
-    fn targets_and_paths_name_fields_of_the_request() {
-        let mut ids = BTreeSet::new();
-        for method in crate::all().into_iter().flat_map(|interface| interface.methods) {
-            let check = |name: &str| {
-                let is_there = method.fields().any(|field| field.name() == name);
-                assert!(is_there, "{}: there is no field {name:?}", method.name);
-            };
-            if let Target::Object { kind, fields } = method.target {
-                fields.iter().chain((kind == "object").then_some(&"kind")).for_each(|field| check(field));
-            }
-            method.path_fields().into_iter().for_each(|(_parameter, field)| check(field));
-            if let Some(verb) = method.verb {
-                assert!(ids.insert(verb.id), "{} is declared twice", verb.id);
-            }
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! Layout of interface definitions for people: each commented field on its own line.
 
 /// Puts each commented field of a definition in Varlink's language on its own line, below its comment.
-pub(crate) fn lay_out(definition: &str) -> String {
+pub fn lay_out(definition: &str) -> String {
     let mut text = String::with_capacity(definition.len());
     // For each open parenthesis, whether its fields have lines of their own.
     let mut groups: Vec<bool> = Vec::new();
@@ -67,18 +67,4 @@ fn begin_line(text: &mut String, depth: usize) {
         text.push('\n');
     }
     text.extend(std::iter::repeat_n('\t', depth));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_commented_field_has_its_line() {
-        let given = "# Moves it.\nmethod Move(#  The system, (or)\n#  its name.\nname: string, #  How.\nhow: (\n\t#  Live.\n\tlive,\n\
-                     \t#  Off.\n\toff\n)) -> (ok: bool, node: string)\n\nmethod Get() -> ()\n";
-        let expected = "# Moves it.\nmethod Move(\n\t# The system, (or)\n\t# its name.\n\tname: string,\n\t# How.\n\thow: (\n\t\t# Live.\n\
-                        \t\tlive,\n\t\t# Off.\n\t\toff\n\t)\n) -> (ok: bool, node: string)\n\nmethod Get() -> ()\n";
-        assert_eq!(lay_out(given), expected);
-    }
 }

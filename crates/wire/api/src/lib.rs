@@ -35,6 +35,8 @@ pub mod worker;
 #[cfg(feature = "openapi")]
 pub use interface::Visitor;
 pub use interface::{Access, Empty, Flavor, Interface, Method, MethodDescription, Scope, Target, Verb};
+#[doc(hidden)]
+pub use layout::lay_out;
 
 /// Returns all interfaces, for documentation and tests.
 pub fn all() -> Vec<Interface> {

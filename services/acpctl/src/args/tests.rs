@@ -7,7 +7,12 @@ use clap::error::ErrorKind;
 use super::*;
 
 fn parse(arguments: &str) -> Result<Cli, clap::Error> {
-    command().try_get_matches_from(arguments.split(' ')).and_then(|mut matches| Cli::read(&mut matches))
+    thread_local! {
+        /// Building the command takes much longer than parsing a line.
+        static COMMAND: std::cell::RefCell<clap::Command> = command().into();
+    }
+    let matches = COMMAND.with_borrow_mut(|command| command.try_get_matches_from_mut(arguments.split(' ')));
+    Cli::read(&mut matches?)
 }
 
 fn refused(arguments: &str) -> clap::Error {

@@ -59,12 +59,9 @@ async fn connections_of_revoked_and_expired_keys_are_closed() {
 
 /// The caller can open the agent's socket but is neither root nor a daemon of ACP.
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_user_without_a_key_does_not_get_the_nodes_rights() {
     use std::os::unix::fs::PermissionsExt as _;
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("SKIPPED: another user's id needs root");
-        return;
-    }
     let (n1, others) = cluster(&["n2"]).await;
     let path = n1.directory.path().join("agent.sock");
     std::fs::set_permissions(n1.directory.path(), std::fs::Permissions::from_mode(0o755)).expect("ours");

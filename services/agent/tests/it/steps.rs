@@ -87,6 +87,7 @@ fn spawn(path: &Path) -> Child {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn joining_and_leaving_can_be_repeated_after_any_crash() {
     let (n1, _others) = cluster(&[]).await;
     let (member, token) = (n1.ip.to_string(), n1.hub.token());
@@ -122,6 +123,7 @@ async fn joining_and_leaving_can_be_repeated_after_any_crash() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_leaving_node_completes_an_interrupted_departure() {
     let (n1, _others) = cluster(&[]).await;
     let mut program = Program::start();
@@ -140,6 +142,7 @@ async fn a_leaving_node_completes_an_interrupted_departure() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_member_completes_an_interrupted_database_switch() {
     let (n1, _others) = cluster(&[]).await;
     for (point, times) in [("agent.enter.before", 1), ("agent.enter.done", 2)] {

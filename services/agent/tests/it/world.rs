@@ -14,7 +14,7 @@ use acp_agent::{Agent, Config};
 use acp_base::{Failure, Name, Uid};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_io_client::{Client, ServiceClient, UpgradedStream};
-use acp_io_daemon::{Context, Daemon, Identities, Router};
+use acp_io_daemon::{Context, Daemon, Router};
 use acp_wire_api::{
     Empty,
     agent::{self as api, AgentStatus, InitClusterRequest, JoinClusterRequest, JoinReply, OpenReply, OpenRequest},
@@ -28,12 +28,6 @@ use crate::{database::Database, hub::Hub};
 
 /// Time limit for every step, also on a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
-
-/// Gives the user of the tests the same rights as root on every socket.
-pub(crate) fn identities() -> Identities {
-    let uid = nix::unistd::geteuid();
-    Identities::parse(&format!("agent={uid}")).expect("well-formed")
-}
 
 /// Returns a loopback address that no other test uses, in this process or another one.
 pub(crate) fn address() -> IpAddr {
@@ -126,7 +120,6 @@ impl Host {
         acp_io_pki::install_provider();
         let mut context = Context::for_test("agent", self.directory.path(), (Agent::INTERFACES)());
         context.node_file = acp_io_daemon::NodeFile::for_test(acp_io_daemon::new_uid(), self.name.clone());
-        context.identities = identities();
         let config = Config { listen: SocketAddr::new(self.ip, 9932), address: self.address.clone() };
         let killed = CancellationToken::new();
         let (running, until) = (context.clone(), killed.clone());
@@ -261,7 +254,6 @@ impl Service {
         let serve = |noun, instance: Option<&str>, router: Router| {
             let mut context = Context::for_test(noun, directory, vec![]);
             context.instance = instance.map(str::to_owned);
-            context.identities = identities();
             context.serve(router).expect("served");
         };
         let mut router = Router::new();

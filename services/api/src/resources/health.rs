@@ -50,7 +50,7 @@ fn unread(name: &str, text: &str) -> Failure {
 }
 
 /// Parses a time: milliseconds since 1970, or relative to now, such as `-90m`.
-fn moment(text: &str, now_ms: u64) -> Option<u64> {
+pub fn moment(text: &str, now_ms: u64) -> Option<u64> {
     let Some(ago) = text.strip_prefix('-') else { return text.parse().ok() };
     let (number, unit) = ago.split_at_checked(ago.len().checked_sub(1)?)?;
     let unit_ms: u64 = match unit {
@@ -61,21 +61,4 @@ fn moment(text: &str, now_ms: u64) -> Option<u64> {
         _ => return None,
     };
     Some(now_ms.saturating_sub(number.parse::<u64>().ok()?.checked_mul(unit_ms)?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_one_or_lies_before_now() {
-        let now = 10 * 86_400_000;
-        let table = [("5", Some(5)), ("-1d", Some(9 * 86_400_000)), ("-99d", Some(0)), ("-90s", Some(now - 90_000))];
-        for (text, expected) in table {
-            assert_eq!(moment(text, now), expected, "{text}");
-        }
-        for bad in ["", "-", "-1", "-d", "1d", "-1w", "-1é", "-99999999999999999d"] {
-            assert_eq!(moment(bad, now), None, "{bad}");
-        }
-    }
 }

@@ -8,7 +8,7 @@ use acp_wire_api::{
     framework::ReadLog,
     telemetry::{Send, SendReply, SendRequest},
 };
-use acp_wire_model::{Kind, message::Message, pipeline::PipelineSpec, pipeline_run::PipelineRun};
+use acp_wire_model::{Kind, message::Message, pipeline_run::PipelineRun};
 use serde_json::Value;
 use utoipa::openapi::schema::{ArrayBuilder, OneOfBuilder};
 
@@ -48,7 +48,7 @@ pub(super) fn operations() -> Vec<Operation> {
 fn sending() -> Operation {
     let about = "Accepts a message, or a list of up to 1,000, and responds when they are written to disk.";
     let mut operation = Operation::act("/messages", "sendMessages", about, send).calls::<Send>();
-    collect::<Message>(&mut operation.schemas);
+    operation.schemas.push(collect::<Message>);
     let several = ArrayBuilder::new().items(reference::<Message>()).min_items(Some(1)).max_items(Some(1_000));
     let schema = OneOfBuilder::new().item(reference::<Message>()).item(several).into();
     operation.body = Some(BodySpec {
@@ -71,7 +71,7 @@ async fn send(call: Call) -> Result<OkResponse<SendReply>, Failure> {
     call.ask::<Send>(SendRequest { messages }).await.map(OkResponse)
 }
 
-fn read(body: &[u8]) -> Result<Vec<Message>, Failure> {
+pub fn read(body: &[u8]) -> Result<Vec<Message>, Failure> {
     // All lists and maps of MessagePack start with such a byte, and no JSON text does.
     let value = if body.first().is_some_and(|first| *first >= 0x80) {
         rmp_serde::from_slice(body)
@@ -93,37 +93,9 @@ fn read(body: &[u8]) -> Result<Vec<Message>, Failure> {
 
 async fn turn(call: Call, on: bool) -> Result<NoContent, Failure> {
     let (name, wait): (Name, _) = (call.path("name")?, call.wait()?);
-    let pipeline = super::views::read::<PipelineSpec>(&call, name.as_str(), None).await?;
+    let pipeline = super::views::read(&call, Kind::Pipeline, name.as_str(), None).await?;
     let patch = pipeline_patch(&pipeline, on, wall_now().0);
     let request = UpdateRequest { kind: Kind::Pipeline, uid: pipeline.uid, patch, if_version: None };
     let index = call.order::<Update>(request).await?.index;
-    written::<PipelineSpec>(&call, name, index, wait).await.map(|_pipeline| NoContent)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn messages_come_alone_or_in_lists_as_json_or_packed() {
-        let message = json!({"type": "m", "source": "s", "sequence": 1, "time": 5, "body": {"a": [1, 2.5, null]}});
-        let packed = |value: &Value| rmp_serde::to_vec(value).expect("packed");
-        for value in [message.clone(), json!([message, message])] {
-            let from_json = read(value.to_string().as_bytes()).expect("JSON");
-            assert_eq!(from_json, read(&packed(&value)).expect("MessagePack"));
-            assert_eq!(from_json[0].body, message["body"]);
-        }
-        for (bad, fragment) in [
-            (&b"7"[..], "the body must be a message"),
-            (b"{\"type\": \"m\", \"bod\": 1}", "unknown field `bod`"),
-            (b"[{\"type\": \"m\"}, {}]", "[1]: missing field `type`"),
-            (b"\x81\xa1", "not valid MessagePack"),
-            (b"{\"type\": \"m\"} x", "data after the messages"),
-        ] {
-            let refused = read(bad).expect_err(fragment).message;
-            assert!(refused.contains(fragment), "{refused}");
-        }
-    }
+    written(&call, Kind::Pipeline, name, index, wait).await.map(|_pipeline| NoContent)
 }

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use serde_json::Value;
 use utoipa::openapi::schema::OneOfBuilder;
 
-use super::declared::{New, NewName};
+use super::declared::{NewName, NewObject};
 use crate::{
     call::Call,
     operation::Operation,
@@ -26,7 +26,7 @@ impl Operation {
             Ok(Some(true)) => Box::pin(plan(call, action, kind)),
             Err(failure) => Box::pin(std::future::ready(Err(failure))),
         });
-        collect::<ObjectPlan>(&mut self.schemas);
+        self.schemas.push(collect::<ObjectPlan>);
         let usual = self.possible.iter().position(|possible| possible.status == StatusCode::OK);
         let (about, schema) = match usual.and_then(|at| self.possible.remove(at).content) {
             Some((_media_type, object)) => {
@@ -52,7 +52,7 @@ fn step(call: &Call, action: PlanAction, kind: Kind) -> Result<PlanStep, Failure
     let named = || call.path("name").map(|name| PlanStep::new(action, kind, name));
     Ok(match action {
         PlanAction::Create => {
-            let New::<()> { name, mut spec, .. } = call.read_body()?;
+            let NewObject { name, mut spec } = call.read_body()?;
             if let Some(node) = call.node.as_ref().filter(|_| kind == Kind::System) {
                 spec.entry("node").or_insert_with(|| node.as_str().into());
             }

@@ -31,10 +31,10 @@ use crate::{
 const TEXT: &str = "text/plain; version=0.0.4";
 
 /// Maximum age of a measurement in milliseconds. Older ones are left out.
-const AGE_MAX_MS: u64 = 60_000;
+pub const AGE_MAX_MS: u64 = 60_000;
 
 /// Description of the health score.
-const SCORE: &str = "Health score of the cluster, from 0 to 100.";
+pub const SCORE: &str = "Health score of the cluster, from 0 to 100.";
 
 /// Timeout for the monitor. If no controller is reachable, the metrics have no score.
 const SCORE_LIMIT: Duration = Duration::from_secs(1);
@@ -112,7 +112,7 @@ async fn of_node(call: &Call) -> MetricsText {
 
 /// Metrics by name, because the format requires all values of a metric in one group.
 #[derive(Debug, Default)]
-struct Lines(BTreeMap<String, Metric>);
+pub struct Lines(BTreeMap<String, Metric>);
 
 /// All values of one metric.
 #[derive(Debug, Default)]
@@ -141,7 +141,7 @@ fn metric(object: &str, field: &str, is_link: bool) -> String {
 }
 
 impl Lines {
-    fn take(&mut self, object: &Object) {
+    pub fn take(&mut self, object: &Object) {
         let kind = object.kind.name();
         for slot in object.slots.iter().filter(|slot| slot.age_ms < AGE_MAX_MS) {
             let Some((_service, node)) = slot.reporter.split_once('@') else { continue };
@@ -171,14 +171,14 @@ impl Lines {
         }
     }
 
-    fn put(&mut self, name: &str, about: &str, labels: &str, value: &str) {
+    pub fn put(&mut self, name: &str, about: &str, labels: &str, value: &str) {
         let labels = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
         let metric = self.0.entry(name.to_owned()).or_default();
         about.clone_into(&mut metric.about);
         metric.values.insert(format!("{labels} {value}"));
     }
 
-    fn text(self) -> String {
+    pub fn text(self) -> String {
         let mut text = String::new();
         for (name, Metric { about, values }) in self.0 {
             let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
@@ -186,43 +186,5 @@ impl Lines {
             values.iter().for_each(|line| writeln!(text, "{name}{line}").expect("a string takes everything"));
         }
         text
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn numbers_of_objects_and_links_are_lines_and_what_is_old_is_none() {
-        let slot = |facet: &str, age_ms: u64, data: Value| json!({"reporter": "network@n1", "facet": facet, "incarnation": 1, "sequence": 1, "age_ms": age_ms, "data": data});
-        let object = json!({
-            "kind": "system", "name": "web", "uid": "00000000-0000-0000-0000-000000000001", "version": 1,
-            "slots": [
-                slot("status", 1, json!({"state": "running"})),
-                slot("stats", 1, json!({"cpu_percent": 2.5, "gas price": 1, "links": [{"link": "t1", "rx_bytes": 7}, {"speed_mbit": 1}]})),
-                slot("stats", AGE_MAX_MS, json!({"old": 1})),
-            ],
-        });
-        let mut lines = Lines::default();
-        lines.take(&serde_json::from_value(object).expect("an object"));
-        lines.put("acp_score", SCORE, "", "98");
-        let text = lines.text();
-        let values: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
-        let expected = [
-            "acp_score 98",
-            "acp_system_cpu_percent{name=\"web\",node=\"n1\"} 2.5",
-            "acp_system_gas_price{name=\"web\",node=\"n1\"} 1",
-            "acp_system_link_speed_mbit{name=\"web\",node=\"n1\",link=\"\"} 1",
-            "acp_system_link_tx_bytes_total{name=\"web\",node=\"n1\",link=\"t1\"} 7",
-            "acp_system_state{name=\"web\",node=\"n1\",state=\"running\"} 1",
-        ];
-        assert_eq!(values, expected);
-        assert!(text.contains("# TYPE acp_system_link_tx_bytes_total counter\nacp_system_link_tx"), "{text}");
-        assert!(
-            text.starts_with("# HELP acp_score Health score of the cluster, from 0 to 100.\n# TYPE acp_score gauge\n")
-        );
     }
 }

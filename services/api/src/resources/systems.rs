@@ -122,7 +122,7 @@ async fn rebuild(
             rebuilt => break rebuilt?,
         }
     };
-    Ok(OkResponse(ObjectView::whole(&written::<SystemSpec>(&home.call, name, rebuilt.written.index, wait).await?)))
+    Ok(OkResponse(ObjectView::whole(&written(&home.call, Kind::System, name, rebuilt.written.index, wait).await?)))
 }
 
 /// The clone of a system.
@@ -147,7 +147,7 @@ async fn clone(call: Call, new: CloneOptions) -> Result<CreatedResponse<ObjectVi
     };
     let call = home.call;
     let (href, wait) = (call.href(&format!("/systems/{}", new.name)), call.wait()?);
-    Ok(CreatedResponse(href, ObjectView::whole(&written::<SystemSpec>(&call, new.name, index, wait).await?)))
+    Ok(CreatedResponse(href, ObjectView::whole(&written(&call, Kind::System, new.name, index, wait).await?)))
 }
 
 /// An image to create from a system.

@@ -161,19 +161,24 @@ impl<K: DocumentedKind> ToSchema for ObjectView<K> {
 
 /// Returns the requested page of the objects of a kind. Unless the path names a node, those of all nodes.
 pub(crate) async fn list<K: DocumentedKind>(call: Call) -> Result<OkResponse<List<ObjectView<K>>>, Failure> {
-    let fields = call.fields(K::KIND)?;
-    let is_everywhere = !K::KIND.is_declared() && call.node.is_none();
-    let List { items, next } = part(&call, Some(K::KIND), is_everywhere.then_some(false)).await?;
-    Ok(OkResponse(List { items: items.iter().map(|object| ObjectView::of(object, &fields)).collect(), next }))
+    let OkResponse(List { items, next }) = list_values(call, K::KIND).await?;
+    Ok(OkResponse(List {
+        items: items.into_iter().map(|object| ObjectView { object, kind: PhantomData }).collect(),
+        next,
+    }))
+}
+
+/// Returns the same page as [`list`] with untyped objects.
+pub(crate) async fn list_values(call: Call, kind: Kind) -> Result<OkResponse<List<Value>>, Failure> {
+    let fields = call.fields(kind)?;
+    let is_everywhere = !kind.is_declared() && call.node.is_none();
+    let List { items, next } = part(&call, Some(kind), is_everywhere.then_some(false)).await?;
+    Ok(OkResponse(List { items: items.iter().map(|object| fields.of(view(object))).collect(), next }))
 }
 
 /// Returns an object by its name. With `min_index`, waits until this node has applied that log entry.
-pub(crate) async fn read<K: DocumentedKind>(
-    call: &Call,
-    name: &str,
-    min_index: Option<u64>,
-) -> Result<Object, Failure> {
-    let request = GetRequest { min_index, ..GetRequest::named(K::KIND, name) };
+pub(crate) async fn read(call: &Call, kind: Kind, name: &str, min_index: Option<u64>) -> Result<Object, Failure> {
+    let request = GetRequest { min_index, ..GetRequest::named(kind, name) };
     call.ask::<Get>(request).await.map(|reply| reply.object)
 }
 

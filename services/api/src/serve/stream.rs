@@ -14,14 +14,14 @@ use tokio::{
 
 /// Time for which the rest of a rejected request is read after the response. If the socket were closed with unread
 /// data, the kernel would reset the connection and discard the response.
-const LINGER: Duration = Duration::from_secs(1);
+pub const LINGER: Duration = Duration::from_secs(1);
 /// Maximum amount of data that is read then, in bytes.
 const LINGER_BYTES_MAX: usize = 1024 * 1024;
 
 /// Stream that fails if nothing can be written for too long. When it is closed, it waits for the client to read the
 /// rest.
 #[derive(Debug)]
-pub(super) struct WriteTimeoutStream<S> {
+pub struct WriteTimeoutStream<S> {
     stream: S,
     patience: Duration,
     stalled: Pin<Box<Sleep>>,
@@ -31,7 +31,7 @@ pub(super) struct WriteTimeoutStream<S> {
 }
 
 impl<S> WriteTimeoutStream<S> {
-    pub(super) fn new(stream: S, patience: Duration) -> Self {
+    pub fn new(stream: S, patience: Duration) -> Self {
         Self { stream, patience, stalled: Box::pin(tokio::time::sleep(patience)), is_stalled: false, lingered: None }
     }
 
@@ -114,46 +114,5 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
 
     fn is_write_vectored(&self) -> bool {
         self.stream.is_write_vectored()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn who_does_not_read_is_cut_and_who_reads_slowly_is_not() {
-        let (ours, mut theirs) = tokio::io::duplex(16);
-        let mut ours = WriteTimeoutStream::new(ours, Duration::from_secs(30));
-        let slowly = async {
-            let mut part = [0; 16];
-            for _ in 0..4 {
-                tokio::time::advance(Duration::from_secs(20)).await;
-                theirs.read_exact(&mut part).await.expect("it is there");
-            }
-        };
-        let (written, ()) = tokio::join!(ours.write_all(&[7; 64]), slowly);
-        written.expect("it is read");
-        let begun = Instant::now();
-        let error = ours.write_all(&[7; 64]).await.expect_err("nobody reads");
-        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert!(begun.elapsed() >= Duration::from_secs(30) && begun.elapsed() < Duration::from_secs(31));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_end_takes_what_is_in_flight_and_no_more() {
-        let (ours, mut theirs) = tokio::io::duplex(16);
-        let mut ours = WriteTimeoutStream::new(ours, Duration::from_secs(30));
-        let begun = Instant::now();
-        let (closed, sent) = tokio::join!(ours.shutdown(), async {
-            theirs.write_all(&[7; 1000]).await?;
-            theirs.shutdown().await
-        });
-        assert!(closed.is_ok() && sent.is_ok() && begun.elapsed() < LINGER, "{:?}", begun.elapsed());
-        let (ours, _silent) = tokio::io::duplex(16);
-        WriteTimeoutStream::new(ours, Duration::from_secs(30)).shutdown().await.expect("it ends by itself");
-        assert!(begun.elapsed() >= LINGER && begun.elapsed() < 2 * LINGER, "{:?}", begun.elapsed());
     }
 }

@@ -33,23 +33,6 @@ async fn without_a_key_that_is_known_nothing_is_done() {
 }
 
 #[tokio::test]
-async fn a_flood_of_guesses_is_bounded_and_keeps_nobody_out() {
-    let world = World::start().await;
-    let guesses = (0..60).map(|_| world.request("GET", "/v1/systems/web").key(&secret('7')).send());
-    let known = async {
-        let begun = Instant::now();
-        (world.get("/v1/systems/web").await.status, begun.elapsed())
-    };
-    let (answers, (status, took)) = tokio::join!(join_all(guesses), known);
-    assert!(status == 200 && took < Duration::from_millis(1500), "{status} after {took:?}");
-    let held = answers.iter().filter(|answer| answer.status == 401).count();
-    let told_later =
-        answers.iter().filter(|answer| answer.status == 429 && answer.header("retry-after") == "1").count();
-    assert_eq!(held + told_later, 60);
-    assert!(held >= 16 && told_later > 0, "{held} answers were held back");
-}
-
-#[tokio::test]
 async fn a_key_may_do_what_its_scope_includes() {
     let world = World::start().await;
     let read = world.request("GET", "/v1/systems/web").key(&reader()).send().await;
@@ -116,4 +99,40 @@ async fn conversations_are_kept_and_used_again() {
     assert_eq!(world.get("/v1/nodes/n2/systems/web").await.status, 200);
     assert_eq!(world.request("GET", "/v1/systems/web").key(&reader()).send().await.status, 200);
     assert_eq!(world.agent.opens(), 3, "another node and another key have their own");
+}
+
+/// Sends 60 wrong keys and a valid one at once. Returns how long the valid request took, and how many of the others
+/// were told to try again later. Both depend on the speed of the machine, because one thread does all the work.
+async fn flood_with_guesses() -> (Duration, usize) {
+    let world = World::start().await;
+    let guesses = (0..60).map(|_| world.request("GET", "/v1/systems/web").key(&secret('7')).send());
+    let known = async {
+        let begun = Instant::now();
+        (world.get("/v1/systems/web").await.status, begun.elapsed())
+    };
+    let (answers, (status, took)) = tokio::join!(join_all(guesses), known);
+    assert_eq!(status, 200);
+    let held = answers.iter().filter(|answer| answer.status == 401).count();
+    let told_later =
+        answers.iter().filter(|answer| answer.status == 429 && answer.header("retry-after") == "1").count();
+    assert_eq!(held + told_later, 60);
+    assert!(held >= 16, "{held} answers were held back");
+    (took, told_later)
+}
+
+#[tokio::test]
+async fn a_flood_of_guesses_keeps_nobody_out() {
+    flood_with_guesses().await;
+}
+
+mod alone {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs an idle machine; run `cargo xtask test --all`"]
+    async fn a_flood_of_guesses_is_bounded_and_delays_nobody() {
+        let (took, told_later) = flood_with_guesses().await;
+        assert!(took < Duration::from_millis(1500), "{took:?}");
+        assert!(told_later > 0, "every answer was held back");
+    }
 }

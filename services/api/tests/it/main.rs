@@ -8,6 +8,7 @@ mod harness;
 mod history;
 mod http;
 mod idempotency;
+mod parts;
 mod peers;
 mod resources;
 mod schemathesis;

@@ -139,7 +139,7 @@ impl Server {
         });
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::Specific(Arc::new(authorities.collect())))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let config = Agent::config_builder()
             .tls_config(tls.build())
             .http_status_as_error(false)

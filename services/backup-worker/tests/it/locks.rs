@@ -9,6 +9,7 @@ use acp_wire_api::{Empty, backup::worker as api};
 use crate::rig::{CHUNK, LIMIT, Rig};
 
 #[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn restic_does_not_prune_during_a_backup_and_names_the_node() {
     let mut rig = Rig::new().await;
     let data = [rig.write(0, CHUNK)];
@@ -23,6 +24,7 @@ async fn restic_does_not_prune_during_a_backup_and_names_the_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn the_worker_does_not_prune_while_restic_works() {
     let rig = Rig::new().await;
     let mut restic = rig.restic_command(&["backup", "--stdin"]);

@@ -10,6 +10,7 @@ use acp_wire_model::volume::Extent;
 use crate::rig::{CHUNK, DISK, LIMIT, Rig};
 
 #[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn an_increment_reads_only_changes_and_restic_restores_it() {
     let mut rig = Rig::new().await;
     let data = [rig.write(512, 2 * CHUNK), rig.write(5 * CHUNK, 100), rig.write(DISK - 512, 512)];
@@ -64,6 +65,7 @@ pub(crate) async fn apply(rig: &Rig, request: api::ReadRequest, disk: &mut Vec<u
 }
 
 #[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn a_restore_receives_only_what_differs() {
     let mut rig = Rig::new().await;
     let data = [rig.write(0, CHUNK), rig.write(3 * CHUNK, CHUNK), rig.write(7 * CHUNK, CHUNK)];
@@ -86,6 +88,7 @@ async fn a_restore_receives_only_what_differs() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn a_repository_opens_with_its_key_only_and_is_never_created_by_mistake() {
     let rig = Rig::closed();
     assert_eq!(rig.client().call::<api::Prune>(Empty {}).await.expect_err("closed").code, Code::Unavailable);
@@ -100,6 +103,7 @@ async fn a_repository_opens_with_its_key_only_and_is_never_created_by_mistake() 
 }
 
 #[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn a_repository_whose_creation_was_interrupted_can_be_used() {
     let mut rig = Rig::closed();
     rig.arm("backup-worker.write.config", "kill");
@@ -111,63 +115,7 @@ async fn a_repository_whose_creation_was_interrupted_can_be_used() {
 }
 
 #[tokio::test]
-async fn a_damaged_chunk_is_stored_again_and_repairs_earlier_backups() {
-    let mut rig = Rig::new().await;
-    let data = [rig.write(0, 3 * CHUNK)];
-    let first = rig.back_up(None, &data).await.expect("a full backup");
-    let folders = fs::read_dir(rig.repository.join("data")).expect("listed");
-    let packs = folders.flat_map(|folder| fs::read_dir(folder.expect("a folder").path()).expect("listed"));
-    let packs = packs.map(|pack| pack.expect("a file").path());
-    let pack = packs.max_by_key(|pack| fs::metadata(pack).expect("its size").len()).expect("a file");
-    let pack = fs::File::options().write(true).open(pack).expect("opened");
-    pack.write_all_at(b"a lost sector", CHUNK + 512).expect("written");
-    let check = async |rig: &Rig| {
-        let request = api::CheckRequest { part: 0, parts: 1 };
-        rig.client().deadline(LIMIT).call::<api::Check>(request).await.expect("checked")
-    };
-    let found = check(&rig).await;
-    assert_eq!((found.damaged.as_slice(), found.errors.len()), (std::slice::from_ref(&first.id), 1), "{found:?}");
-    let second = rig.back_up(Some(&first), &[]).await.expect("an increment");
-    assert_eq!(second.effort.read_bytes, ByteSize(CHUNK), "only the damaged chunk is read");
-    assert_eq!(check(&rig).await, api::CheckReply::default());
-    rig.check_with_restic();
-    rig.compare_with_restic(&first);
-    rig.compare_with_restic(&second);
-}
-
-#[tokio::test]
-async fn damage_is_found_and_the_next_backup_repairs_what_is_missing() {
-    let mut rig = Rig::new().await;
-    let data = [rig.write(0, 3 * CHUNK)];
-    let first = rig.back_up(None, &data).await.expect("a full backup");
-    let check = async |rig: &Rig| {
-        let request = api::CheckRequest { part: 0, parts: 1 };
-        rig.client().deadline(LIMIT).call::<api::Check>(request).await.expect("checked")
-    };
-    assert_eq!(check(&rig).await, api::CheckReply::default());
-    for folder in fs::read_dir(rig.repository.join("data")).expect("listed") {
-        for pack in fs::read_dir(folder.expect("a folder").path()).expect("listed") {
-            fs::remove_file(pack.expect("a file").path()).expect("deleted by somebody");
-        }
-    }
-    let found = check(&rig).await;
-    assert_eq!(found.damaged, std::slice::from_ref(&first.id));
-    assert!(!found.errors.is_empty());
-    let failure = rig.back_up(Some(&first), &[]).await.expect_err("its directories are lost");
-    assert_eq!(failure.code, Code::DataLoss, "{failure}");
-    let request = api::ReadRequest { backup: first.id.clone(), disk: "root".parse().expect("a name"), base: None };
-    assert!(rig.client().upgrade::<api::Read>(request).await.is_err(), "the disk is not empty, but lost");
-    // So the service asks for a full backup.
-    let second = rig.back_up(None, &data).await.expect("stored again");
-    rig.compare_with_restic(&second);
-    assert_eq!(
-        check(&rig).await,
-        api::CheckReply { damaged: vec![first.id], errors: Vec::new() },
-        "its directories are lost"
-    );
-}
-
-#[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn disks_with_the_same_content_are_backed_up() {
     let mut rig = Rig::new().await;
     let (changes, disk) = ([rig.write(0, 512)], rig.disk());
@@ -175,4 +123,67 @@ async fn disks_with_the_same_content_are_backed_up() {
     let disks = ["data", "root"].map(|name| (name, rig.serve(&options)));
     let backup = rig.back_up_disks(disks.into(), None, &changes).await.expect("backed up");
     rig.compare_with_restic(&backup);
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn a_damaged_chunk_is_stored_again_and_repairs_earlier_backups() {
+        let mut rig = Rig::new().await;
+        let data = [rig.write(0, 3 * CHUNK)];
+        let first = rig.back_up(None, &data).await.expect("a full backup");
+        let folders = fs::read_dir(rig.repository.join("data")).expect("listed");
+        let packs = folders.flat_map(|folder| fs::read_dir(folder.expect("a folder").path()).expect("listed"));
+        let packs = packs.map(|pack| pack.expect("a file").path());
+        let pack = packs.max_by_key(|pack| fs::metadata(pack).expect("its size").len()).expect("a file");
+        let pack = fs::File::options().write(true).open(pack).expect("opened");
+        pack.write_all_at(b"a lost sector", CHUNK + 512).expect("written");
+        let check = async |rig: &Rig| {
+            let request = api::CheckRequest { part: 0, parts: 1 };
+            rig.client().deadline(LIMIT).call::<api::Check>(request).await.expect("checked")
+        };
+        let found = check(&rig).await;
+        assert_eq!((found.damaged.as_slice(), found.errors.len()), (std::slice::from_ref(&first.id), 1), "{found:?}");
+        let second = rig.back_up(Some(&first), &[]).await.expect("an increment");
+        assert_eq!(second.effort.read_bytes, ByteSize(CHUNK), "only the damaged chunk is read");
+        assert_eq!(check(&rig).await, api::CheckReply::default());
+        rig.check_with_restic();
+        rig.compare_with_restic(&first);
+        rig.compare_with_restic(&second);
+    }
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn damage_is_found_and_the_next_backup_repairs_what_is_missing() {
+        let mut rig = Rig::new().await;
+        let data = [rig.write(0, 3 * CHUNK)];
+        let first = rig.back_up(None, &data).await.expect("a full backup");
+        let check = async |rig: &Rig| {
+            let request = api::CheckRequest { part: 0, parts: 1 };
+            rig.client().deadline(LIMIT).call::<api::Check>(request).await.expect("checked")
+        };
+        assert_eq!(check(&rig).await, api::CheckReply::default());
+        for folder in fs::read_dir(rig.repository.join("data")).expect("listed") {
+            for pack in fs::read_dir(folder.expect("a folder").path()).expect("listed") {
+                fs::remove_file(pack.expect("a file").path()).expect("deleted by somebody");
+            }
+        }
+        let found = check(&rig).await;
+        assert_eq!(found.damaged, std::slice::from_ref(&first.id));
+        assert!(!found.errors.is_empty());
+        let failure = rig.back_up(Some(&first), &[]).await.expect_err("its directories are lost");
+        assert_eq!(failure.code, Code::DataLoss, "{failure}");
+        let request = api::ReadRequest { backup: first.id.clone(), disk: "root".parse().expect("a name"), base: None };
+        assert!(rig.client().upgrade::<api::Read>(request).await.is_err(), "the disk is not empty, but lost");
+        // So the service asks for a full backup.
+        let second = rig.back_up(None, &data).await.expect("stored again");
+        rig.compare_with_restic(&second);
+        assert_eq!(
+            check(&rig).await,
+            api::CheckReply { damaged: vec![first.id], errors: Vec::new() },
+            "its directories are lost"
+        );
+    }
 }

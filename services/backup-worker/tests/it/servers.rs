@@ -66,71 +66,78 @@ async fn assert_restores(rig: &Rig, backup: &api::StoredBackup) {
     assert!(disk == fs::read(rig.disk()).expect("the disk"), "the restored disk differs");
 }
 
-#[tokio::test]
-async fn a_rest_server_can_restart_during_a_backup_and_be_append_only() {
-    let mut rig = Rig::closed();
-    let root = rig.directory.path().to_owned();
-    let server = Server::start(&root, "restic", 0, &["--append-only"]);
-    let (port, location) = (server.port, format!("rest:http://127.0.0.1:{}/repository", server.port));
-    rig.server = Some((location.clone(), "acp:wrong".to_owned()));
-    let failure = rig.open().await.expect_err("the password is wrong");
-    assert!(failure.code == Code::FailedPrecondition && failure.message.contains("--login"), "{failure}");
-    rig.server = Some((location, format!("acp:{PASSWORD}\n")));
-    assert_eq!(rig.open().await.expect("created").free_bytes, None);
+mod slow {
+    use super::*;
 
-    let data = [rig.write(0, 2 * CHUNK)];
-    let mut server = Some(server);
-    let restart = async || {
-        drop(server.take());
-        server = Some(Server::start(&root, "restic", port, &["--append-only"]));
-    };
-    let backup = rig.back_up_while("backup-worker.write.pack", &data, restart).await.expect("the backup continues");
-    assert_restores(&rig, &backup).await;
-    rig.check_with_restic();
-    let request = api::ForgetRequest { backups: vec![backup.id.clone()] };
-    let failure = rig.client().call::<api::Forget>(request).await.expect_err("the server refuses");
-    assert!(failure.message.contains("--append-only"), "{failure}");
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn interrupted_uploads_to_an_sftp_server_do_no_harm_and_another_host_key_is_rejected() {
+        let mut rig = Rig::closed();
+        let server = Server::sftp(&rig, 0, "first-key");
+        let (port, location) = (server.port, format!("sftp:acp@127.0.0.1:{}/repository", server.port));
+        rig.server = Some((location.clone(), "wrong".to_owned()));
+        let failure = rig.open().await.expect_err("the password is wrong");
+        assert!(failure.message.contains("--login"), "{failure}");
+        rig.server = Some((location, PASSWORD.to_owned()));
+        assert!(rig.open().await.expect("created").is_new);
+        let data = [rig.write(0, CHUNK)];
+        let first = rig.back_up(None, &data).await.expect("a full backup");
 
-    // A repository that has lost its configuration is not created again.
-    fs::rename(rig.repository.join("config"), rig.repository.join("lost")).expect("renamed");
-    let failure = rig.open_as("the key of another test", true).await.expect_err("it has keys");
-    assert!(failure.message.contains("has lost its file config"), "{failure}");
-    assert!(!rig.repository.join("config").exists());
-}
+        let halves = ["snapshots", "index", "data/ab"].map(|folder| rig.repository.join(folder).join("ab".repeat(32)));
+        for half in &halves {
+            fs::create_dir_all(half.parent().expect("a folder")).expect("created");
+            fs::write(half, "the first half").expect("written");
+        }
+        let change = [rig.write(3 * CHUNK, 512)];
+        let second = rig.back_up(Some(&first), &change).await.expect("an increment");
+        rig.client().call::<api::Forget>(api::ForgetRequest { backups: vec![first.id] }).await.expect("deleted");
+        let checked = rig.client().call::<api::Check>(api::CheckRequest { part: 0, parts: 1 }).await.expect("checked");
+        assert!(checked.damaged.is_empty() && checked.errors.len() == 2, "{checked:?}");
+        rig.client().call::<api::Prune>(Empty {}).await.expect("pruned");
+        assert_eq!(rig.list().await, std::slice::from_ref(&second));
+        assert_restores(&rig, &second).await;
+        halves[..2].iter().for_each(|half| fs::remove_file(half).expect("deleted"));
+        rig.compare_with_restic(&second);
 
-#[tokio::test]
-async fn interrupted_uploads_to_an_sftp_server_do_no_harm_and_another_host_key_is_rejected() {
-    let mut rig = Rig::closed();
-    let server = Server::sftp(&rig, 0, "first-key");
-    let (port, location) = (server.port, format!("sftp:acp@127.0.0.1:{}/repository", server.port));
-    rig.server = Some((location.clone(), "wrong".to_owned()));
-    let failure = rig.open().await.expect_err("the password is wrong");
-    assert!(failure.message.contains("--login"), "{failure}");
-    rig.server = Some((location, PASSWORD.to_owned()));
-    assert!(rig.open().await.expect("created").is_new);
-    let data = [rig.write(0, CHUNK)];
-    let first = rig.back_up(None, &data).await.expect("a full backup");
-
-    let halves = ["snapshots", "index", "data/ab"].map(|folder| rig.repository.join(folder).join("ab".repeat(32)));
-    for half in &halves {
-        fs::create_dir_all(half.parent().expect("a folder")).expect("created");
-        fs::write(half, "the first half").expect("written");
+        drop(server);
+        let _impostor = Server::sftp(&rig, port, "second-key");
+        let failure = rig.open().await.expect_err("the host key has changed");
+        let (_reason, file) =
+            failure.message.split_once("run on this node: rm ").unwrap_or_else(|| panic!("{failure}"));
+        fs::remove_file(file).expect("the remedy works");
+        assert!(!rig.open().await.expect("the new key is trusted").is_new);
     }
-    let change = [rig.write(3 * CHUNK, 512)];
-    let second = rig.back_up(Some(&first), &change).await.expect("an increment");
-    rig.client().call::<api::Forget>(api::ForgetRequest { backups: vec![first.id] }).await.expect("deleted");
-    let checked = rig.client().call::<api::Check>(api::CheckRequest { part: 0, parts: 1 }).await.expect("checked");
-    assert!(checked.damaged.is_empty() && checked.errors.len() == 2, "{checked:?}");
-    rig.client().call::<api::Prune>(Empty {}).await.expect("pruned");
-    assert_eq!(rig.list().await, std::slice::from_ref(&second));
-    assert_restores(&rig, &second).await;
-    halves[..2].iter().for_each(|half| fs::remove_file(half).expect("deleted"));
-    rig.compare_with_restic(&second);
 
-    drop(server);
-    let _impostor = Server::sftp(&rig, port, "second-key");
-    let failure = rig.open().await.expect_err("the host key has changed");
-    let (_reason, file) = failure.message.split_once("run on this node: rm ").unwrap_or_else(|| panic!("{failure}"));
-    fs::remove_file(file).expect("the remedy works");
-    assert!(!rig.open().await.expect("the new key is trusted").is_new);
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn a_rest_server_can_restart_during_a_backup_and_be_append_only() {
+        let mut rig = Rig::closed();
+        let root = rig.directory.path().to_owned();
+        let server = Server::start(&root, "restic", 0, &["--append-only"]);
+        let (port, location) = (server.port, format!("rest:http://127.0.0.1:{}/repository", server.port));
+        rig.server = Some((location.clone(), "acp:wrong".to_owned()));
+        let failure = rig.open().await.expect_err("the password is wrong");
+        assert!(failure.code == Code::FailedPrecondition && failure.message.contains("--login"), "{failure}");
+        rig.server = Some((location, format!("acp:{PASSWORD}\n")));
+        assert_eq!(rig.open().await.expect("created").free_bytes, None);
+
+        let data = [rig.write(0, 2 * CHUNK)];
+        let mut server = Some(server);
+        let restart = async || {
+            drop(server.take());
+            server = Some(Server::start(&root, "restic", port, &["--append-only"]));
+        };
+        let backup = rig.back_up_while("backup-worker.write.pack", &data, restart).await.expect("the backup continues");
+        assert_restores(&rig, &backup).await;
+        rig.check_with_restic();
+        let request = api::ForgetRequest { backups: vec![backup.id.clone()] };
+        let failure = rig.client().call::<api::Forget>(request).await.expect_err("the server refuses");
+        assert!(failure.message.contains("--append-only"), "{failure}");
+
+        // A repository that has lost its configuration is not created again.
+        fs::rename(rig.repository.join("config"), rig.repository.join("lost")).expect("renamed");
+        let failure = rig.open_as("the key of another test", true).await.expect_err("it has keys");
+        assert!(failure.message.contains("has lost its file config"), "{failure}");
+        assert!(!rig.repository.join("config").exists());
+    }
 }

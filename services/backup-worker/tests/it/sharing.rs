@@ -37,22 +37,13 @@ async fn prune_beside(failpoint: &str, clocks: &[&'static str]) {
 }
 
 #[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn a_prune_during_a_backup_does_not_damage_it() {
     prune_beside("backup-worker.write.index", &["+0d"]).await;
 }
 
 #[tokio::test]
-async fn a_prune_after_the_data_was_stored_knows_the_backup() {
-    prune_beside("backup-worker.backup.stored", &["+0d"]).await;
-}
-
-#[tokio::test]
-async fn a_clock_that_is_wrong_by_weeks_deletes_nothing_that_a_backup_needs() {
-    // The first one marks the data, and for the second one, a week has passed.
-    prune_beside("backup-worker.write.index", &["-10d", "+10d"]).await;
-}
-
-#[tokio::test]
+#[ignore = "needs root, QEMU and restic; run `cargo xtask test`"]
 async fn a_lock_counts_although_its_node_has_the_same_name_and_another_time() {
     let mut rig = Rig::new().await;
     let other = rig.beside("-10d").await;
@@ -73,4 +64,21 @@ async fn a_lock_counts_although_its_node_has_the_same_name_and_another_time() {
     other.resume();
     pruning.await;
     prune(&rig).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn a_clock_that_is_wrong_by_weeks_deletes_nothing_that_a_backup_needs() {
+        // The first one marks the data, and for the second one, a week has passed.
+        prune_beside("backup-worker.write.index", &["-10d", "+10d"]).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn a_prune_after_the_data_was_stored_knows_the_backup() {
+        prune_beside("backup-worker.backup.stored", &["+0d"]).await;
+    }
 }

@@ -111,35 +111,40 @@ async fn a_cursor_is_valid_until_the_service_restarts() {
     node.stop().await;
 }
 
-#[tokio::test]
-async fn a_watch_that_falls_behind_is_resynchronised() {
-    let directory = directory();
-    let node = Node::start(directory.path());
-    let mut watcher = Watcher::open(&node, vec![Kind::Job], None).await;
-    assert_eq!(watcher.change().await, said(WatchChange::Synced, ""));
-    // Publishes more changes than the journal holds, while the watch does not read.
-    let rounds = u64::try_from(acp_core_cdb::limits::JOURNAL_CHANGES_MAX / 1_000 + 4).expect("small");
-    for round in 1..=rounds {
-        let reports =
-            (1..=1_000).map(|number| job(number, json!({"round": round, "padding": "x".repeat(200)}))).collect();
-        let publish = PublishRequest { incarnation: 1, sequence: round, reports, replace: false };
-        node.service().call::<api::Publish>(publish).await.expect("taken");
-    }
-    let mut known: BTreeMap<Uid, Object> = BTreeMap::new();
-    let mut resyncs = 0;
-    loop {
-        match watcher.event().await {
-            (WatchChange::Put, Some(object)) => drop(known.insert(object.uid, object)),
-            (WatchChange::Delete, Some(object)) => drop(known.remove(&object.uid)),
-            (WatchChange::Resync, _) => {
-                resyncs += 1;
-                known.clear();
-            }
-            (WatchChange::Synced, _) => break,
-            (change, None) => panic!("{change:?} without an object"),
+mod alone {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs an idle machine; run `cargo xtask test --all`"]
+    async fn a_watch_that_falls_behind_is_resynchronised() {
+        let directory = directory();
+        let node = Node::start(directory.path());
+        let mut watcher = Watcher::open(&node, vec![Kind::Job], None).await;
+        assert_eq!(watcher.change().await, said(WatchChange::Synced, ""));
+        // Publishes more changes than the journal holds, while the watch does not read.
+        let rounds = u64::try_from(acp_core_cdb::limits::JOURNAL_CHANGES_MAX / 1_000 + 4).expect("small");
+        for round in 1..=rounds {
+            let reports =
+                (1..=1_000).map(|number| job(number, json!({"round": round, "padding": "x".repeat(200)}))).collect();
+            let publish = PublishRequest { incarnation: 1, sequence: round, reports, replace: false };
+            node.service().call::<api::Publish>(publish).await.expect("taken");
         }
+        let mut known: BTreeMap<Uid, Object> = BTreeMap::new();
+        let mut resyncs = 0;
+        loop {
+            match watcher.event().await {
+                (WatchChange::Put, Some(object)) => drop(known.insert(object.uid, object)),
+                (WatchChange::Delete, Some(object)) => drop(known.remove(&object.uid)),
+                (WatchChange::Resync, _) => {
+                    resyncs += 1;
+                    known.clear();
+                }
+                (WatchChange::Synced, _) => break,
+                (change, None) => panic!("{change:?} without an object"),
+            }
+        }
+        assert_eq!((resyncs, known.len()), (1, 1_000));
+        assert!(known.values().all(|object| object.slots[0].data["round"] == rounds));
+        node.stop().await;
     }
-    assert_eq!((resyncs, known.len()), (1, 1_000));
-    assert!(known.values().all(|object| object.slots[0].data["round"] == rounds));
-    node.stop().await;
 }

@@ -18,8 +18,9 @@ use crate::{
 };
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn units_run_on_and_are_adopted_when_the_framework_crashes() {
-    let Some(mut node) = Node::start("units_run_on_and_are_adopted_when_the_framework_crashes").await else { return };
+    let mut node = Node::start().await;
     node.call::<StopUnit>(UnitRequest { name: "storage".into() }).await.expect("it stops");
     let cluster = node.unit("cluster").await.expect("it runs");
     let guest = node.script("script", "g", "exec sleep 1000").await;
@@ -55,8 +56,9 @@ fn thread_states(pid: u32) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_socket_outlives_unit_and_framework() {
-    let Some(mut node) = Node::start("a_socket_outlives_unit_and_framework").await else { return };
+    let mut node = Node::start().await;
     let mut lively = request("play", "p");
     lively.environment.insert(MODE.into(), LIVELY.into());
     node.spawn_with(lively, Vec::new()).await.expect("it runs");
@@ -84,27 +86,9 @@ async fn a_socket_outlives_unit_and_framework() {
 }
 
 #[tokio::test]
-async fn a_lost_shim_is_told_within_a_second_and_the_unit_goes_on() {
-    let Some(node) = Node::start("a_lost_shim_is_told_within_a_second_and_the_unit_goes_on").await else { return };
-    let unit = node.script("script", "s", "exec sleep 1000").await;
-    let pid = unit.status.pid.expect("it runs");
-    signal(parent(pid), Signal::KILL);
-    let start = Instant::now();
-    let unit = node.wait_unit("script@s", |unit| !unit.status.reason.is_empty()).await;
-    assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
-    assert_eq!((unit.status.state, unit.status.pid), (UnitState::Ready, Some(pid)));
-    assert!(unit.status.reason.starts_with("its shim was lost"), "{}", unit.status.reason);
-    let start = Instant::now();
-    signal(pid, Signal::KILL);
-    let unit = node.wait_state("script@s", UnitState::Failed).await;
-    assert!(start.elapsed() < Duration::from_secs(1), "{:?}", start.elapsed());
-    assert!(unit.status.exit.is_some_and(|exit| exit.lost));
-    assert_eq!(unit.status.reason, "ended with an unknown status, because its shim was lost");
-}
-
-#[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_node_comes_back_after_everything_was_killed() {
-    let Some(mut node) = Node::start("a_node_comes_back_after_everything_was_killed").await else { return };
+    let mut node = Node::start().await;
     node.script("script", "g", "exec sleep 1000").await;
     node.crash();
     node.kill_processes();
@@ -115,12 +99,50 @@ async fn a_node_comes_back_after_everything_was_killed() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn guests_run_on_although_somebody_removes_the_run_directory() {
-    let Some(mut node) = Node::start("guests_run_on_although_somebody_removes_the_run_directory").await else { return };
+    let mut node = Node::start().await;
     let guest = node.script("script", "g", "sleep 1000 & exec sleep 1000").await;
     node.crash();
     std::fs::remove_dir_all(node.path("run")).expect("removed");
     node.boot().await;
     let adopted = node.unit("script@g").await.expect("it is known");
     assert_eq!((adopted.status.state, adopted.status.pid), (UnitState::Ready, guest.status.pid));
+}
+
+/// Kills a shim and then its unit. Returns how long the framework took to report each loss.
+async fn lose_shim_and_unit() -> [Duration; 2] {
+    let node = Node::start().await;
+    let unit = node.script("script", "s", "exec sleep 1000").await;
+    let pid = unit.status.pid.expect("it runs");
+    signal(parent(pid), Signal::KILL);
+    let start = Instant::now();
+    let unit = node.wait_unit("script@s", |unit| !unit.status.reason.is_empty()).await;
+    let shim_loss = start.elapsed();
+    assert_eq!((unit.status.state, unit.status.pid), (UnitState::Ready, Some(pid)));
+    assert!(unit.status.reason.starts_with("its shim was lost"), "{}", unit.status.reason);
+    let start = Instant::now();
+    signal(pid, Signal::KILL);
+    let unit = node.wait_state("script@s", UnitState::Failed).await;
+    let unit_loss = start.elapsed();
+    assert!(unit.status.exit.is_some_and(|exit| exit.lost));
+    assert_eq!(unit.status.reason, "ended with an unknown status, because its shim was lost");
+    [shim_loss, unit_loss]
+}
+
+#[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
+async fn a_lost_shim_is_reported_and_the_unit_goes_on() {
+    lose_shim_and_unit().await;
+}
+
+mod alone {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs root and an idle machine; run `cargo xtask test --all`"]
+    async fn a_lost_shim_is_told_within_a_second() {
+        let delays = lose_shim_and_unit().await;
+        assert!(delays.iter().all(|delay| *delay < Duration::from_secs(1)), "{delays:?}");
+    }
 }

@@ -132,12 +132,9 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Returns `None` and prints a message if the test does not run as root.
-    pub(crate) async fn start(test: &str) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped {test}: needs root");
-            return None;
-        }
+    /// Creates a node and boots it.
+    pub(crate) async fn start() -> Self {
+        assert!(rustix::process::geteuid().is_root(), "the framework needs root");
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let root = format!("acp-it-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let directory = tempfile::Builder::new().prefix("acp-it-").tempdir_in("/tmp").expect("a directory");
@@ -159,7 +156,7 @@ impl Node {
         let client = Client::new(directory.path().join("run"));
         let mut node = Self { directory, root, process: None, client };
         node.boot().await;
-        Some(node)
+        node
     }
 
     /// Starts the framework and waits until the boot units are ready.

@@ -23,8 +23,9 @@ fn named(name: &str) -> UnitRequest {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn everything_starts_in_order_and_a_shutdown_leaves_nothing() {
-    let Some(mut node) = Node::start("everything_starts_in_order_and_a_shutdown_leaves_nothing").await else { return };
+    let mut node = Node::start().await;
     let units = node.call::<ListUnits>(Empty {}).await.expect("it answers").units;
     let names: Vec<&str> = units.iter().map(|unit| unit.name.as_str()).collect();
     assert_eq!(names, ["cluster", "network", "storage", "hypervisor"]);
@@ -43,8 +44,9 @@ async fn everything_starts_in_order_and_a_shutdown_leaves_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn units_are_who_their_template_says() {
-    let Some(node) = Node::start("units_are_who_their_template_says").await else { return };
+    let node = Node::start().await;
     let network = node.unit("network").await.expect("it runs");
     let pid = network.status.pid.expect("it has a process");
     let uid = network.status.uid.to_string();
@@ -64,8 +66,9 @@ async fn units_are_who_their_template_says() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn directories_are_open_to_all_daemons_whoever_made_them() {
-    let Some(mut node) = Node::start("directories_are_open_to_all_daemons_whoever_made_them").await else { return };
+    let mut node = Node::start().await;
     node.crash();
     for name in ["etc", "run", "state"] {
         fs::set_permissions(node.path(name), fs::Permissions::from_mode(0o700)).expect("ours");
@@ -76,8 +79,9 @@ async fn directories_are_open_to_all_daemons_whoever_made_them() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn operators_stop_start_and_restart() {
-    let Some(mut node) = Node::start("operators_stop_start_and_restart").await else { return };
+    let mut node = Node::start().await;
     let before = node.unit("cluster").await.expect("it runs");
     let stopped = node.call::<StopUnit>(named("cluster")).await.expect("it stops").unit;
     assert_eq!((stopped.status.state, stopped.status.pid), (UnitState::Stopped, None));
@@ -102,8 +106,9 @@ async fn operators_stop_start_and_restart() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_killed_unit_comes_back() {
-    let Some(node) = Node::start("a_killed_unit_comes_back").await else { return };
+    let node = Node::start().await;
     let before = node.unit("storage").await.expect("it runs").status.pid.expect("it has a process");
     signal(before, Signal::KILL);
     let unit =
@@ -113,8 +118,9 @@ async fn a_killed_unit_comes_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn the_exit_code_contract_holds() {
-    let Some(node) = Node::start("the_exit_code_contract_holds").await else { return };
+    let node = Node::start().await;
     node.script("again", "c", "exit 78").await;
     let unit = node.wait_state("again@c", UnitState::Failed).await;
     assert_eq!(unit.status.reason, "ended with status 78: its configuration or its files have an error; see its log");
@@ -130,8 +136,9 @@ async fn the_exit_code_contract_holds() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn why_a_daemon_gives_up_is_the_reason_of_its_unit() {
-    let Some(node) = Node::start("why_a_daemon_gives_up_is_the_reason_of_its_unit").await else { return };
+    let node = Node::start().await;
     let mut refusing = request("play", "r");
     refusing.environment.insert(MODE.into(), REFUSING.into());
     node.spawn_with(refusing, Vec::new()).await.expect("it runs");
@@ -140,8 +147,9 @@ async fn why_a_daemon_gives_up_is_the_reason_of_its_unit() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_frozen_unit_is_replaced() {
-    let Some(node) = Node::start("a_frozen_unit_is_replaced").await else { return };
+    let node = Node::start().await;
     for (instance, mode) in [("l", LIVELY), ("s", SILENT)] {
         let mut lively = request("play", instance);
         lively.environment.insert(MODE.into(), mode.into());
@@ -158,8 +166,9 @@ async fn a_frozen_unit_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_unit_that_does_not_stop_is_killed_with_all_it_started() {
-    let Some(node) = Node::start("a_unit_that_does_not_stop_is_killed_with_all_it_started").await else { return };
+    let node = Node::start().await;
     let script = "trap '' TERM; setsid sh -c 'trap \"\" TERM; while :; do sleep 0.1; done' & echo up; while :; do sleep 0.1; done";
     node.script("script", "x", script).await;
     node.wait_log("script@x", "up\n").await;
@@ -175,29 +184,9 @@ async fn a_unit_that_does_not_stop_is_killed_with_all_it_started() {
 }
 
 #[tokio::test]
-async fn running_out_of_memory_is_told_apart() {
-    let Some(node) = Node::start("running_out_of_memory_is_told_apart").await else { return };
-    if !node.call::<GetHost>(Empty {}).await.expect("it answers").controllers.contains(&"memory".to_owned()) {
-        eprintln!("skipped: this host has no memory controller");
-        return;
-    }
-    let mut hungry = request("script", "m");
-    hungry.arguments = vec!["exec tail /dev/zero".into()];
-    hungry.limits.memory_bytes = Some(16 << 20);
-    node.spawn_with(hungry, Vec::new()).await.expect("it runs");
-    let unit = node.wait_state("script@m", UnitState::Failed).await;
-    let exit = unit.status.exit.expect("it ended");
-    assert_eq!((exit.signal, exit.out_of_memory), (Some(9), true));
-    assert_eq!(unit.status.reason, "was killed by the kernel because its memory limit was reached");
-    let killed = node.script("script", "k", "exec sleep 1000").await;
-    signal(killed.status.pid.expect("it runs"), Signal::KILL);
-    let exit = node.wait_state("script@k", UnitState::Failed).await.status.exit.expect("it ended");
-    assert_eq!((exit.signal, exit.out_of_memory), (Some(9), false), "killed, not out of memory");
-}
-
-#[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn units_are_signalled_on_request() {
-    let Some(node) = Node::start("units_are_signalled_on_request").await else { return };
+    let node = Node::start().await;
     node.script("script", "h", "trap 'echo hup' HUP; echo up; while :; do sleep 0.05; done").await;
     node.wait_log("script@h", "up\n").await;
     let request = |signal: &str| SignalUnitRequest { name: "script@h".into(), signal: signal.into() };
@@ -208,8 +197,9 @@ async fn units_are_signalled_on_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn units_are_heard_again_after_somebody_removed_their_socket() {
-    let Some(node) = Node::start("units_are_heard_again_after_somebody_removed_their_socket").await else { return };
+    let node = Node::start().await;
     let mut lively = request("play", "l");
     lively.environment.insert(MODE.into(), LIVELY.into());
     node.spawn_with(lively, Vec::new()).await.expect("it runs");
@@ -221,4 +211,29 @@ async fn units_are_heard_again_after_somebody_removed_their_socket() {
     signal(heard.status.pid.expect("it has a process"), Signal::KILL);
     let again = |unit: &Unit| unit.status.pid != heard.status.pid && unit.status.state == UnitState::Ready;
     node.wait_unit("play@l", again).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs root and the memory controller; run `cargo xtask test --all`"]
+    async fn running_out_of_memory_is_told_apart() {
+        let node = Node::start().await;
+        let has_controller =
+            node.call::<GetHost>(Empty {}).await.expect("it answers").controllers.contains(&"memory".to_owned());
+        assert!(has_controller, "unmet need: this host has no memory controller");
+        let mut hungry = request("script", "m");
+        hungry.arguments = vec!["exec tail /dev/zero".into()];
+        hungry.limits.memory_bytes = Some(16 << 20);
+        node.spawn_with(hungry, Vec::new()).await.expect("it runs");
+        let unit = node.wait_state("script@m", UnitState::Failed).await;
+        let exit = unit.status.exit.expect("it ended");
+        assert_eq!((exit.signal, exit.out_of_memory), (Some(9), true));
+        assert_eq!(unit.status.reason, "was killed by the kernel because its memory limit was reached");
+        let killed = node.script("script", "k", "exec sleep 1000").await;
+        signal(killed.status.pid.expect("it runs"), Signal::KILL);
+        let exit = node.wait_state("script@k", UnitState::Failed).await.status.exit.expect("it ended");
+        assert_eq!((exit.signal, exit.out_of_memory), (Some(9), false), "killed, not out of memory");
+    }
 }

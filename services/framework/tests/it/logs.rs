@@ -10,8 +10,9 @@ fn request(name: &str, lines: u32, follow: bool) -> ReadLogRequest {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn the_end_of_a_log_is_read_and_followed() {
-    let Some(node) = Node::start("the_end_of_a_log_is_read_and_followed").await else { return };
+    let node = Node::start().await;
     let script =
         "trap 'echo more' HUP; for i in 1 2 3 4 5; do echo line $i; done; echo up; while :; do sleep 0.05; done";
     node.script("script", "l", script).await;

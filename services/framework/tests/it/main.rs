@@ -1,5 +1,4 @@
-//! Tests of the framework as a process, with real shims and units. They need root, and are skipped with a message
-//! without it.
+//! Tests of the framework as a process, with real shims and units. They need root.
 
 mod adoption;
 mod harness;

@@ -35,9 +35,9 @@ fn identity(node: &Node) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn daemons_read_the_new_name_once_the_database_has_it_and_go_on() {
-    let test = "daemons_read_the_new_name_once_the_database_has_it_and_go_on";
-    let Some(mut node) = Node::start(test).await else { return };
+    let mut node = Node::start().await;
     let (peers, before) = (Peers::start(&node, &[]), pids(&node).await);
     assert!(identity(&node).contains(r#""name":"n1""#));
     peers.tell("a1", &[]);
@@ -63,8 +63,9 @@ async fn daemons_read_the_new_name_once_the_database_has_it_and_go_on() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_renamed_host_keeps_its_node_and_says_so() {
-    let Some(mut node) = Node::start("a_renamed_host_keeps_its_node_and_says_so").await else { return };
+    let mut node = Node::start().await;
     assert!(node.shut_down().is_some(), "its daemons are started anew");
     let file = node.path("etc/framework.toml");
     let config = fs::read_to_string(&file).expect("it is there");

@@ -13,8 +13,9 @@ use acp_wire_model::unit::UnitState;
 use crate::harness::{Node, request};
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn descriptors_are_passed_by_name() {
-    let Some(node) = Node::start("descriptors_are_passed_by_name").await else { return };
+    let node = Node::start().await;
     let (mut reader, writer) = std::io::pipe().expect("a pipe");
     let mut asked = request("script", "f");
     asked.arguments = vec!["echo {instance} >&{fd:out}; ls {run}/framework.lock >&{fd:out}".into()];
@@ -30,10 +31,9 @@ async fn descriptors_are_passed_by_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn asking_again_changes_nothing_and_asking_for_another_is_refused() {
-    let Some(node) = Node::start("asking_again_changes_nothing_and_asking_for_another_is_refused").await else {
-        return;
-    };
+    let node = Node::start().await;
     let one = node.script("again", "a", "exec sleep 1000").await;
     let two = node.script("again", "a", "exec sleep 1000").await;
     assert_eq!((one.uid, one.status.pid), (two.uid, two.status.pid));
@@ -50,8 +50,9 @@ async fn asking_again_changes_nothing_and_asking_for_another_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn bad_requests_are_refused_and_change_nothing() {
-    let Some(node) = Node::start("bad_requests_are_refused_and_change_nothing").await else { return };
+    let node = Node::start().await;
     let refused = |template: &str, instance: &str| {
         let asked = request(template, instance);
         let node = &node;
@@ -85,9 +86,9 @@ async fn bad_requests_are_refused_and_change_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn owners_end_their_units_in_their_own_way_before_everything_is_stopped() {
-    let name = "owners_end_their_units_in_their_own_way_before_everything_is_stopped";
-    let Some(mut node) = Node::start(name).await else { return };
+    let mut node = Node::start().await;
     node.spawn_with(request("guest", "g"), Vec::new()).await.expect("it runs");
     let watch = WatchUnitsRequest { templates: vec!["guest".into()] };
     let mut replies = node.client.service("framework").stream::<WatchUnits>(watch).await.expect("it answers");
@@ -104,8 +105,9 @@ async fn owners_end_their_units_in_their_own_way_before_everything_is_stopped() 
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_shutdown_waits_as_long_as_the_owner_delays_it() {
-    let Some(mut node) = Node::start("a_shutdown_waits_as_long_as_the_owner_delays_it").await else { return };
+    let mut node = Node::start().await;
     node.spawn_with(request("hasty", "g"), Vec::new()).await.expect("it runs");
     node.ask_to_end();
     let mut ticks = tokio::time::interval(std::time::Duration::from_millis(100));
@@ -118,8 +120,9 @@ async fn a_shutdown_waits_as_long_as_the_owner_delays_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_raised_memory_limit_survives_the_framework() {
-    let Some(mut node) = Node::start("a_raised_memory_limit_survives_the_framework").await else { return };
+    let mut node = Node::start().await;
     let mut hungry = request("script", "m");
     let eat = "head -c 48M /dev/zero | tail >/dev/null && echo fed";
     hungry.arguments = vec![format!("trap '{eat}' USR1; echo up; while :; do sleep 0.05; done")];
@@ -139,8 +142,9 @@ async fn a_raised_memory_limit_survives_the_framework() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn watchers_see_units_come_change_and_go() {
-    let Some(node) = Node::start("watchers_see_units_come_change_and_go").await else { return };
+    let node = Node::start().await;
     let watch = WatchUnitsRequest { templates: vec!["script".into()] };
     let mut replies = node.client.service("framework").stream::<WatchUnits>(watch).await.expect("it answers");
     let first = replies.next().await.expect("a reply").expect("good");

@@ -26,8 +26,9 @@ async fn wait_health(node: &Node, what: &str, wanted: impl Fn(&str) -> bool) {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_role_takes_daemons_away_in_order_and_gives_them_back() {
-    let Some(node) = Node::start("a_role_takes_daemons_away_in_order_and_gives_them_back").await else { return };
+    let node = Node::start().await;
     let made = node.spawn_with(request("worker", "w"), Vec::new()).await.expect("it runs");
     let peers = Peers::start(&node, &COMPUTE);
     let hypervisor = node.wait_state("hypervisor", UnitState::Stopped).await;
@@ -57,8 +58,9 @@ async fn a_role_takes_daemons_away_in_order_and_gives_them_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn what_was_known_last_counts_when_nobody_can_be_asked() {
-    let Some(mut node) = Node::start("what_was_known_last_counts_when_nobody_can_be_asked").await else { return };
+    let mut node = Node::start().await;
     let peers = Peers::start(&node, &COMPUTE);
     node.wait_state("storage", UnitState::Stopped).await;
     drop(peers);
@@ -91,8 +93,9 @@ async fn what_was_known_last_counts_when_nobody_can_be_asked() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_daemon_whose_systems_run_is_not_taken_away() {
-    let Some(mut node) = Node::start("a_daemon_whose_systems_run_is_not_taken_away").await else { return };
+    let mut node = Node::start().await;
     let guest = node.script("script", "g", "exec sleep 1000").await;
     let _peers = Peers::start(&node, &COMPUTE);
     let kept = "hypervisor keeps running although no role of this node includes it: units of running systems: 1";
@@ -113,10 +116,9 @@ async fn a_daemon_whose_systems_run_is_not_taken_away() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn what_begins_after_others_waits_when_the_node_starts_and_not_later() {
-    let Some(mut node) = Node::start("what_begins_after_others_waits_when_the_node_starts_and_not_later").await else {
-        return;
-    };
+    let mut node = Node::start().await;
     let peers = Peers::start(&node, &["network", "hypervisor"]);
     node.wait_state("network", UnitState::Stopped).await;
     peers.bootstrap("storage", false);

@@ -98,6 +98,7 @@ async fn live(process: &mut Process<'_>) {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_crash_at_any_step_loses_nothing_and_blocks_nobody() {
     let steps = {
         let directory = directory();

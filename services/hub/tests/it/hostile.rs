@@ -64,6 +64,7 @@ fn frames(heard: &[u8]) -> Vec<&[u8]> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn forged_replayed_or_reordered_messages_change_nothing() {
     let world = World::of_three_voters().await;
     world.tap();
@@ -124,6 +125,7 @@ async fn forged_replayed_or_reordered_messages_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn only_controllers_can_call_voters() {
     let world = World::of_three_voters().await;
     let cluster = world.hub(1).call::<api::GetStatus>(Empty {}).await.expect("a status").cluster.expect("one").uid;

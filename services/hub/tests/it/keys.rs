@@ -39,6 +39,7 @@ async fn agreed(world: &World, hubs: &[usize], what: impl Fn(&SyncKeysReply) -> 
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn keys_survive_a_leader_change_and_rotate_after_a_removal() {
     let mut world = World::of_three_voters().await;
     let first = agreed(&world, &[0, 1, 2], |_any| true).await;

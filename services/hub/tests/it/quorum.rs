@@ -48,6 +48,7 @@ async fn stand(world: &World, at: usize) -> (u64, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn acknowledged_entries_survive_a_lost_leader() {
     let mut world = World::of_three_voters().await;
     let leader = world.leader().await;
@@ -80,6 +81,7 @@ async fn acknowledged_entries_survive_a_lost_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_node_that_left_during_its_promotion_can_vote_again() {
     let mut world = World::of_one_node().await;
     world.kill(2);
@@ -100,6 +102,7 @@ async fn a_node_that_left_during_its_promotion_can_vote_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn leadership_is_transferred_on_request_and_on_shutdown() {
     let world = World::of_three_voters().await;
     let to = |name: &str| TransferRequest { to: Some(valid(name)) };
@@ -112,6 +115,7 @@ async fn leadership_is_transferred_on_request_and_on_shutdown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_voter_that_was_just_started_can_be_asked_to_lead() {
     let mut world = World::of_three_voters().await;
     for _time in 0..3 {
@@ -131,6 +135,7 @@ async fn a_voter_that_was_just_started_can_be_asked_to_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_stopping_leader_hands_over() {
     let mut world = World::of_three_voters().await;
     let told = Instant::now();
@@ -147,6 +152,7 @@ async fn a_stopping_leader_hands_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_leader_stops_quickly_without_a_successor() {
     let mut world = World::of_three_voters().await;
     world.kill(1);
@@ -168,6 +174,7 @@ async fn a_leader_stops_quickly_without_a_successor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn all_hubs_can_stop_at_the_same_time() {
     let mut world = World::of_three_voters().await;
     let told = Instant::now();
@@ -179,6 +186,7 @@ async fn all_hubs_can_stop_at_the_same_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_disconnected_leader_acknowledges_nothing() {
     let world = World::of_three_voters().await;
     world.part(0);
@@ -205,6 +213,7 @@ async fn a_disconnected_leader_acknowledges_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn other_nodes_rejoin_the_new_epoch_of_a_survivor() {
     let mut world = World::of_three_voters().await;
     write(&world, 0, "before").await.expect("it is ordered");
@@ -246,6 +255,7 @@ async fn other_nodes_rejoin_the_new_epoch_of_a_survivor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn foreign_voters_are_rejected_and_pages_are_signed() {
     let world = World::of_three_voters().await;
     let at = world.hub(1).call::<api::GetQuorum>(Empty {}).await.expect("a status");

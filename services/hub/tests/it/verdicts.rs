@@ -52,6 +52,7 @@ async fn until(world: &World, who: &[usize], victim: usize, down: bool, wanted: 
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn an_unreachable_node_is_down_until_it_returns() {
     let world = World::of_three_voters().await;
     let leader = world.leader().await;
@@ -120,6 +121,7 @@ async fn logged(world: &World, at: usize, of: usize) -> Vec<(NodeStanding, Strin
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn reports_and_keep_alives_need_a_member() {
     let world = World::start().await;
     let stranger = world.peer(1).principal(PrincipalKind::Node);

@@ -145,42 +145,8 @@ async fn a_node_watch_sends_all_nodes_then_changes_and_heartbeats() {
     node.stop().await;
 }
 
-#[tokio::test]
-async fn a_slow_reader_gets_only_the_latest_state() {
-    let directory = directory();
-    let others = [Peer::new("n2", 2), Peer::new("n3", 3)];
-    let (node, _first) = Node::with_members(directory.path(), &others.each_ref()).await;
-    // The members have so many roles with long names that one round of changes has about 8 KiB.
-    let roles = (0..ROLES).map(|at| role(&format!("{at:0>63}"), &["n1", "n2", "n3"]));
-    for role in roles {
-        node.call::<api::SetRole>(role).await.expect("a role");
-    }
-    let mut slow = watch(&node, NodeFilter::default()).await;
-    slow.next::<WatchNodes>().await.expect("it comes first");
-    // More data than the socket buffers hold.
-    let (rounds, begun) = (120, Instant::now());
-    // The server disconnects a reader that stalls for 30 s, so a busy machine makes fewer changes.
-    for round in (0..rounds).take_while(|_round| begun.elapsed().as_secs() < 20) {
-        let nodes: &[&str] = if round % 2 == 0 { &["n1", "n2", "n3"] } else { &[] };
-        node.call::<api::SetRole>(role("edge", nodes)).await.expect("a role");
-    }
-    // The newest state differs from all before, so that it is sent in any case.
-    node.call::<api::SetRole>(role("last", &["n1"])).await.expect("a role");
-    let newest = node.directory().await.revision;
-    let mut replies = 0;
-    loop {
-        let reply = news(&mut slow).await;
-        replies += 1;
-        if reply.revision == newest {
-            assert!(reply.events.iter().any(|event| event.node.node.roles.contains(&valid("last"))), "{reply:?}");
-            break;
-        }
-    }
-    assert!(replies < rounds / 2, "{replies} replies of {rounds} changes");
-    node.stop().await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn members_stay_online_when_the_leader_changes() {
     let mut world = World::of_three_voters().await;
     let leader = world.leader().await;
@@ -225,4 +191,44 @@ async fn members_stay_online_when_the_leader_changes() {
         heard.extend(told(&reply).into_iter().map(|(name, change)| (name.to_owned(), change)));
     }
     assert_eq!(heard.iter().filter(|(_, change)| *change == NodeChange::Offline).count(), 1, "{heard:?}");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn a_slow_reader_gets_only_the_latest_state() {
+        let directory = directory();
+        let others = [Peer::new("n2", 2), Peer::new("n3", 3)];
+        let (node, _first) = Node::with_members(directory.path(), &others.each_ref()).await;
+        // The members have so many roles with long names that one round of changes has about 8 KiB.
+        let roles = (0..ROLES).map(|at| role(&format!("{at:0>63}"), &["n1", "n2", "n3"]));
+        for role in roles {
+            node.call::<api::SetRole>(role).await.expect("a role");
+        }
+        let mut slow = watch(&node, NodeFilter::default()).await;
+        slow.next::<WatchNodes>().await.expect("it comes first");
+        // More data than the socket buffers hold.
+        let (rounds, begun) = (120, Instant::now());
+        // The server disconnects a reader that stalls for 30 s, so a busy machine makes fewer changes.
+        for round in (0..rounds).take_while(|_round| begun.elapsed().as_secs() < 20) {
+            let nodes: &[&str] = if round % 2 == 0 { &["n1", "n2", "n3"] } else { &[] };
+            node.call::<api::SetRole>(role("edge", nodes)).await.expect("a role");
+        }
+        // The newest state differs from all before, so that it is sent in any case.
+        node.call::<api::SetRole>(role("last", &["n1"])).await.expect("a role");
+        let newest = node.directory().await.revision;
+        let mut replies = 0;
+        loop {
+            let reply = news(&mut slow).await;
+            replies += 1;
+            if reply.revision == newest {
+                assert!(reply.events.iter().any(|event| event.node.node.roles.contains(&valid("last"))), "{reply:?}");
+                break;
+            }
+        }
+        assert!(replies < rounds / 2, "{replies} replies of {rounds} changes");
+        node.stop().await;
+    }
 }

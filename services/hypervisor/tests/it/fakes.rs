@@ -23,7 +23,7 @@ pub(crate) use hub::{HERE, THERE};
 use acp_base::{Failure, Mutex, Uid};
 use acp_core_lease::Fact;
 use acp_dev_nodes::{ClusterStandIn, FrameworkStandIn};
-use acp_io_daemon::{Context, Identities, Router, new_uid};
+use acp_io_daemon::{Context, Router, new_uid};
 use acp_wire_api::{
     Method,
     vmm::{ExtendLeaseRequest, MachineStatus},
@@ -104,7 +104,7 @@ impl World {
     }
 
     fn serve(&self, noun: &'static str, directory: &Path, router: Router) {
-        let context = context(noun, directory);
+        let context = Context::for_test(noun, directory, Vec::new());
         context.serve(router).expect("a free socket");
         self.contexts.lock().insert(noun, context);
     }
@@ -189,12 +189,4 @@ impl World {
         }
         self.cluster.declare_as(THERE, Kind::Node, target::NODE, json!({}));
     }
-}
-
-/// Creates a context in which every caller is identified as the hypervisor, whichever user runs the test.
-pub(crate) fn context(noun: &'static str, directory: &Path) -> Context {
-    let mut context = Context::for_test(noun, directory, Vec::new());
-    let uid = rustix::process::getuid().as_raw();
-    context.identities = Identities::parse(&format!("hypervisor={uid}")).expect("well-formed");
-    context
 }

@@ -200,14 +200,6 @@ impl Node {
         self.run_job::<M>(SystemRequest { name: system.parse().expect("a name") }).await
     }
 
-    /// Returns the name of the test process as a caller.
-    pub(crate) fn actor(&self) -> String {
-        match rustix::process::getuid().as_raw() {
-            0 => "root".to_owned(),
-            uid => format!("uid {uid}"),
-        }
-    }
-
     /// Calls a method that starts a job, and waits for the job to end.
     pub(crate) async fn run_job<M: Method<Reply = StartedJob>>(&self, request: M::Request) -> Result<(), Failure> {
         let started = self.call::<M>(request).await?;

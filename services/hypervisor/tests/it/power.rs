@@ -166,8 +166,7 @@ async fn the_log_records_who_started_or_stopped_a_system_and_its_exit() {
     node.act::<StopSystem>().await.expect("it stops");
     node.act::<StartSystem>().await.expect("it starts");
     node.world.end_qemu(&uid.simple(), Some(0), None, true);
-    let me = node.actor();
-    let by_me = ["started", "paused", "resumed", "stopped", "started"].map(|text| format!("{me}: {} {text}", name()));
+    let by_me = ["started", "paused", "resumed", "stopped", "started"].map(|text| format!("root: {} {text}", name()));
     let all = [&by_me[..], &[format!(": {} the guest powered off", name())]].concat();
     node.wait("the log is told", |node| node.world.cluster.notes() == all).await;
 }

@@ -65,6 +65,7 @@ fn execute(qmp: &mut BufReader<UnixStream>, command: &str) -> serde_json::Value 
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_real_qemu_takes_the_command_line() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let layers = [

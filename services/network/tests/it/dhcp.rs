@@ -130,6 +130,7 @@ fn declare_other(node: &Node, name: &str, address: &str) {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_guest_gets_what_its_spec_says() {
     on_node(|node| async move {
         let guest = served(&node).await;
@@ -162,6 +163,7 @@ fn offered6(namespace: &str, mac: [u8; 6]) -> Option<Ipv6Addr> {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_guest_gets_its_ipv6_address_and_hears_of_its_router() {
     on_node(|node| async move {
         node.framework.run_programs();
@@ -180,6 +182,7 @@ fn a_guest_gets_its_ipv6_address_and_hears_of_its_router() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_guest_that_is_no_longer_declared_gets_nothing() {
     on_node(|node| async move {
         let guest = served(&node).await;
@@ -192,6 +195,7 @@ fn a_guest_that_is_no_longer_declared_gets_nothing() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn an_address_goes_to_its_next_owner_at_once() {
     on_node(|node| async move {
         let guest = served(&node).await;
@@ -211,6 +215,7 @@ fn an_address_goes_to_its_next_owner_at_once() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn guests_from_one_image_keep_their_leases() {
     on_node(|node| async move {
         let guest = served(&node).await;

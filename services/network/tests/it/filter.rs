@@ -16,6 +16,7 @@ async fn wait_ruleset(is_wanted: impl Fn(&String) -> bool) {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn the_table_holds_every_network_and_no_other_table_is_touched() {
     on_node(|node| async move {
         run("nft", &["add", "table", "inet", "mine"]);
@@ -34,6 +35,7 @@ fn the_table_holds_every_network_and_no_other_table_is_touched() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_filter_of_others_is_told_until_the_advised_command_was_run() {
     on_node(|node| async move {
         run(
@@ -52,6 +54,7 @@ fn a_filter_of_others_is_told_until_the_advised_command_was_run() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_table_changed_behind_our_back_is_set_again() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");

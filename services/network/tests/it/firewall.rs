@@ -105,6 +105,7 @@ async fn rules(node: &Node, rules: Value) -> FirewallStatus {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn rules_hold_in_both_directions_and_families() {
     on_node(|node| async move {
         for (name, subnet) in [("lan", 77), ("dmz", 78)] {
@@ -145,6 +146,7 @@ fn rules_hold_in_both_directions_and_families() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_guest_whose_rules_cannot_be_set_gets_no_link() {
     on_node(|mut node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");

@@ -47,10 +47,6 @@ pub(crate) struct Node {
 
 /// Runs `test` with a new node, on a thread with its own network namespace.
 pub(crate) fn on_node<F: Future<Output = ()>>(test: impl FnOnce(Node) -> F + Send + 'static) {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("SKIPPED: a network namespace needs root");
-        return;
-    }
     let body = move || {
         unshare(CloneFlags::CLONE_NEWNET).expect("root may make a network namespace");
         ip(&["link", "set", "lo", "up"]);

@@ -122,6 +122,7 @@ async fn expect(cases: &[(&Space, Target, u16, bool)]) {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn only_forwarded_ports_and_replies_enter_a_network() {
     on_node(|node| async move {
         let site = site();
@@ -159,6 +160,7 @@ fn only_forwarded_ports_and_replies_enter_a_network() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn guests_reach_only_the_services_for_guests_on_every_node() {
     on_node(|mut node| async move {
         let site = site();
@@ -195,6 +197,7 @@ fn guests_reach_only_the_services_for_guests_on_every_node() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn guests_cannot_use_the_storage_of_the_cluster_in_the_name_of_their_node() {
     on_node(|node| async move {
         let site = site();

@@ -38,6 +38,7 @@ async fn wait_status(
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_network_comes_up() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
@@ -60,6 +61,7 @@ fn a_network_comes_up() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_second_life_changes_nothing() {
     on_node(|mut node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
@@ -79,6 +81,7 @@ fn a_second_life_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_bridge_deleted_behind_our_back_comes_back() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
@@ -92,6 +95,7 @@ fn a_bridge_deleted_behind_our_back_comes_back() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn an_address_changed_behind_our_back_is_put_right() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
@@ -104,6 +108,7 @@ fn an_address_changed_behind_our_back_is_put_right() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_foreign_link_of_our_name_is_reported_and_left_alone() {
     on_node(|node| async move {
         let name = bridge_link(UID);
@@ -123,6 +128,7 @@ fn a_foreign_link_of_our_name_is_reported_and_left_alone() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_subnet_that_somebody_has_is_left_to_them() {
     on_node(|node| async move {
         ip(&["link", "add", "uplink", "type", "bridge"]);
@@ -142,6 +148,7 @@ fn a_subnet_that_somebody_has_is_left_to_them() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn the_way_out_is_followed() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
@@ -164,6 +171,7 @@ fn the_way_out_is_followed() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_changed_network_is_done_when_it_is_as_its_spec_says() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
@@ -178,6 +186,7 @@ fn a_changed_network_is_done_when_it_is_as_its_spec_says() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn deleting_leaves_nothing() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
@@ -189,6 +198,7 @@ fn deleting_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_dhcp_server_that_fails_degrades_its_network() {
     on_node(|node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");
@@ -208,6 +218,7 @@ fn a_dhcp_server_that_fails_degrades_its_network() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn units_and_bridges_of_networks_that_ended_unseen_are_removed() {
     on_node(|mut node| async move {
         node.create("lan", "10.77.0.1/24").await.expect("it comes up");

@@ -38,6 +38,7 @@ async fn wait_tap(node: &Node) -> Vec<TapStatus> {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_tap_is_attached_counted_and_gone_with_its_descriptor() {
     on_node(|node| async move {
         let bridge = network(&node).await;
@@ -64,6 +65,7 @@ fn a_tap_is_attached_counted_and_gone_with_its_descriptor() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_tap_held_by_a_process_on_its_way_out_is_waited_for() {
     on_node(|node| async move {
         network(&node).await;
@@ -79,6 +81,7 @@ fn a_tap_held_by_a_process_on_its_way_out_is_waited_for() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_system_that_is_heard_of_only_now_gets_its_tap() {
     on_node(|node| async move {
         network(&node).await;
@@ -89,6 +92,7 @@ fn a_system_that_is_heard_of_only_now_gets_its_tap() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn taps_survive_a_restart_and_follow_a_bridge_that_was_made_anew() {
     on_node(|mut node| async move {
         network(&node).await;
@@ -115,6 +119,7 @@ fn report(node: &Node, state: &str) {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_tap_that_somebody_removed_is_told_while_its_system_runs() {
     on_node(|node| async move {
         network(&node).await;
@@ -133,6 +138,7 @@ fn a_tap_that_somebody_removed_is_told_while_its_system_runs() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn what_the_specs_do_not_name_gets_no_tap() {
     on_node(|node| async move {
         let unknown = node.open_tap(SYSTEM, "lan").await.expect_err("there is no such system");
@@ -160,6 +166,7 @@ fn what_the_specs_do_not_name_gets_no_tap() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_foreign_link_with_the_name_of_a_tap_is_left_alone() {
     on_node(|node| async move {
         network(&node).await;

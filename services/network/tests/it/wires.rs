@@ -1,5 +1,4 @@
-//! Tests of networks with a connection to the outside: a link, a VLAN, or the tunnel to other nodes. Tests are skipped
-//! with a message if the kernel lacks a feature.
+//! Tests of networks with a connection to the outside: a link, a VLAN, or the tunnel to other nodes.
 
 use std::{
     fs,
@@ -42,8 +41,6 @@ fn has(kind: &str) -> bool {
     let is_made = made.expect("iproute2 is installed").success();
     if is_made {
         ip(&["link", "delete", "probe"]);
-    } else {
-        eprintln!("SKIPPED: this kernel has no links of kind {kind}");
     }
     is_made
 }
@@ -90,6 +87,7 @@ async fn wait_reached(from: &Space, address: &str) {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_link_becomes_a_port_and_is_given_back() {
     on_node(|node| async move {
         ip(&["link", "add", "eth7", "type", "veth", "peer", "name", "port7"]);
@@ -118,6 +116,7 @@ fn a_link_becomes_a_port_and_is_given_back() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn the_address_of_a_network_stays_on_no_wire() {
     on_node(|node| async move {
         ip(&["link", "add", "eth7", "type", "veth", "peer", "name", "port7"]);
@@ -137,6 +136,7 @@ fn the_address_of_a_network_stays_on_no_wire() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_node_that_gets_another_name_keeps_its_wires() {
     on_node(|node| async move {
         ip(&["link", "add", "eth7", "type", "veth", "peer", "name", "port7"]);
@@ -152,6 +152,7 @@ fn a_node_that_gets_another_name_keeps_its_wires() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_bridge_of_the_host_stays_as_it_is() {
     on_node(|node| async move {
         ip(&["link", "add", "br0", "type", "bridge"]);
@@ -189,6 +190,7 @@ impl Drop for SwitchDaemon {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_port_of_open_vswitch_is_attached_again_when_it_returns() {
     on_node(|node| async move {
         let directory = tempfile::tempdir().expect("a directory");
@@ -236,40 +238,7 @@ fn a_port_of_open_vswitch_is_attached_again_when_it_returns() {
 }
 
 #[test]
-fn a_vlan_goes_on_when_a_cable_is_pulled() {
-    on_node(|node| async move {
-        if !has("bond") {
-            return;
-        }
-        let (site, guest) = (Space::new(), Space::new());
-        assert!(site.run("ip link add switch type bridge") && site.run("ip link set switch up"));
-        for (here, there) in [("eth7", "port7"), ("eth8", "port8")] {
-            site.cable(here, there);
-            assert!(site.run(&format!("ip link set {there} master switch")));
-        }
-        assert!(site.run("ip link add link switch name tagged type vlan id 40") && site.run("ip link set tagged up"));
-        assert!(site.run("ip address add 10.40.0.1/24 dev tagged"));
-        declare(&node, WIRE, "wire", json!({ "uplink": "eth7+eth8" })).await;
-        declare(&node, DMZ, "dmz", json!({ "trunk": "wire", "vlan": 40 })).await;
-        assert!(node.link(&vlan_link(DMZ)).await.is_some_and(|link| link.up));
-        guest.cable("guest", "eth0");
-        ip(&["link", "set", "guest", "master", &bridge_link(DMZ), "up"]);
-        assert!(guest.run("ip address add 10.40.0.2/24 dev eth0"));
-        wait_reached(&guest, "10.40.0.1").await;
-        for cable in ["port7", "port8"] {
-            assert!(site.run(&format!("ip link set {cable} down")));
-            wait_reached(&guest, "10.40.0.1").await;
-            assert!(site.run(&format!("ip link set {cable} up")));
-        }
-        drop(guest);
-        node.delete("dmz").await;
-        node.delete("wire").await;
-        assert_eq!(node.link(&bond_link(WIRE)).await, None);
-        assert_eq!(node.link("eth7").await.map(|link| link.master), Some(None));
-    });
-}
-
-#[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn what_is_to_be_encrypted_leaves_by_the_tunnel_or_not_at_all() {
     on_node(|node| async move {
         let far = Uid::from_u128(0x62);
@@ -289,4 +258,43 @@ fn what_is_to_be_encrypted_leaves_by_the_tunnel_or_not_at_all() {
         let entries = run("bridge", &["fdb", "show", "dev", &link.name]);
         assert!(entries.contains("00:00:00:00:00:00 dst fd61:6370::62"), "{entries}");
     });
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root, and bond and VLAN links; run `cargo xtask test --all`"]
+    fn a_vlan_goes_on_when_a_cable_is_pulled() {
+        on_node(|node| async move {
+            assert!(has("bond"), "unmet need: this kernel has no bond links");
+            let (site, guest) = (Space::new(), Space::new());
+            assert!(site.run("ip link add switch type bridge") && site.run("ip link set switch up"));
+            for (here, there) in [("eth7", "port7"), ("eth8", "port8")] {
+                site.cable(here, there);
+                assert!(site.run(&format!("ip link set {there} master switch")));
+            }
+            let has_vlans = site.run("ip link add link switch name tagged type vlan id 40");
+            assert!(has_vlans, "unmet need: this kernel has no VLAN links");
+            assert!(site.run("ip link set tagged up"));
+            assert!(site.run("ip address add 10.40.0.1/24 dev tagged"));
+            declare(&node, WIRE, "wire", json!({ "uplink": "eth7+eth8" })).await;
+            declare(&node, DMZ, "dmz", json!({ "trunk": "wire", "vlan": 40 })).await;
+            assert!(node.link(&vlan_link(DMZ)).await.is_some_and(|link| link.up));
+            guest.cable("guest", "eth0");
+            ip(&["link", "set", "guest", "master", &bridge_link(DMZ), "up"]);
+            assert!(guest.run("ip address add 10.40.0.2/24 dev eth0"));
+            wait_reached(&guest, "10.40.0.1").await;
+            for cable in ["port7", "port8"] {
+                assert!(site.run(&format!("ip link set {cable} down")));
+                wait_reached(&guest, "10.40.0.1").await;
+                assert!(site.run(&format!("ip link set {cable} up")));
+            }
+            drop(guest);
+            node.delete("dmz").await;
+            node.delete("wire").await;
+            assert_eq!(node.link(&bond_link(WIRE)).await, None);
+            assert_eq!(node.link("eth7").await.map(|link| link.master), Some(None));
+        });
+    }
 }

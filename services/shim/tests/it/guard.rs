@@ -74,6 +74,7 @@ impl Drop for KillOnDrop {
 }
 
 #[test]
+#[ignore = "needs Python; run `cargo xtask test`"]
 fn a_program_that_stands_still_is_started_again() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(SHIM);
@@ -99,6 +100,7 @@ signal.pause()";
 }
 
 #[test]
+#[ignore = "needs Python; run `cargo xtask test`"]
 fn the_init_hears_that_the_program_is_ready_and_why_it_has_given_up() {
     let directory = tempfile::tempdir().expect("a directory");
     let init = UnixDatagram::bind(directory.path().join("init")).expect("bound");
@@ -122,6 +124,7 @@ sys.exit(78)";
 }
 
 #[test]
+#[ignore = "needs Python; run `cargo xtask test`"]
 fn a_program_whose_socket_was_removed_is_heard_again() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = Command::new(SHIM);

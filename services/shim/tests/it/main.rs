@@ -1,4 +1,4 @@
-//! Tests of the shim with real processes. Some need root, and are skipped with a message without it.
+//! Tests of the shim with real processes.
 
 mod guard;
 mod unit;
@@ -10,12 +10,3 @@ const SHIM: &str = env!("CARGO_BIN_EXE_acp-shim");
 
 /// Time limit for every step on a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
-
-/// Returns whether this process is root. Otherwise prints that the test is skipped.
-fn is_root(test: &str) -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        eprintln!("skipped {test}: needs root");
-    }
-    is_root
-}

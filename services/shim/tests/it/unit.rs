@@ -15,7 +15,7 @@ use acp_io_unit::{Process, SpawnError, SpawnedUnit, launch::Launch, record::Exit
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::{LIMIT, SHIM, is_root};
+use crate::{LIMIT, SHIM};
 
 /// Unused ids for the unit and the shim in these tests.
 const UNIT: u32 = 61_990;
@@ -108,10 +108,8 @@ fn status(pid: u32, key: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn ends_and_output_are_recorded() {
-    if !is_root("ends_and_output_are_recorded") {
-        return;
-    }
     let bench = Bench::new();
     let ended = bench.end(&bench.shell("echo out; echo err >&2; exit 3")).await;
     assert_eq!((ended.status, ended.signal), (Some(3), None));
@@ -122,10 +120,8 @@ async fn ends_and_output_are_recorded() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_program_has_only_what_it_was_given() {
-    if !is_root("a_program_has_only_what_it_was_given") {
-        return;
-    }
     let bench = Bench::new();
     let mut launch = bench.shell("exec sleep 1000");
     launch.capabilities = vec!["CAP_NET_ADMIN".parse().expect("known")];
@@ -158,10 +154,8 @@ async fn a_program_has_only_what_it_was_given() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn the_shim_itself_has_nothing() {
-    if !is_root("the_shim_itself_has_nothing") {
-        return;
-    }
     let bench = Bench::new();
     let RunningUnit(unit) = &running(&bench.shell("exec sleep 1000")).await;
     let pid = unit.shim.pid();
@@ -176,10 +170,8 @@ async fn the_shim_itself_has_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn signals_that_ask_do_not_end_the_shim() {
-    if !is_root("signals_that_ask_do_not_end_the_shim") {
-        return;
-    }
     let bench = Bench::new();
     let RunningUnit(unit) = &running(&bench.shell("exec sleep 1000")).await;
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
@@ -192,10 +184,8 @@ async fn signals_that_ask_do_not_end_the_shim() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_shim_is_small() {
-    if !is_root("a_shim_is_small") {
-        return;
-    }
     let bench = Bench::new();
     let RunningUnit(unit) = &running(&bench.shell("echo started; exec sleep 1000")).await;
     wait_for("output", LIMIT, || seen(bench.logged(), |text| text == "started\n")).expect("it writes");
@@ -209,10 +199,8 @@ async fn a_shim_is_small() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn descriptors_land_in_order_and_listeners_are_announced() {
-    if !is_root("descriptors_land_in_order_and_listeners_are_announced") {
-        return;
-    }
     let bench = Bench::new();
     let listener = UnixListener::bind(bench.path().join("s.sock")).expect("bound");
     let file = File::create(bench.path().join("named")).expect("made");
@@ -240,10 +228,8 @@ async fn descriptors_land_in_order_and_listeners_are_announced() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_program_that_cannot_run_is_told_with_its_reason() {
-    if !is_root("a_program_that_cannot_run_is_told_with_its_reason") {
-        return;
-    }
     let bench = Bench::new();
     let mut launch = bench.shell("");
     launch.program = "/no/such/program".into();
@@ -256,10 +242,8 @@ async fn a_program_that_cannot_run_is_told_with_its_reason() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn what_outlives_the_main_process_does_not_hold_the_shim() {
-    if !is_root("what_outlives_the_main_process_does_not_hold_the_shim") {
-        return;
-    }
     let bench = Bench::new();
     let ended = bench.end(&bench.shell("sleep 1000 & echo $!; exit 0")).await;
     assert_eq!(ended.status, Some(0));
@@ -271,10 +255,8 @@ async fn what_outlives_the_main_process_does_not_hold_the_shim() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_long_log_is_set_aside() {
-    if !is_root("a_long_log_is_set_aside") {
-        return;
-    }
     let bench = Bench::new();
     let mut launch = bench.shell("i=0; while [ $i -lt 5000 ]; do echo line $i of a log; i=$((i+1)); done");
     launch.log_bytes_max = 32 << 10;
@@ -300,10 +282,8 @@ async fn with_mount(bench: &Bench, disk: &Path, script: &str, read_only: bool) -
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn programs_share_the_file_system_in_a_file_and_fill_no_more_than_it() {
-    if !is_root("programs_share_the_file_system_in_a_file_and_fill_no_more_than_it") {
-        return;
-    }
     let [one, two, three] = [(); 3].map(|()| Bench::new());
     let disk = one.path().join("disk");
     let make = "truncate --size 16M \"$0\" && mkfs.ext4 -q -F -m 0 \"$0\"";

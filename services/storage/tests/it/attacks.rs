@@ -10,6 +10,7 @@ use crate::rig::{Rig, make_image, volume};
 const SIZE: ByteSize = ByteSize::mib(1);
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn links_are_not_followed() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -30,6 +31,7 @@ async fn links_are_not_followed() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn links_as_pool_directories_are_rejected() {
     for name in ["images", "volumes", "staging"] {
         let rig = Rig::start();
@@ -42,6 +44,7 @@ async fn links_as_pool_directories_are_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn pipes_and_directories_are_rejected_as_volumes() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -55,6 +58,7 @@ async fn pipes_and_directories_are_rejected_as_volumes() {
 
 /// A guest writes a qcow2 header to its raw disk: the disk stays raw.
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_raw_volume_is_never_probed_as_another_format() {
     let rig = Rig::start();
     rig.create_as("a", acp_wire_model::image::DiskFormat::Raw, Some(SIZE), None).await.expect("made");
@@ -72,6 +76,7 @@ async fn a_raw_volume_is_never_probed_as_another_format() {
 
 /// The header of a qcow2 volume is changed to refer to a file outside the pool.
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_with_a_base_outside_its_pool_is_rejected() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -89,6 +94,7 @@ async fn a_volume_with_a_base_outside_its_pool_is_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn two_files_with_the_same_name_are_an_error() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -98,6 +104,7 @@ async fn two_files_with_the_same_name_are_an_error() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_foreign_directory_is_not_changed() {
     let rig = Rig::start();
     let mut pool = rig.pool.clone();
@@ -119,6 +126,7 @@ async fn a_foreign_directory_is_not_changed() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_pool_is_not_recreated_while_its_file_system_is_unmounted() {
     let mut rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -137,6 +145,7 @@ async fn a_pool_is_not_recreated_while_its_file_system_is_unmounted() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_worker_removes_incomplete_files_of_its_predecessor() {
     let mut rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");

@@ -179,29 +179,7 @@ fn chain(layers: &[Layer], fds: &[OwnedFd]) -> Value {
 }
 
 #[tokio::test]
-async fn freeing_unused_data_never_changes_volumes_or_snapshots() {
-    let mut hollow = 0;
-    for seed in [1, 7, 42] {
-        let (mut model, mut random) = (Model::start().await, Random(seed));
-        for step in 0..40 {
-            match random.below(10) {
-                0..=3 => model.write(&mut random).await,
-                4..=6 => model.freeze(&mut random).await,
-                7 | 8 => model.forget(&mut random).await,
-                _ if model.volumes.len() < 4 => model.clone(&mut random).await,
-                _ => {}
-            }
-            model.rig.scan().await.expect("scans");
-            hollow += model.hollow();
-            if step % 8 == 7 {
-                model.check(&format!("seed {seed}, step {step}")).await;
-            }
-        }
-    }
-    assert!(hollow > 0, "nothing was freed, and nothing tried");
-}
-
-#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_replaced_layer_is_not_trimmed_with_outdated_results() {
     let (mut model, mut random) = (Model::start().await, Random(5));
     for _ in 0..3 {
@@ -228,6 +206,7 @@ async fn a_replaced_layer_is_not_trimmed_with_outdated_results() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn this_test_detects_freed_snapshot_data() {
     let (mut model, mut random) = (Model::start().await, Random(3));
     for _ in 0..4 {
@@ -242,4 +221,32 @@ async fn this_test_detects_freed_snapshot_data() {
     let (start, end) = ((5 * 64) << 10, file.metadata().expect("there").len());
     fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, start, end - start).expect("a hole");
     assert!(model.read_snapshot(&(name, layer)).await != model.snapshots.values().next().expect("one").clone());
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn freeing_unused_data_never_changes_volumes_or_snapshots() {
+        let mut hollow = 0;
+        for seed in [1, 7, 42] {
+            let (mut model, mut random) = (Model::start().await, Random(seed));
+            for step in 0..40 {
+                match random.below(10) {
+                    0..=3 => model.write(&mut random).await,
+                    4..=6 => model.freeze(&mut random).await,
+                    7 | 8 => model.forget(&mut random).await,
+                    _ if model.volumes.len() < 4 => model.clone(&mut random).await,
+                    _ => {}
+                }
+                model.rig.scan().await.expect("scans");
+                hollow += model.hollow();
+                if step % 8 == 7 {
+                    model.check(&format!("seed {seed}, step {step}")).await;
+                }
+            }
+        }
+        assert!(hollow > 0, "nothing was freed, and nothing tried");
+    }
 }

@@ -1,6 +1,7 @@
 //! The daemon with real workers and fake peers.
 
 mod copies;
+mod interruptions;
 
 use std::{
     fs::{self, File},
@@ -168,6 +169,7 @@ fn start_storage(directory: &TempDir) -> Context {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_pool_is_ready_or_reports_a_reason() {
     let node = Node::start();
     node.create_pool("default", None).await.expect("made");
@@ -183,6 +185,7 @@ async fn a_pool_is_ready_or_reports_a_reason() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_renamed_pool_keeps_its_content() {
     let node = Node::with_pool().await;
     node.create_volume("a", None).await.expect("made");
@@ -202,6 +205,7 @@ async fn a_renamed_pool_keeps_its_content() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn volumes_are_published_as_they_come_and_go() {
     let node = Node::with_pool().await;
     node.create_volume("a", None).await.expect("made");
@@ -225,6 +229,7 @@ async fn volumes_are_published_as_they_come_and_go() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_is_opened_cloned_and_enlarged() {
     let node = Node::with_pool().await;
     node.create_volume("a", None).await.expect("made");
@@ -263,6 +268,7 @@ async fn a_volume_is_opened_cloned_and_enlarged() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_image_is_imported_used_and_deleted() {
     let node = Node::with_pool().await;
     let job = node.import("debian", None).await.expect("started");
@@ -293,6 +299,7 @@ async fn an_image_is_imported_used_and_deleted() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_image_of_the_catalogue_is_found_by_its_name_and_opened_for_a_drive() {
     let node = Node::with_pool().await;
     let disc = node.directory.path().join("disc.iso");
@@ -329,6 +336,7 @@ async fn an_image_of_the_catalogue_is_found_by_its_name_and_opened_for_a_drive()
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn the_file_of_a_deleted_image_is_removed_as_soon_as_possible() {
     let node = Node::with_pool().await;
     let image = Uid::from_u128(7);
@@ -349,6 +357,7 @@ async fn the_file_of_a_deleted_image_is_removed_as_soon_as_possible() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_failed_import_creates_no_object_and_no_file() {
     let node = Node::with_pool().await;
     let garbage = node.directory.path().join("garbage");
@@ -372,6 +381,7 @@ async fn a_failed_import_creates_no_object_and_no_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_hung_worker_fails_its_pool_and_is_replaced() {
     let node = Node::with_pool().await;
     node.create_pool("other", None).await.expect("made");
@@ -412,6 +422,7 @@ async fn a_hung_worker_fails_its_pool_and_is_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_interrupted_download_is_resumed() {
     let mut node = Node::with_pool().await;
     let body = fs::read(node.source()).expect("there");
@@ -440,34 +451,7 @@ async fn an_interrupted_download_is_resumed() {
 }
 
 #[tokio::test]
-async fn an_interrupted_import_from_a_descriptor_is_undone() {
-    let mut node = Node::with_pool().await;
-    let (reader, writer) = std::io::pipe().expect("a pipe");
-    let id = node.import_fds("near", None, vec![reader.into()]).await.expect("started");
-    node.wait_staged(1).await;
-    node.restart().await;
-    let job = node.end_of(id).await;
-    assert_eq!(job.state, JobState::Failed);
-    let message = job.error.expect("a reason").message;
-    assert!(message.ends_with("the partial image was deleted: import the image again"), "{message}");
-    drop(writer);
-    node.wait_staged(0).await;
-    assert_eq!(fs::read_dir(node.pool_file("images")).expect("readable").count(), 0);
-    assert!(node.cluster.find(Kind::Image, "near").is_none());
-}
-
-#[tokio::test]
-async fn a_cancelled_import_leaves_nothing() {
-    let node = Node::with_pool().await;
-    let (reader, writer) = std::io::pipe().expect("a pipe");
-    let id = node.import_fds("near", None, vec![reader.into()]).await.expect("started");
-    node.client().call::<jobs::Cancel>(jobs::JobRequest { id }).await.expect("cancelled");
-    assert_eq!(node.end_of(id).await.state, JobState::Cancelled);
-    drop(writer);
-    node.wait_staged(0).await;
-}
-
-#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_restarted_daemon_finds_everything_again() {
     let mut node = Node::with_pool().await;
     node.create_volume("a", None).await.expect("made");
@@ -480,6 +464,7 @@ async fn a_restarted_daemon_finds_everything_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_removed_pool_is_forgotten() {
     let node = Node::with_pool().await;
     node.cluster.declare(Kind::Node, "elsewhere", serde_json::json!({}));

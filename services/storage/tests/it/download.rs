@@ -65,6 +65,7 @@ fn image_bytes(directory: &Path) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_image_is_fetched_over_redirects() {
     let rig = Rig::start();
     let body = image_bytes(&rig.outside(""));
@@ -81,6 +82,7 @@ async fn an_image_is_fetched_over_redirects() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn encoded_responses_are_decoded() {
     let rig = Rig::start();
     let plain = image_bytes(&rig.outside(""));
@@ -95,6 +97,7 @@ async fn encoded_responses_are_decoded() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn downloads_from_the_node_itself_need_permission() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -115,6 +118,7 @@ async fn downloads_from_the_node_itself_need_permission() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn server_errors_are_reported_without_traces() {
     let rig =
         Rig::with(WorkerConfig { image_bytes_max: 1 << 20, stall_limit_s: 2, ..WorkerConfig::default() }, ByteSize(0));
@@ -154,6 +158,7 @@ async fn server_errors_are_reported_without_traces() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_abandoned_download_stops_curl() {
     let rig = Rig::start();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -18,6 +18,7 @@ fn state(rig: &Rig, volume: &str) -> [Option<Vec<u8>>; 3] {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn the_state_follows_its_disk_through_random_snapshots_reverts_and_merges() {
     for seed in 0..3 {
         let (rig, mut dice, mut kept) = (Rig::start(), Random::new(seed), Vec::<(u32, _)>::new());
@@ -51,6 +52,7 @@ async fn the_state_follows_its_disk_through_random_snapshots_reverts_and_merges(
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_tpm_is_not_stored_where_other_users_could_read_it() {
     let rig = Rig::start();
     rig.create("a", Some(ByteSize::mib(1))).await.expect("made");

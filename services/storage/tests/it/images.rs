@@ -16,6 +16,7 @@ fn sha256(path: &Path) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn images_of_both_formats_are_stored_unchanged() {
     let rig = Rig::start();
     let qcow2 = rig.outside("a.qcow2");
@@ -42,46 +43,7 @@ async fn images_of_both_formats_are_stored_unchanged() {
 }
 
 #[tokio::test]
-async fn an_image_is_sent_without_holes_and_resumed_after_an_interruption() {
-    let (source, target) = (Rig::start(), Rig::start());
-    let file = source.outside("a.raw");
-    let disk = fs::File::create(&file).expect("made");
-    let length = 900 << 30;
-    disk.set_len(length).expect("the file system has holes");
-    for (bytes, position) in [(&[0x55, 0xaa][..], 510), (b"middle", 300 << 30), (b"end", length - 512)] {
-        disk.write_all_at(bytes, position).expect("written");
-    }
-    let sum = source.import(1, Source::File(&file)).await.expect("imported").sha256.expect("a sum");
-    let (near, far) = std::os::unix::net::UnixStream::pair().expect("a pair");
-    near.set_nonblocking(true).expect("set");
-    let mut near = tokio::net::UnixStream::from_std(near).expect("a stream");
-    let sending = async {
-        let mut position = 0;
-        for is_cut_off in [true, false] {
-            let request = api::ReadRequest { file: image(1), offset: position };
-            let (reply, stream) = source.client().upgrade::<api::Read>(request).await.expect("sent");
-            assert_eq!(reply.file_bytes, ByteSize(length));
-            let on_passed = |bytes| {
-                position += bytes;
-                if is_cut_off { Err(std::io::Error::other("cut off")) } else { Ok(()) }
-            };
-            assert_eq!(pass(stream, &mut near, LIMIT, on_passed).await.is_err(), is_cut_off);
-        }
-        assert_eq!(position, length);
-    };
-    let in_pieces = Some(ByteSize(length));
-    let request = api::ImportRequest { in_pieces, sha256: Some(sum.clone()), ..import_request(1, None) };
-    let ((), received) = tokio::join!(sending, target.import_as(request, vec![far.into()]));
-    assert_eq!(received.expect("taken").sha256, Some(sum));
-    let copy = fs::File::open(target.file(&image_path(1, "raw"))).expect("there");
-    for (bytes, position) in [(&b"middle"[..], 300 << 30), (b"end", length - 512)] {
-        let mut read = vec![0; bytes.len()];
-        copy.read_exact_at(&mut read, position).expect("read");
-        assert_eq!(read, bytes);
-    }
-}
-
-#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_truncated_file_is_rejected() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -99,25 +61,7 @@ async fn a_truncated_file_is_rejected() {
 }
 
 #[tokio::test]
-async fn sparse_disks_stay_sparse_and_only_data_counts() {
-    let rig = Rig::start();
-    let file = rig.outside("a.raw");
-    let disk = fs::File::create(&file).expect("made");
-    let length = 900 << 30;
-    disk.set_len(length).expect("the file system has holes");
-    disk.write_all_at(&[0x55, 0xaa], 510).expect("written");
-    disk.write_all_at(b"end", length - 512).expect("written");
-    let reply = rig.import(1, Source::File(&file)).await.expect("there is room for its data");
-    let info = reply.done.expect("done");
-    assert_eq!(info.virtual_size_bytes, ByteSize(length));
-    assert!(info.allocated_bytes <= ByteSize::mib(1), "{info:?}");
-    let mut end = [0; 3];
-    let copy = fs::File::open(rig.file(&image_path(1, "raw"))).expect("there");
-    copy.read_exact_at(&mut end, length - 512).expect("read");
-    assert_eq!(&end, b"end");
-}
-
-#[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_uefi_only_disk_is_detected_in_both_formats() {
     let rig = Rig::start();
     let (raw, packed) = (rig.outside("uefi.raw"), rig.outside("uefi.qcow2"));
@@ -134,6 +78,7 @@ async fn a_uefi_only_disk_is_detected_in_both_formats() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_installer_disc_is_detected() {
     let rig = Rig::start();
     let file = rig.outside("a.iso");
@@ -147,6 +92,7 @@ async fn an_installer_disc_is_detected() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_pipe_is_a_source_too() {
     let rig = Rig::start();
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
@@ -165,6 +111,7 @@ async fn a_pipe_is_a_source_too() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_file_that_is_not_an_image_is_rejected_without_traces() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -259,6 +206,7 @@ fn partitioned(bytes: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_truncated_image_is_rejected_in_every_compression() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -280,6 +228,7 @@ async fn a_truncated_image_is_rejected_in_every_compression() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_disk_copied_from_a_running_machine_is_repaired() {
     let rig = Rig::start();
     let file = rig.outside("a.qcow2");
@@ -296,6 +245,7 @@ async fn a_disk_copied_from_a_running_machine_is_repaired() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn archives_of_docker_save_are_accepted() {
     let rig = Rig::start();
     let (layout, archive) = (rig.outside("layout"), rig.outside("saved.tar"));
@@ -330,6 +280,7 @@ async fn archives_of_docker_save_are_accepted() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn wrong_checksums_and_sources_are_rejected_without_traces() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -352,6 +303,7 @@ async fn wrong_checksums_and_sources_are_rejected_without_traces() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_source_without_data_times_out() {
     let rig = Rig::with(WorkerConfig { stall_limit_s: 1, ..WorkerConfig::default() }, ByteSize(0));
     let (reader, writer) = std::io::pipe().expect("a pipe");
@@ -370,6 +322,7 @@ async fn a_source_without_data_times_out() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_import_cancelled_at_the_end_leaves_nothing() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -391,5 +344,70 @@ async fn an_import_cancelled_at_the_end_leaves_nothing() {
         rig.remove(image(1)).await.expect("removed, wherever it is");
         rig.wait_files("the unfinished file to go", |files| files.iter().all(|file| file.starts_with("images"))).await;
         assert!(rig.files().is_empty(), "{:?}", rig.files());
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn an_image_is_sent_without_holes_and_resumed_after_an_interruption() {
+        let (source, target) = (Rig::start(), Rig::start());
+        let file = source.outside("a.raw");
+        let disk = fs::File::create(&file).expect("made");
+        let length = 900 << 30;
+        disk.set_len(length).expect("the file system has holes");
+        for (bytes, position) in [(&[0x55, 0xaa][..], 510), (b"middle", 300 << 30), (b"end", length - 512)] {
+            disk.write_all_at(bytes, position).expect("written");
+        }
+        let sum = source.import(1, Source::File(&file)).await.expect("imported").sha256.expect("a sum");
+        let (near, far) = std::os::unix::net::UnixStream::pair().expect("a pair");
+        near.set_nonblocking(true).expect("set");
+        let mut near = tokio::net::UnixStream::from_std(near).expect("a stream");
+        let sending = async {
+            let mut position = 0;
+            for is_cut_off in [true, false] {
+                let request = api::ReadRequest { file: image(1), offset: position };
+                let (reply, stream) = source.client().upgrade::<api::Read>(request).await.expect("sent");
+                assert_eq!(reply.file_bytes, ByteSize(length));
+                let on_passed = |bytes| {
+                    position += bytes;
+                    if is_cut_off { Err(std::io::Error::other("cut off")) } else { Ok(()) }
+                };
+                assert_eq!(pass(stream, &mut near, LIMIT, on_passed).await.is_err(), is_cut_off);
+            }
+            assert_eq!(position, length);
+        };
+        let in_pieces = Some(ByteSize(length));
+        let request = api::ImportRequest { in_pieces, sha256: Some(sum.clone()), ..import_request(1, None) };
+        let ((), received) = tokio::join!(sending, target.import_as(request, vec![far.into()]));
+        assert_eq!(received.expect("taken").sha256, Some(sum));
+        let copy = fs::File::open(target.file(&image_path(1, "raw"))).expect("there");
+        for (bytes, position) in [(&b"middle"[..], 300 << 30), (b"end", length - 512)] {
+            let mut read = vec![0; bytes.len()];
+            copy.read_exact_at(&mut read, position).expect("read");
+            assert_eq!(read, bytes);
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn sparse_disks_stay_sparse_and_only_data_counts() {
+        let rig = Rig::start();
+        let file = rig.outside("a.raw");
+        let disk = fs::File::create(&file).expect("made");
+        let length = 900 << 30;
+        disk.set_len(length).expect("the file system has holes");
+        disk.write_all_at(&[0x55, 0xaa], 510).expect("written");
+        disk.write_all_at(b"end", length - 512).expect("written");
+        let reply = rig.import(1, Source::File(&file)).await.expect("there is room for its data");
+        let info = reply.done.expect("done");
+        assert_eq!(info.virtual_size_bytes, ByteSize(length));
+        assert!(info.allocated_bytes <= ByteSize::mib(1), "{info:?}");
+        let mut end = [0; 3];
+        let copy = fs::File::open(rig.file(&image_path(1, "raw"))).expect("there");
+        copy.read_exact_at(&mut end, length - 512).expect("read");
+        assert_eq!(&end, b"end");
     }
 }

@@ -57,6 +57,7 @@ pub(crate) async fn forget(rig: &Rig, layer: u32) {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_is_reverted_and_unneeded_layers_are_merged() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -95,6 +96,7 @@ async fn a_volume_is_reverted_and_unneeded_layers_are_merged() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_is_unchanged_after_a_failed_revert() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -110,6 +112,7 @@ async fn a_volume_is_unchanged_after_a_failed_revert() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_running_machine_gets_a_new_layer_and_blocks_merges() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -135,6 +138,7 @@ async fn a_running_machine_gets_a_new_layer_and_blocks_merges() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn deleting_snapshots_frees_space_while_a_machine_runs() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -187,6 +191,7 @@ async fn deleting_snapshots_frees_space_while_a_machine_runs() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_guest_that_runs_keeps_no_other_volume_from_being_merged_nor_does_a_damaged_one() {
     let rig = Rig::start();
     for name in ["a", "b", "c"] {
@@ -208,6 +213,7 @@ async fn a_guest_that_runs_keeps_no_other_volume_from_being_merged_nor_does_a_da
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn the_layers_of_a_floating_system_stay_as_they_are_once_its_lease_is_over() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -224,6 +230,7 @@ async fn the_layers_of_a_floating_system_stay_as_they_are_once_its_lease_is_over
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_machine_that_did_not_switch_layers_is_frozen_at_its_current_file() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -245,6 +252,7 @@ async fn a_machine_that_did_not_switch_layers_is_frozen_at_its_current_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn freeze_errors_are_reported_and_labels_expire() {
     let rig = Rig::start();
     let missing = rig.client().call::<api::Freeze>(freeze(1, None, None)).await.expect_err("none");
@@ -275,6 +283,7 @@ async fn freeze_errors_are_reported_and_labels_expire() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn the_base_of_an_unusable_volume_is_kept() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -299,6 +308,7 @@ fn lock_as_qemu(file: &File) {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_guest_that_starts_during_a_merge_keeps_its_layers() {
     let rig = Rig::start();
     rig.create("a", Some(ByteSize::mib(64))).await.expect("made");
@@ -365,6 +375,7 @@ pub(crate) async fn delete_snapshot(node: &Node) -> Result<(), Failure> {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_snapshot_stays_while_its_system_moves_to_another_node() {
     let node = node_with_snapshot().await;
     let report = |object, data| node.cluster.publish_as("hypervisor@test", object, Facet::Status, data);
@@ -385,6 +396,7 @@ async fn a_snapshot_stays_while_its_system_moves_to_another_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_pool_that_cannot_be_used_keeps_only_snapshots_that_may_have_a_part_there() {
     let node = node_with_snapshot().await;
     node.cluster.declare(Kind::Pool, "lost", json!({ "source": "/dev/null/pool" }));
@@ -397,6 +409,7 @@ async fn a_pool_that_cannot_be_used_keeps_only_snapshots_that_may_have_a_part_th
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn copies_of_a_layer_are_identical_and_survive_the_volume() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");

@@ -119,6 +119,7 @@ fn part(disk: &[u8], extent: Extent) -> &[u8] {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_backup_reads_the_frozen_layers_with_every_change() {
     let mib = 1 << 20;
     let mut disk = Disk::with(&[
@@ -156,6 +157,7 @@ async fn a_backup_reads_the_frozen_layers_with_every_change() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn only_layers_in_use_delay_their_merge() {
     let disk = Disk::with(&[&[(0, 4096, 1)], &[(4096, 4096, 2)]]).await;
     let rig = &disk.rig;
@@ -217,6 +219,7 @@ async fn restore(disk: &Disk, number: usize, backing: Option<usize>, lacks_end: 
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_restored_layer_is_complete_or_absent_and_can_be_cloned() {
     let mib = 1 << 20;
     let mut disk = Disk::with(&[&[(0, mib, 1), (4 * mib, mib, 2)], &[(mib / 2, mib, 3), (4 * mib, mib, 0)]]).await;
@@ -265,6 +268,7 @@ async fn a_restored_layer_is_complete_or_absent_and_can_be_cloned() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_frozen_raw_disk_becomes_the_lowest_layer() {
     let rig = Rig::start();
     rig.create_as("a", DiskFormat::Raw, Some(SIZE), None).await.expect("made");
@@ -302,6 +306,7 @@ async fn a_frozen_raw_disk_becomes_the_lowest_layer() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_raw_disk_can_be_frozen_under_a_running_guest() {
     let rig = Rig::start();
     rig.create_as("a", DiskFormat::Raw, Some(SIZE), None).await.expect("made");
@@ -320,6 +325,7 @@ async fn a_raw_disk_can_be_frozen_under_a_running_guest() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_full_chain_drops_a_backup_base_before_snapshots() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -342,6 +348,7 @@ async fn a_full_chain_drops_a_backup_base_before_snapshots() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_restore_point_is_a_base_a_snapshot_or_both() {
     let node = node_with_snapshot().await;
     let Label { system, restore_point, .. } = Label::for_test("one");

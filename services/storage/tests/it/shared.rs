@@ -16,6 +16,7 @@ use crate::{
 const SIZE: ByteSize = ByteSize::mib(1);
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn nodes_see_each_others_volumes_and_one_has_each_open() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (one, other) = (Rig::sharing(directory.path()), Rig::sharing(directory.path()));
@@ -37,6 +38,7 @@ async fn nodes_see_each_others_volumes_and_one_has_each_open() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn staged_files_belong_to_their_node_until_it_ends() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let one = Rig::sharing(directory.path());
@@ -67,6 +69,7 @@ async fn staged_files_belong_to_their_node_until_it_ends() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_existing_volume_is_reused_only_by_its_system() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (dead, next) = (Rig::sharing(directory.path()), Rig::sharing(directory.path()));
@@ -108,6 +111,7 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn firmware_settings_follow_the_volume_to_the_next_node() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (one, other) = (Rig::sharing(directory.path()), Rig::sharing(directory.path()));
@@ -127,6 +131,7 @@ async fn firmware_settings_follow_the_volume_to_the_next_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_shared_pool_without_shared_locks_is_rejected() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let one = Rig::sharing(directory.path());
@@ -152,6 +157,7 @@ async fn a_shared_pool_without_shared_locks_is_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_disconnected_node_keeps_the_disks_of_unknown_systems() {
     let (node, directory) = (Node::start(), tempfile::tempdir().expect("a temporary directory"));
     node.cluster.declare(Kind::Pool, "default", json!({ "source": directory.path(), "shared": true }));

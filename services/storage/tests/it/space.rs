@@ -21,6 +21,7 @@ use crate::{
 };
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn the_reserve_is_kept() {
     let rig = Rig::with(WorkerConfig::default(), ByteSize(u64::MAX));
     let file = rig.outside("a.qcow2");
@@ -37,6 +38,7 @@ async fn the_reserve_is_kept() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn the_usage_of_a_pool_matches_df() {
     let rig = Rig::start();
     let stats = rig.scan().await.expect("scans").stats;
@@ -48,6 +50,7 @@ async fn the_usage_of_a_pool_matches_df() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_image_above_the_bound_is_refused() {
     let rig = Rig::with(WorkerConfig { image_bytes_max: 1 << 20, ..WorkerConfig::default() }, ByteSize(0));
     let file = rig.outside("a.qcow2");
@@ -69,12 +72,10 @@ fn small_file_system(directory: &std::path::Path) -> Result<(), nix::Error> {
 }
 
 #[tokio::test]
+#[ignore = "needs root and QEMU; run `cargo xtask test`"]
 async fn a_full_file_system_fails_only_the_current_operation() {
     let rig = Rig::start();
-    if let Err(error) = small_file_system(&rig.pool.path) {
-        println!("skipped: a file system cannot be mounted here: {error}");
-        return;
-    }
+    small_file_system(&rig.pool.path).expect("root may mount a file system");
     let file = rig.outside("a.raw");
     let mut disk = vec![1; 16 << 20];
     disk[510..512].copy_from_slice(&[0x55, 0xaa]);
@@ -107,6 +108,7 @@ async fn a_full_file_system_fails_only_the_current_operation() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn no_volume_is_added_or_enlarged_beyond_the_provisioning_limit() {
     let mut rig = Rig::start();
     rig.restart(Pool { provision_max_percent: Some(200), ..rig.pool.clone() }).await;
@@ -127,6 +129,7 @@ async fn no_volume_is_added_or_enlarged_beyond_the_provisioning_limit() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn reserved_space_follows_the_top_file() {
     let rig = Rig::start();
     let create = async |size| {

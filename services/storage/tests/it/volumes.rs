@@ -19,6 +19,7 @@ use crate::rig::{LIMIT, Rig, Source, image, make_image, run, volume};
 const SIZE: ByteSize = ByteSize::mib(8);
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_is_created_once() {
     let rig = Rig::start();
     for (name, format) in [("a", DiskFormat::Qcow2), ("b", DiskFormat::Raw)] {
@@ -44,6 +45,7 @@ async fn a_volume_is_created_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn bad_parameters_change_nothing() {
     let rig = Rig::start();
     rig.scan().await.expect("prepared");
@@ -67,6 +69,7 @@ async fn bad_parameters_change_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn concurrent_creations_of_a_volume_result_in_one() {
     let rig = Rig::start();
     let same = (0..8).map(|_| rig.create("a", Some(SIZE)));
@@ -99,6 +102,7 @@ async fn futures<T>(futures: impl Iterator<Item = impl Future<Output = T>>) -> V
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_linked_clone_lies_above_its_image_and_guards_it() {
     let rig = Rig::start();
     let source = rig.outside("source.qcow2");
@@ -127,6 +131,7 @@ async fn a_linked_clone_lies_above_its_image_and_guards_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_clone_without_its_base_names_the_missing_file() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -138,6 +143,7 @@ async fn a_clone_without_its_base_names_the_missing_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn the_chain_is_bounded() {
     let rig = Rig::start();
     rig.create("v0", Some(SIZE)).await.expect("made");
@@ -152,6 +158,7 @@ async fn the_chain_is_bounded() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn opening_a_share_restores_its_permissions() {
     let rig = Rig::start();
     let share = Uid::from_u128(7);
@@ -167,6 +174,7 @@ async fn opening_a_share_restores_its_permissions() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_share_with_a_size_reserves_its_space_and_can_grow() {
     let rig = Rig::start();
     let share = Uid::from_u128(7);
@@ -183,6 +191,7 @@ async fn a_share_with_a_size_reserves_its_space_and_can_grow() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_in_use_is_left_alone_until_its_last_descriptor_is_closed() {
     let rig = Rig::start();
     rig.create("a", Some(SIZE)).await.expect("made");
@@ -203,6 +212,7 @@ async fn a_volume_in_use_is_left_alone_until_its_last_descriptor_is_closed() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_is_locked_while_it_is_sent() {
     let rig = Rig::start();
     rig.create_as("a", DiskFormat::Raw, Some(SIZE), None).await.expect("made");
@@ -219,6 +229,7 @@ async fn a_volume_is_locked_while_it_is_sent() {
 
 /// QEMU accepts the descriptors as they are, locks the volume while it runs, and releases it afterwards.
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn qemu_runs_on_the_descriptors() {
     let rig = Rig::start();
     rig.create("base", Some(SIZE)).await.expect("made");
@@ -263,6 +274,7 @@ fn start_qemu(fds: &[std::os::fd::OwnedFd], control: &str) -> Child {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_volume_grows_and_never_shrinks() {
     let rig = Rig::start();
     for (name, format) in [("a", DiskFormat::Qcow2), ("b", DiskFormat::Raw)] {
@@ -283,6 +295,7 @@ async fn a_volume_grows_and_never_shrinks() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_copy_is_independent_and_equal_to_its_source() {
     let rig = Rig::start();
     let source = rig.outside("source.qcow2");
@@ -299,6 +312,7 @@ async fn a_copy_is_independent_and_equal_to_its_source() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_abandoned_copy_is_removed() {
     let rig = Rig::start();
     rig.create("a", Some(ByteSize::gib(4))).await.expect("made");

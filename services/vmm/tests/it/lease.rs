@@ -202,9 +202,10 @@ fn record(folder: &Path, pid: u32) {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_real_qemu_is_paused_goes_on_and_is_killed_also_by_a_vmm_that_was_started_again() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(mut qemu) = real::start(folder.path()) else { return };
+    let mut qemu = real::start(folder.path());
     record(folder.path(), qemu.id().expect("it runs"));
     let vmm = TestVmm::start(folder.path());
     let mut machine = vmm.watch().await;
@@ -238,9 +239,10 @@ async fn a_real_qemu_is_paused_goes_on_and_is_killed_also_by_a_vmm_that_was_star
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn the_lease_of_an_earlier_qemu_does_not_count_for_the_next() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(mut first) = real::start(folder.path()) else { return };
+    let mut first = real::start(folder.path());
     record(folder.path(), first.id().expect("it runs"));
     let vmm = TestVmm::start(folder.path());
     vmm.watch().await.until_state(MachineState::Prelaunch).await;
@@ -251,7 +253,7 @@ async fn the_lease_of_an_earlier_qemu_does_not_count_for_the_next() {
         std::fs::remove_file(folder.path().join("vmm").join(INSTANCE).join(name)).expect("bound anew");
     }
 
-    let Some(second) = real::start(folder.path()) else { return };
+    let second = real::start(folder.path());
     record(folder.path(), second.id().expect("it runs"));
     let vmm = TestVmm::start(folder.path());
     let mut machine = vmm.watch().await;

@@ -2,7 +2,6 @@
 
 use std::{
     fs::File,
-    io::Write,
     os::{
         fd::{AsRawFd, OwnedFd},
         unix::net::UnixListener,
@@ -61,7 +60,7 @@ const GUEST: &[u8] = &[
 ];
 
 /// Starts QEMU with sockets that are bound beforehand and inherited, as the framework does.
-pub(crate) fn start(folder: &Path) -> Option<Child> {
+pub(crate) fn start(folder: &Path) -> Child {
     let sockets = folder.join("vmm").join(INSTANCE);
     let state = folder.join("state").join("vmm").join(INSTANCE);
     for folder in [&sockets, &state] {
@@ -80,7 +79,7 @@ pub(crate) fn start(folder: &Path) -> Option<Child> {
     };
     let (qmp, console) = (listen("qmp.sock"), listen("console.sock"));
     let log = state.join("console.log");
-    let child = Command::new(PROGRAM)
+    Command::new(PROGRAM)
         .args(["-M", "q35", "-m", "32", "-accel", "tcg", "-nodefaults", "-no-user-config", "-display", "none", "-S"])
         .args([
             "-chardev",
@@ -100,20 +99,15 @@ pub(crate) fn start(folder: &Path) -> Option<Child> {
         .args(["-drive", &format!("file={},format=raw,if=none,id=d0", disk.display()), "-device", "ide-hd,drive=d0"])
         .stdin(Stdio::null())
         .kill_on_drop(true)
-        .spawn();
-    match child {
-        Ok(child) => Some(child),
-        Err(error) => {
-            writeln!(std::io::stderr(), "skipped: {PROGRAM} cannot be run: {error}").expect("stderr is open");
-            None
-        }
-    }
+        .spawn()
+        .expect("QEMU is installed")
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_disk_is_plugged_into_a_machine_that_runs_and_what_fails_is_undone() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(_qemu) = start(folder.path()) else { return };
+    let _qemu = start(folder.path());
     let vmm = TestVmm::start(folder.path());
     vmm.watch().await.until_state(MachineState::Prelaunch).await;
     vmm.service().call::<Resume>(Empty {}).await.expect("resumed");
@@ -146,9 +140,10 @@ async fn a_disk_is_plugged_into_a_machine_that_runs_and_what_fails_is_undone() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_guest_whose_memory_is_written_goes_on_whoever_dies() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(_qemu) = start(folder.path()) else { return };
+    let _qemu = start(folder.path());
     let vmm = TestVmm::start(folder.path());
     vmm.watch().await.until_state(MachineState::Prelaunch).await;
     vmm.service().call::<Resume>(Empty {}).await.expect("resumed");
@@ -175,9 +170,10 @@ async fn a_guest_whose_memory_is_written_goes_on_whoever_dies() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_guest_greets_echoes_is_left_alone_by_a_restart_and_powers_off() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(mut qemu) = start(folder.path()) else { return };
+    let mut qemu = start(folder.path());
     let vmm = TestVmm::start(folder.path());
     let mut machine = vmm.watch().await;
     machine.until_state(MachineState::Prelaunch).await;

@@ -1,5 +1,5 @@
 # Steps for each kind of shared block storage. The pool is named `san`.
-. "${0%/*}/../../lab.sh"
+. "${0%/*}/../../fixtures/lab.sh"
 
 pool_says() { wait_for prints "$2" -o json pool show "$1"; }
 is_ready() { prints '^n1 *ready' pool show "$1" && grep -q '^n2 *ready' "$output"; }

@@ -9,13 +9,14 @@ use acp_dev_testkit::process::Identity;
 use anyhow::{Context as _, Result};
 use rustix::process::Signal;
 
-use super::{
-    super::{faults::DAEMONS, random::Random},
-    Soak,
-};
+use super::Soak;
 use crate::{
-    quorum::five::{NODES, groups, name, others},
-    world::units,
+    fixtures::{
+        five::{NODES, groups, name, others},
+        random::Random,
+        world::units,
+    },
+    soak::faults::DAEMONS,
 };
 
 /// Maximum number of nodes that are off or frozen at the same time.

@@ -13,8 +13,10 @@ use acp_dev_testkit::{
 };
 use anyhow::{Context as _, Result};
 
-use super::super::{journal::Journal, stop::Stop};
-use crate::quorum::{Five, five::NODES};
+use crate::{
+    fixtures::five::{Five, NODES},
+    soak::{journal::Journal, stop::Stop},
+};
 
 /// Interval of the checks. It is much shorter than the start of a guest.
 const INTERVAL: Duration = Duration::from_millis(200);

@@ -9,7 +9,7 @@ use acp_dev_testkit::{Layout, varlink::Conversation};
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 
-use crate::quorum::{Five, five::NODES};
+use crate::fixtures::five::{Five, NODES};
 
 /// Maximum number of batches when objects are listed. A soak test never creates that many.
 const BATCHES_MAX: usize = 1_000;

@@ -6,10 +6,13 @@ use acp_dev_testkit::objects;
 use anyhow::{Context as _, Result};
 use serde_json::json;
 
-use super::{super::look::ObservedObject, specs};
+use super::specs;
 use crate::{
-    quorum::{Five, five::HOST},
-    world::World,
+    fixtures::{
+        five::{Five, HOST},
+        world::World,
+    },
+    soak::look::ObservedObject,
 };
 
 /// Nodes of the guests, and nodes of the clients' objects.
@@ -43,11 +46,11 @@ impl Sites {
             objects::equip(&five.member(number).layout, image).with_context(|| format!("on n{number}"))?;
         }
         let disk = five.scratch("soak")?.join("disk.raw");
-        fs::write(&disk, super::super::conductor::boot_disk())?;
+        fs::write(&disk, crate::soak::conductor::boot_disk())?;
         Ok(disk.to_str().context("a path without strange characters")?.to_owned())
     }
 
-    /// Removes what was created on these nodes, so that later cases find the usual state.
+    /// Removes what was created on these nodes.
     pub(super) fn strip(&self, five: &Five) -> Result<()> {
         for number in self.nodes().into_iter().filter(|number| *number != HOST) {
             for what in ["image delete demo", "network delete default"] {

@@ -18,13 +18,13 @@ use acp_dev_testkit::objects;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::{
-    super::{ask::Answer, load::Shared, random::Random},
-    sites,
-};
-use crate::quorum::{
-    Five,
-    five::{NODES, ask},
+use super::sites;
+use crate::{
+    fixtures::{
+        five::{Five, NODES, ask},
+        random::Random,
+    },
+    soak::{ask::Answer, load::Shared},
 };
 
 /// Number of simultaneous clients.

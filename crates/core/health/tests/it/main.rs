@@ -3,6 +3,7 @@
 mod alarms;
 mod backups;
 mod elements;
+mod forecast;
 mod killed;
 mod nodes;
 mod placement;

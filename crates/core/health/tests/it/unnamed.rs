@@ -213,6 +213,15 @@ fn failures_end_when_their_object_is_stopped_changed_or_deleted() {
 }
 
 #[test]
+fn a_problem_of_a_running_system_is_not_dated_to_its_start() {
+    let mut world = World::new(2);
+    world.after(100);
+    let unhealthy = running("stopped", 7, "its health check fails");
+    status(&mut world, Kind::System, "web", json!({"node": "n2"}), "hypervisor@n2", unhealthy);
+    assert_eq!(world.after(20).lines[0].troubles[0].since_ms, START + 101_000);
+}
+
+#[test]
 fn single_crashes_and_manual_restarts_are_not_reported() {
     let mut world = World::new(2);
     for (pid, exit) in [(1, "stopped"), (2, "crashed"), (3, "stopped"), (4, "stopped"), (5, "stopped")] {

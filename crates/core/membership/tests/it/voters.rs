@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
 use acp_core_membership::voters::{AWAY_MAX_MS, Candidate, LAG_MAX, Step, View, plan};
+use acp_dev_dice::{Tier, tiers};
 use proptest::prelude::*;
 
 use crate::model::uid;
@@ -255,17 +256,18 @@ fn a_voter_is_replaced_when_it_has_been_away_for_long_and_another_is_there() {
     assert_eq!(plan(&gone), Step::Prepare(uid(9)));
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+fn config(tier: Tier) -> ProptestConfig {
+    ProptestConfig { cases: tier.cases(200, 2_000), failure_persistence: None, ..ProptestConfig::default() }
+}
 
-    #[test]
-    fn larger_clusters_come_to_rest_whatever_changes_on_the_way(
+fn larger_clusters_come_to_rest_whatever_changes_on_the_way(tier: Tier) {
+    proptest!(config(tier), |(
         conditions in prop::collection::vec(prop::sample::select(ALL.to_vec()), 1..8),
         voters in prop::collection::btree_set((1..9_u128).prop_map(uid), 1..7),
         learners in prop::collection::btree_map((1..9_u128).prop_map(uid), 0..2_000_u64, 0..3),
         wanted in prop::sample::select(vec![1_u32, 3, 5]),
-        changes in prop::collection::vec((0..7_usize, prop::sample::select(ALL.to_vec())), 0..6),
-    ) {
+        changes in prop::collection::vec((0..7_usize, prop::sample::select(ALL.to_vec())), 0..6)
+    )| {
         let Some(mut view) = view(&conditions, &voters, wanted) else { return Ok(()) };
         view.learners = learners.into_iter().filter(|(uid, _)| !voters.contains(uid)).collect();
         for (which, condition) in changes {
@@ -283,5 +285,7 @@ proptest! {
         }
         view.learners.values_mut().for_each(|behind| *behind = 0);
         settle(view);
-    }
+    });
 }
+
+tiers!(larger_clusters_come_to_rest_whatever_changes_on_the_way);

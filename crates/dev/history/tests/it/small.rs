@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use acp_dev_dice::{Tier, tiers};
 use acp_dev_history::{Action, Operation, check};
 use proptest::prelude::*;
 
@@ -52,11 +53,12 @@ fn exhaustive(rest: &[Operation], held: Option<u64>) -> bool {
     })
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
+fn config(tier: Tier) -> ProptestConfig {
+    ProptestConfig { cases: tier.cases(400, 4_000), failure_persistence: None, ..ProptestConfig::default() }
+}
 
-    #[test]
-    fn it_says_what_trying_every_order_says(history in history()) {
+fn it_says_what_trying_every_order_says(tier: Tier) {
+    proptest!(config(tier), |(history in history())| {
         let is_explained = exhaustive(&history, None);
         let holds = check(&history).is_ok();
         prop_assert!(holds || !is_explained, "a false alarm");
@@ -64,5 +66,7 @@ proptest! {
         let is_refused = |one: &Operation| matches!(one.action, Action::Swap { done: false, .. });
         let doubtful = history.iter().any(is_refused) && history.iter().any(|one| one.ended.is_none());
         prop_assert!(!holds || is_explained || doubtful, "a violation went unnoticed");
-    }
+    });
 }
+
+tiers!(it_says_what_trying_every_order_says);

@@ -1,29 +1,23 @@
-//! Runs many seeds. `ACP_SIM_SEEDS=N` runs N times as many, and `ACP_SEED=N` only that one.
+//! Runs the simulation with a few seeds in the gate, and with many under `--all`.
+
+mod mistakes;
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     thread,
 };
 
+use acp_dev_dice::{Tier, tiers};
 use acp_dev_simulator::{Mistake, Summary, run};
 
-/// Number of seeds in the gate. `cargo xtask soak seeds` runs more.
-const SEEDS: u64 = 60;
-
-#[test]
-fn every_invariant_holds_with_every_seed() {
-    if let Ok(seed) = std::env::var("ACP_SEED") {
-        let seed = seed.parse().expect("ACP_SEED is a number");
-        println!("{:?}", run(seed, Mistake::Nothing).expect("every invariant holds"));
-        return;
-    }
-    let seeds =
-        SEEDS * std::env::var("ACP_SIM_SEEDS").map_or(1, |text| text.parse::<u64>().expect("a number of times"));
-    let next = AtomicU64::new(1);
+fn every_invariant_holds_with_every_seed(tier: Tier) {
+    let range = tier.seeds(4, 60);
+    let (seeds, next) = (range.end - range.start, AtomicU64::new(range.start));
     let workers = thread::available_parallelism().map_or(2, usize::from);
     let summaries: Result<Vec<Vec<Summary>>, String> = thread::scope(|scope| {
         let work = || {
-            let own = std::iter::from_fn(|| Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed <= seeds));
+            let own =
+                std::iter::from_fn(|| Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| range.contains(seed)));
             own.map(|seed| run(seed, Mistake::Nothing)).collect::<Result<Vec<_>, _>>()
         };
         let threads: Vec<_> = (0..workers).map(|_| scope.spawn(work)).collect();
@@ -35,9 +29,14 @@ fn every_invariant_holds_with_every_seed() {
     let (entries, terms, voters) = (sum(|one| one.entries), sum(|one| one.terms), sum(|one| one.voters));
     let (running, grants, faults) = (sum(|one| one.running), sum(|one| one.grants), sum(|one| one.faults));
     let (moves, went_on, failovers) = (sum(|one| one.moves), sum(|one| one.went_on), sum(|one| one.failovers));
-    println!(
+    eprintln!(
         "{entries} entries, {terms} terms, {voters} sets of voters, {running} guests seen, {grants} grants, {faults} faults, {moves} moves of which {went_on} arrived, {failovers} started elsewhere"
     );
+    // The averages below hold only for many seeds.
+    if tier == Tier::Gate {
+        assert!(entries > 0 && running > 0 && faults > 0, "little happened");
+        return;
+    }
     assert!(entries > 40 * seeds && terms > seeds && voters > 3 * seeds, "little happened");
     assert!(running > 300 * seeds && grants > 6 * seeds && faults > 4 * seeds && moves > seeds, "little happened");
     assert!(
@@ -53,12 +52,4 @@ fn a_seed_runs_the_same_way_again() {
     assert_ne!(described(7), described(8));
 }
 
-#[test]
-fn invariants_detect_wrong_migrations() {
-    for mistake in [Mistake::MovesBeforeItStands, Mistake::GoesOnByItself, Mistake::TakesAnyMemory] {
-        let is_noticed = |broken: String| broken.contains(" runs on ") || broken.contains(" resumes from ");
-        let noticed = (1..=5 * SEEDS).find(|seed| run(*seed, mistake).is_err_and(is_noticed));
-        println!("{mistake:?} is detected with seed {noticed:?}");
-        assert!(noticed.is_some(), "{mistake:?}");
-    }
-}
+tiers!(every_invariant_holds_with_every_seed);

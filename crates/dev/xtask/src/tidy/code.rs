@@ -1,4 +1,4 @@
-//! Rules for Rust files: length of files and functions, unfinished code, sleeping tests.
+//! Rules for Rust files: length of files and functions, unfinished code, sleeping tests, tests that are never built.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const LEFT_OPEN: [(&str, &str); 5] = [
     (concat!("todo", "!("), "a stub"),
     (concat!("unimplemented", "!("), "a stub"),
     (concat!("dbg", "!("), "a debugging aid"),
-    (concat!("#[", "ignore"), "a test that does not run"),
+    (concat!("#[", "ignore]"), "a test that is ignored without a reason"),
     (concat!("FIX", "ME"), "a defect left open"),
 ];
 
@@ -43,6 +43,7 @@ pub(super) fn check(files: &[File]) -> Vec<String> {
     let mut findings: Vec<String> =
         rust.flat_map(|file| [length(file), left_open(file), sleeps(file)].concat()).collect();
     findings.extend(waits(files));
+    findings.extend(lost_tests(files));
     let functions: Vec<_> = functions(files).collect();
     let long: Vec<_> = functions.iter().filter(|function| function.lines > FUNCTION_LINES_MAX).collect();
     if long.len() * 100 > functions.len() {
@@ -97,6 +98,24 @@ fn waits(files: &[File]) -> Vec<String> {
     }
     let left = |folder: &str| SLEEPS_LEFT.iter().find(|(known, _)| *known == folder).map_or(0, |(_, count)| *count);
     found.into_iter().filter(|(folder, sleeps)| sleeps.len() > left(folder)).flat_map(|(_, sleeps)| sleeps).collect()
+}
+
+/// Finds unit tests in libraries with `test = false`, because cargo never builds them.
+fn lost_tests(files: &[File]) -> Vec<String> {
+    let has_no_tests = |manifest: &&File| {
+        let library = manifest.text.lines().skip_while(|line| *line != "[lib]").skip(1);
+        library.take_while(|line| !line.starts_with('[')).any(|line| line == "test = false")
+    };
+    let manifests = files.iter().filter(|file| file.path.ends_with("/Cargo.toml")).filter(has_no_tests);
+    let sources: Vec<String> = manifests.map(|manifest| manifest.path.replace("Cargo.toml", "src/")).collect();
+    let is_test = |line: &str| ["#[test]", "#[tokio::test"].iter().any(|start| line.trim_start().starts_with(start));
+    let mut found = Vec::new();
+    for file in files.iter().filter(|file| sources.iter().any(|folder| file.path.starts_with(folder))) {
+        if let Some(number) = file.text.lines().position(is_test) {
+            found.push(file.at(number, "this test never runs; move it to tests/, or remove `test = false` from [lib]"));
+        }
+    }
+    found
 }
 
 struct Function {
@@ -173,6 +192,16 @@ mod tests {
         let in_folder = |folder: &str, count| waits(&[file(&format!("{folder}/src/a.rs"), &text(count))]).len();
         assert_eq!([in_folder(name, left), in_folder(name, left + 1)], [0, left + 1]);
         assert_eq!([in_folder("services/dns", 1), in_folder("crates/io", 1)], [1, 0]);
+    }
+
+    #[test]
+    fn a_unit_test_that_is_never_built_is_found() {
+        let found = |manifest: &str| {
+            let test = |path| file(path, "#[tokio::test]\n");
+            lost_tests(&[file("a/Cargo.toml", manifest), test("a/src/lib.rs"), test("a/tests/it/main.rs")]).len()
+        };
+        assert_eq!(found("[lib]\ndoctest = false\ntest = false\n"), 1);
+        assert_eq!(found("[lib]\ndoctest = false\n\n[[bin]]\ntest = false\n"), 0);
     }
 
     #[test]

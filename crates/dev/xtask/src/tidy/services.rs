@@ -7,8 +7,8 @@ use super::File;
 /// The longest `main.rs` of a service, in lines: arguments, configuration, run, exit code.
 const MAIN_LINES_MAX: usize = 60;
 /// Files that every folder below `services/` has.
-const EVERY: [&str; 3] = ["Cargo.toml", "README.md", "src/main.rs"];
-/// Files that every daemon has besides.
+const EVERY: [&str; 2] = ["Cargo.toml", "README.md"];
+/// Files that every daemon has besides. A daemon needs no `main.rs`, because `services/acp` contains it.
 const DAEMON: [&str; 2] = ["src/lib.rs", "src/config.rs"];
 /// Programs that are no daemons of their own: they serve no socket and read no configuration.
 const PROGRAMS: [&str; 4] = ["services/acp", "services/acpctl", "services/container", "services/shim"];

@@ -17,41 +17,7 @@ use loop_store::run;
 use rig::{Rig, guest_io, try_lock, wait};
 
 #[test]
-fn files_read_like_local_ones_on_every_node() -> io::Result<()> {
-    let (rig, local, mut dice) = (Rig::new(), tempfile::tempdir_in("/dev/shm")?, Random::new(1));
-    let nodes = rig.nodes::<2>();
-    for step in 0..400 {
-        let (node, [name, other]) = (&nodes[dice.index(2)], [(); 2].map(|()| dice.below(4).to_string()));
-        let (scale, unit) = ([2_000, 2_000, 20_000, 1_500_000][dice.index(4)], [1, 4096][dice.index(2)]);
-        let (offset, bytes, action) =
-            (dice.below(scale) / unit * unit, (1 + dice.below(scale) / unit) * unit, dice.below(9));
-        let data = vec![1 + dice.number().to_le_bytes()[0] / 2; bytes.try_into().expect("small")];
-        let results = [node.path(""), local.path().into()].map(|root| {
-            let (path, other) = (root.join(&name), root.join(&other));
-            let file = File::options().write(true).create(true).truncate(false).open(&path)?;
-            match action {
-                0 => file.set_len(offset),
-                1 => Ok(fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, bytes)?),
-                2 => fs::rename(path, other),
-                3 => fs::hard_link(path, other),
-                4 => fs::remove_file(path),
-                _ => file.write_all_at(&data, offset),
-            }?;
-            file.sync_all()
-        });
-        let [found, expected] = results.map(|result| result.map_err(|error| error.kind()));
-        assert_eq!(found, expected, "step {step}");
-        for (node, name) in nodes.iter().flat_map(|node| [(node, &name), (node, &other)]) {
-            assert!(
-                fs::read(node.path(name)).ok() == fs::read(local.path().join(name)).ok(),
-                "step {step}, action {action}"
-            );
-        }
-    }
-    Ok(())
-}
-
-#[test]
+#[ignore = "needs root and QEMU; run `cargo xtask test`"]
 fn a_disk_keeps_its_content_through_freezes_and_merges_on_any_node() -> io::Result<()> {
     let (rig, mut dice) = (Rig::new(), Random::new(2));
     let (nodes, expected, mut top) = (rig.nodes::<2>(), rig.0.path().join("expected"), 0);
@@ -82,6 +48,7 @@ fn a_disk_keeps_its_content_through_freezes_and_merges_on_any_node() -> io::Resu
 }
 
 #[test]
+#[ignore = "needs root and QEMU; run `cargo xtask test`"]
 fn no_change_of_concurrent_nodes_is_lost() -> io::Result<()> {
     let rig = Rig::new();
     let nodes = rig.nodes::<3>();
@@ -103,6 +70,7 @@ fn no_change_of_concurrent_nodes_is_lost() -> io::Result<()> {
 }
 
 #[test]
+#[ignore = "needs root and QEMU; run `cargo xtask test`"]
 fn a_layer_grows_ahead_of_its_guest_and_after_the_target_of_its_migration() -> io::Result<()> {
     let rig = Rig::new();
     let [source, target] = rig.nodes();
@@ -126,6 +94,7 @@ fn a_layer_grows_ahead_of_its_guest_and_after_the_target_of_its_migration() -> i
 }
 
 #[test]
+#[ignore = "needs root and QEMU; run `cargo xtask test`"]
 fn a_disk_moves_only_from_a_silent_node_and_that_node_cannot_write() -> io::Result<()> {
     let rig = Rig::new();
     let [old, new] = rig.nodes();
@@ -143,6 +112,7 @@ fn a_disk_moves_only_from_a_silent_node_and_that_node_cannot_write() -> io::Resu
 }
 
 #[test]
+#[ignore = "needs root and QEMU; run `cargo xtask test`"]
 fn a_deleted_file_frees_its_space_after_its_last_reader() -> io::Result<()> {
     let rig = Rig::new();
     let [one, other] = rig.nodes();
@@ -164,6 +134,7 @@ fn a_deleted_file_frees_its_space_after_its_last_reader() -> io::Result<()> {
 }
 
 #[test]
+#[ignore = "needs root and QEMU; run `cargo xtask test`"]
 fn a_damaged_catalog_is_refused() -> io::Result<()> {
     for (offset, damage) in [(0, &[0; 512][..]), ((17 << 20) + 4096 + 30, b"?")] {
         let rig = Rig::new();
@@ -172,4 +143,44 @@ fn a_damaged_catalog_is_refused() -> io::Result<()> {
         assert!(rig.start(2).is_err_and(|error| error.to_string().contains("is damaged")));
     }
     Ok(())
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    fn files_read_like_local_ones_on_every_node() -> io::Result<()> {
+        let (rig, local, mut dice) = (Rig::new(), tempfile::tempdir_in("/dev/shm")?, Random::new(1));
+        let nodes = rig.nodes::<2>();
+        for step in 0..400 {
+            let (node, [name, other]) = (&nodes[dice.index(2)], [(); 2].map(|()| dice.below(4).to_string()));
+            let (scale, unit) = ([2_000, 2_000, 20_000, 1_500_000][dice.index(4)], [1, 4096][dice.index(2)]);
+            let (offset, bytes, action) =
+                (dice.below(scale) / unit * unit, (1 + dice.below(scale) / unit) * unit, dice.below(9));
+            let data = vec![1 + dice.number().to_le_bytes()[0] / 2; bytes.try_into().expect("small")];
+            let results = [node.path(""), local.path().into()].map(|root| {
+                let (path, other) = (root.join(&name), root.join(&other));
+                let file = File::options().write(true).create(true).truncate(false).open(&path)?;
+                match action {
+                    0 => file.set_len(offset),
+                    1 => Ok(fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, bytes)?),
+                    2 => fs::rename(path, other),
+                    3 => fs::hard_link(path, other),
+                    4 => fs::remove_file(path),
+                    _ => file.write_all_at(&data, offset),
+                }?;
+                file.sync_all()
+            });
+            let [found, expected] = results.map(|result| result.map_err(|error| error.kind()));
+            assert_eq!(found, expected, "step {step}");
+            for (node, name) in nodes.iter().flat_map(|node| [(node, &name), (node, &other)]) {
+                assert!(
+                    fs::read(node.path(name)).ok() == fs::read(local.path().join(name)).ok(),
+                    "step {step}, action {action}"
+                );
+            }
+        }
+        Ok(())
+    }
 }

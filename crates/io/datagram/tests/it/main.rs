@@ -1,4 +1,4 @@
-//! Tests with real sockets, each in its own network namespace. Without root, the tests are skipped with a message.
+//! Tests with real sockets, each in its own network namespace. They need root.
 
 mod namespace;
 mod selftest;

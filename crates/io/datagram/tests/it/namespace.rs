@@ -26,10 +26,6 @@ pub(crate) fn in_namespace<F: Future<Output = ()>>(
     addresses: &'static [&'static str],
     test: impl FnOnce() -> F + Send + 'static,
 ) {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("SKIPPED: a network namespace needs root");
-        return;
-    }
     let body = move || {
         unshare(CloneFlags::CLONE_NEWNET).expect("root may make a network namespace");
         ip(&["link", "set", "lo", "up"]);

@@ -29,16 +29,19 @@ async fn everybody_hears_the_group_and_one_hears_what_is_for_it(addresses: &[&st
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn over_ipv4() {
     in_namespace(V4, || everybody_hears_the_group_and_one_hears_what_is_for_it(V4));
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn over_ipv6() {
     in_namespace(V6, || everybody_hears_the_group_and_one_hears_what_is_for_it(V6));
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn strangers_and_what_is_no_datagram_are_counted_and_the_next_one_is_heard() {
     in_namespace(V4, || async {
         let [mut one, mut two, _] = three(V4);
@@ -64,6 +67,7 @@ fn strangers_and_what_is_no_datagram_are_counted_and_the_next_one_is_heard() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn more_than_a_batch_holds_comes_in_order() {
     in_namespace(V4, || async {
         let [mut one, mut two, _] = three(V4);
@@ -75,6 +79,7 @@ fn more_than_a_batch_holds_comes_in_order() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn nobody_listening_and_no_way_end_nothing() {
     in_namespace(V4, || async {
         let [mut one, mut two, _] = three(V4);
@@ -91,6 +96,7 @@ fn nobody_listening_and_no_way_end_nothing() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn an_endpoint_without_group_has_unicast_and_says_what_is_missing() {
     in_namespace(V4, || async {
         let endpoint = Endpoint::bind("10.77.0.1:4711".parse().expect("an address")).expect("bound");
@@ -110,6 +116,7 @@ fn an_endpoint_without_group_has_unicast_and_says_what_is_missing() {
 
 /// Uses two hosts with two links between them. Multicast on one link must not arrive on the other one.
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn multicast_leaves_by_the_nodes_own_link_and_is_heard_there_alone() {
     in_namespace(&[], || async {
         let here = std::fs::File::open("/proc/thread-self/ns/net").expect("a namespace");

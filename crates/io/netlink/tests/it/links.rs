@@ -11,6 +11,7 @@ const MAC: [u8; 6] = [2, 0, 0, 0, 0, 7];
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_bridge_lives_through_every_change() {
     in_namespace(|netlink| async move {
         netlink.create_bridge("br0", MAC).await.expect("a bridge");
@@ -34,6 +35,7 @@ fn a_bridge_lives_through_every_change() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn refusals_say_what_the_kernel_said() {
     in_namespace(|netlink| async move {
         netlink.create_bridge("br0", MAC).await.expect("a bridge");
@@ -49,6 +51,7 @@ fn refusals_say_what_the_kernel_said() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn the_loopback_link_is_physical_and_foreign_kinds_keep_their_word() {
     in_namespace(|netlink| async move {
         assert_eq!(link(&netlink, "lo").await.expect("it is listed").kind, Kind::Physical);
@@ -60,6 +63,7 @@ fn the_loopback_link_is_physical_and_foreign_kinds_keep_their_word() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn the_monitor_wakes_for_links_and_addresses() {
     in_namespace(|netlink| async move {
         let (mut monitor, driver) = Monitor::open().expect("a monitor");
@@ -81,6 +85,7 @@ fn the_monitor_wakes_for_links_and_addresses() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn without_its_driver_a_connection_is_closed() {
     in_namespace(|outer| async move {
         let (netlink, driver) = acp_io_netlink::Netlink::open().expect("a netlink socket");

@@ -1,4 +1,4 @@
-//! Tests with the real kernel, each in its own network namespace. Without root, the tests are skipped with a message.
+//! Tests with the real kernel, each in its own network namespace. They need root.
 
 mod links;
 mod namespace;

@@ -11,10 +11,6 @@ const WAIT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Runs `test` on its own thread in a new network namespace, which is removed afterwards.
 pub(crate) fn in_namespace<F: Future<Output = ()>>(test: impl FnOnce(Netlink) -> F + Send + 'static) {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("SKIPPED: a network namespace needs root");
-        return;
-    }
     let body = move || {
         unshare(CloneFlags::CLONE_NEWNET).expect("root may make a network namespace");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -6,6 +6,7 @@ use rustix::fs::OFlags;
 use crate::namespace::{in_namespace, link, wait_link};
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn a_tap_lives_as_long_as_its_descriptor() {
     in_namespace(|netlink| async move {
         let tap = open_tap("acpt00000000070").expect("a tap");
@@ -21,6 +22,7 @@ fn a_tap_lives_as_long_as_its_descriptor() {
 }
 
 #[test]
+#[ignore = "needs root; run `cargo xtask test`"]
 fn frames_of_a_guest_are_counted_as_received() {
     in_namespace(|netlink| async move {
         netlink.create_bridge("br0", [2, 0, 0, 0, 0, 7]).await.expect("a bridge");

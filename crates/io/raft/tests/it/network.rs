@@ -135,33 +135,6 @@ async fn voters_who_answer_late_have_a_leader_that_lasts() {
     group.end().await;
 }
 
-/// A connection is interrupted every second for one minute. The timeouts of these groups are 2.5 times shorter than the
-/// defaults, and so are the second and the minute.
-#[tokio::test]
-async fn leadership_does_not_thrash_over_a_link_that_comes_and_goes() {
-    let group = Group::of(4, 3, plain).await;
-    let writer = group.writer(1);
-    let before = group.status(1).term;
-    let began = Instant::now();
-    for flap in 1..=60 {
-        // First interrupt the connection between the leader and one follower, then between the leader and both
-        // followers.
-        let others: &[u64] = if flap <= 40 { &[2] } else { &[2, 3] };
-        group.isolate(1, others, flap % 2 == 1);
-        sleep_until(began + Duration::from_millis(400) * flap).await;
-        if flap == 40 {
-            assert_eq!(group.status(1).term, before, "one flapping follower changes no leader");
-        }
-    }
-    writer.abort();
-    let leader = group.leader(&[1, 2, 3]).await;
-    let changes = group.status(leader).term - before;
-    eprintln!("{changes} terms in a minute of flapping");
-    assert!(changes <= 2, "{changes} terms");
-    group.check(&[1, 2, 3]).await;
-    group.end().await;
-}
-
 /// Runs a group with random losses, delays, reordering, interruptions and crashes.
 async fn storm(seed: u64, nodes: u64, steps: u32) {
     let mut group = Group::of(seed, nodes, many_snapshots).await;
@@ -188,13 +161,6 @@ async fn storm(seed: u64, nodes: u64, steps: u32) {
     writers.iter().for_each(tokio::task::AbortHandle::abort);
     group.check(&all).await;
     group.end().await;
-}
-
-#[tokio::test]
-async fn nothing_acknowledged_is_lost_in_a_storm() {
-    for seed in 100..103 {
-        storm(seed, 3, 12).await;
-    }
 }
 
 #[tokio::test]
@@ -258,4 +224,44 @@ async fn a_voter_hears_its_own_group_alone() {
     assert_ne!(other.status(2).group, own);
     assert!(other.status(2).is_leader(), "and leads its own group on");
     group.end().await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn nothing_acknowledged_is_lost_in_a_storm() {
+        for seed in 100..103 {
+            storm(seed, 3, 12).await;
+        }
+    }
+
+    /// A connection is interrupted every second for one minute. The timeouts of these groups are 2.5 times shorter than the
+    /// defaults, and so are the second and the minute.
+    #[tokio::test]
+    #[ignore = "slow; run `cargo xtask test --all`"]
+    async fn leadership_does_not_thrash_over_a_link_that_comes_and_goes() {
+        let group = Group::of(4, 3, plain).await;
+        let writer = group.writer(1);
+        let before = group.status(1).term;
+        let began = Instant::now();
+        for flap in 1..=60 {
+            // First interrupt the connection between the leader and one follower, then between the leader and both
+            // followers.
+            let others: &[u64] = if flap <= 40 { &[2] } else { &[2, 3] };
+            group.isolate(1, others, flap % 2 == 1);
+            sleep_until(began + Duration::from_millis(400) * flap).await;
+            if flap == 40 {
+                assert_eq!(group.status(1).term, before, "one flapping follower changes no leader");
+            }
+        }
+        writer.abort();
+        let leader = group.leader(&[1, 2, 3]).await;
+        let changes = group.status(leader).term - before;
+        eprintln!("{changes} terms in a minute of flapping");
+        assert!(changes <= 2, "{changes} terms");
+        group.check(&[1, 2, 3]).await;
+        group.end().await;
+    }
 }

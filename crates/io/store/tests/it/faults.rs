@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use acp_dev_dice::{Tier, tiers};
 use acp_io_store::{Anchor, Retention, Row, Snapshot, Store, StoreError};
 
 use crate::{
@@ -11,9 +12,6 @@ use crate::{
     vfs::Vfs,
 };
 
-/// Number of runs. It is enough to combine each kind of fault with each kind of operation many times, and takes a few
-/// seconds.
-const RUNS: u64 = 120;
 /// Number of times that a store is opened per run, and of writes each time.
 const LIVES: u64 = 4;
 const WRITES: u64 = 24;
@@ -205,13 +203,13 @@ async fn what_an_open_hands_out_is_on_stable_storage() {
     }
 }
 
-#[test]
-fn what_was_acknowledged_outlives_every_fault() {
-    let seeds = std::env::var("ACP_STORE_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seeds = seeds.map_or(0..RUNS, |seed: u64| seed..seed + 1);
-    let vfs = Vfs::register("faults");
-    for seed in seeds {
+fn what_was_acknowledged_outlives_every_fault(tier: Tier) {
+    // A name is registered only once in a process.
+    let vfs = Vfs::register(if tier == Tier::Gate { "faults" } else { "many-faults" });
+    for seed in tier.seeds(6, 120) {
         let outcome = std::panic::catch_unwind(|| run(vfs, seed));
-        assert!(outcome.is_ok(), "seed {seed}: repeat it with ACP_STORE_SEED={seed}");
+        assert!(outcome.is_ok(), "seed {seed}: repeat it with ACP_SEED={seed}");
     }
 }
+
+tiers!(what_was_acknowledged_outlives_every_fault);

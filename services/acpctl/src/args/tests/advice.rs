@@ -93,16 +93,16 @@ fn every_command_that_people_are_told_to_type_is_understood() {
         }
     }
     assert!(all.len() > 500, "only {} commands were found", all.len());
-    let command = super::command();
-    let wrong = all.iter().filter_map(|advice| Some(format!("{}: {}", advice.place, problem(&command, advice)?)));
+    let mut command = super::command();
+    let wrong = all.iter().filter_map(|advice| Some(format!("{}: {}", advice.place, problem(&mut command, advice)?)));
     let wrong: Vec<String> = wrong.collect();
     assert!(wrong.is_empty(), "{} of {} commands cannot be typed:\n{}", wrong.len(), all.len(), wrong.join("\n"));
 }
 
 /// Returns the error message if a command is invalid.
-fn problem(command: &Command, Advice { text, form, .. }: &Advice) -> Option<String> {
-    let refusal = |words: &[String]| {
-        let read = command.clone().try_get_matches_from(words);
+fn problem(command: &mut Command, Advice { text, form, .. }: &Advice) -> Option<String> {
+    let mut refusal = |words: &[String]| {
+        let read = command.try_get_matches_from_mut(words);
         read.and_then(|mut matches| Cli::read(&mut matches)).err()
     };
     let written = words(text);

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use acp_base::Failure;
-use acp_io_daemon::{Router, Sink};
+use acp_io_daemon::{Context, Router, Sink};
 use acp_wire_api::{
     Empty,
     vmm::{
@@ -50,7 +50,7 @@ pub(crate) fn set_reset(world: &World, instance: &str) {
 
 /// Starts a fake machine monitor.
 pub(crate) fn serve(world: &World, directory: &Path, instance: &str) {
-    let mut context = super::context("vmm", directory);
+    let mut context = Context::for_test("vmm", directory, Vec::new());
     context.instance = Some(instance.to_owned());
     world
         .lock()

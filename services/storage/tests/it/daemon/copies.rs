@@ -25,6 +25,7 @@ fn report_copy(node: &Node, image: Uid) {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn an_image_of_another_node_is_copied_and_kept_there() {
     let node = Node::with_pool().await;
     let job = node.import("debian", None).await.expect("started");
@@ -55,6 +56,7 @@ async fn an_image_of_another_node_is_copied_and_kept_there() {
 }
 
 #[tokio::test]
+#[ignore = "needs QEMU; run `cargo xtask test`"]
 async fn a_returning_node_deletes_copies_that_it_no_longer_needs() {
     let mut node = Node::with_pool().await;
     for image in ["kept", "given-up", "deleted"] {

@@ -1,0 +1,4 @@
+//! Tests of leases: single rules, and simulations.
+
+mod rules;
+mod sim;

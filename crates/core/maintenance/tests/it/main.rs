@@ -1,0 +1,4 @@
+//! Simulations of reboots and upgrades.
+
+mod simulation;
+mod upgrade;

@@ -1,0 +1,4 @@
+//! Tests of failure detection: single rules, and simulations.
+
+mod rules;
+mod sim;

@@ -1,0 +1,4 @@
+//! Tests of slot replication: single rules, and simulations.
+
+mod rules;
+mod sim;

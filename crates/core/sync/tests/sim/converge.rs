@@ -1,9 +1,0 @@
-//! **Invariant**: when the faults have ended, all replicas hold the current slots of each node, and the same slots of
-//! dead nodes.
-
-use crate::script::{expect_faults, expect_none};
-
-pub(crate) fn replicas_converge() {
-    expect_none(|life| life.difference.as_ref());
-    expect_faults(1_000, "was lost or late", |life| life.stale + life.repeats);
-}

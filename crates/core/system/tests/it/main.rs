@@ -1,0 +1,8 @@
+//! Tests of the state machines of a system.
+
+mod grid;
+mod lease;
+mod moving;
+mod prevented;
+mod properties;
+mod work;

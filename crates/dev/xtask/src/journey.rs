@@ -1,0 +1,76 @@
+//! `journey`: runs a script of `tests/journeys`, which does one whole job of a user with real software.
+//!
+//! The first comment of a script describes it. Its lines `# packages:` and `# fixtures:` name what it needs.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use acp_dev_fixtures::{
+    command::{self, workspace},
+    image, out, packages,
+    programs::Build,
+    recipe,
+};
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+
+/// Options of `journey`.
+#[derive(Args, Debug)]
+pub(crate) struct Arguments {
+    /// The journey to run [default: lists the journeys]
+    name: Option<String>,
+}
+
+/// Runs the named journey, or lists all.
+pub(crate) fn command(arguments: &Arguments) -> Result<()> {
+    match &arguments.name {
+        Some(name) => run(name),
+        None => list().map(out::line),
+    }
+}
+
+/// Returns the names of all journeys in alphabetical order.
+pub(crate) fn names() -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory()).context("cannot list the journeys")? {
+        let file = entry?.file_name();
+        names.extend(file.to_string_lossy().strip_suffix(".sh").filter(|name| *name != "lib").map(str::to_owned));
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Installs and builds everything that a journey needs, and runs it.
+pub(crate) fn run(name: &str) -> Result<()> {
+    ensure!(names()?.iter().any(|known| known == name), "there is no journey {name}; choose one of:\n{}", list()?);
+    crate::needs_root("a journey (namespaces, cgroups, users)")?;
+    let text = fs::read_to_string(script(name))?;
+    packages::install(&[packages::NODE, packages::FEATURES, recipe::declared_packages(&text).as_slice()].concat())?;
+    Build::Debug.run()?;
+    image::step()?;
+    for fixture in text.lines().filter_map(|line| line.strip_prefix("# fixtures:")).flat_map(str::split_whitespace) {
+        recipe::build(fixture)?;
+    }
+    let xtask = std::env::current_exe().context("cannot find the path of this program")?;
+    out::noisy_step(&format!("journey {name}"), |_note| {
+        command::run(Command::new("bash").arg(script(name)).arg(Build::Debug.dir()).arg(xtask))
+    })
+}
+
+/// Formats a line for each journey, with its name and description.
+fn list() -> Result<String> {
+    let mut lines = Vec::new();
+    for name in names()? {
+        let text = fs::read_to_string(script(&name))?;
+        let description = text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or_default();
+        lines.push(format!("{name:<14} {description}"));
+    }
+    Ok(lines.join("\n"))
+}
+
+fn directory() -> PathBuf {
+    workspace().join("tests/journeys")
+}
+
+fn script(name: &str) -> PathBuf {
+    directory().join(format!("{name}.sh"))
+}

@@ -1,0 +1,166 @@
+//! `test --all`: runs tests of every kind, and records their results.
+//!
+//! **Invariant**: the record is replaced as a whole after each batch, so an interrupted run keeps its results.
+
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+
+use super::{
+    Test,
+    nextest::{Nextest, Results},
+    plan::{self, Runner},
+    record::{Outcome, Record},
+    select, tasks, while_preparing,
+};
+use crate::{
+    bench, check,
+    command::{command, lock, output, workspace},
+    journey,
+    mutants::{self, Sandbox},
+    needs_root, out, promises,
+};
+
+const RECORD: &str = "tests/results.tsv";
+
+/// Number of passes that `--list` shows.
+const OLDEST_PASSES: usize = 10;
+
+/// Runs or lists the selected tests.
+pub(super) fn run(options: &Test) -> Result<()> {
+    let started = Instant::now();
+    if options.list {
+        check::build()?;
+        let names = names(&Nextest::ensure(options)?)?;
+        list(select(&names, &options.filters)?, &load()?);
+        return Ok(());
+    }
+    needs_root("testing (namespaces, cgroups, users)")?;
+    let _lock = lock("test-all")?;
+    let commit = commit()?;
+    while_preparing(&mut check::build)?;
+    let mut nextest = Nextest::ensure(options)?;
+    if let Some(times) = options.times {
+        nextest.allow_hours(times)?;
+    }
+    let names = names(&nextest)?;
+    let mut queue = select(&names, &options.filters)?;
+    let mut record = load()?;
+    record.keep_only(&names);
+    plan::sort(&mut queue, &record);
+    let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60) * minutes);
+    let (selected, mut results, mut sandbox) = (queue.len(), Results::new(), Sandbox::default());
+    loop {
+        let batch = plan::next_batch(&mut queue, &record, limit.saturating_sub(started.elapsed()));
+        let Some(first) = batch.first() else { break };
+        let others = if batch.len() == 1 { String::new() } else { format!(" and {} more", batch.len() - 1) };
+        out::line(format_args!("\n── {} of {selected}: {first}{others}", results.len() + 1));
+        let mut found = run_batch(&batch, &nextest, &mut sandbox, &commit)?;
+        let date = now()?;
+        for name in batch {
+            let (outcome, duration) = found.remove(&name).unwrap_or((Outcome::Fail, Duration::ZERO));
+            record.set(&name, &commit, &date, outcome, duration);
+            results.insert(name, (outcome, duration));
+        }
+        store(&record)?;
+    }
+    conclude(&results, selected, started.elapsed())
+}
+
+/// Lists the tests of every kind.
+fn names(nextest: &Nextest) -> Result<Vec<String>> {
+    let mut names = nextest.names()?;
+    for (kind, own) in [
+        ("journey", journey::names()?),
+        ("bench", bench::names()?),
+        ("mutant", mutants::names()?),
+        ("task", tasks::names()),
+    ] {
+        names.extend(own.iter().map(|name| format!("{kind} {name}")));
+    }
+    Ok(names)
+}
+
+/// Runs a batch, which is not empty. An error means that no result is known.
+fn run_batch(batch: &[String], nextest: &Nextest, sandbox: &mut Sandbox, commit: &str) -> Result<Results> {
+    let mut started = Instant::now();
+    let result = match Runner::of(&batch[0]) {
+        Runner::Nextest => return nextest.results(batch),
+        Runner::Journey(name) => journey::run(name),
+        Runner::Bench(name) => bench::prepare(name).and_then(|mut command| {
+            // The first benchmark of a run would otherwise be recorded with the duration of the release build.
+            started = Instant::now();
+            bench::record(&mut command, commit, &now()?)
+        }),
+        Runner::Mutant(name) => sandbox.test(name),
+        Runner::Task(name) => tasks::run_task(name),
+    };
+    let outcome = match result {
+        Ok(()) => Outcome::Pass,
+        Err(error) => {
+            let message = format!("{}: {error:#}", batch[0]);
+            out::line(&message);
+            Outcome::of_failure(&message)
+        }
+    };
+    Ok(Results::from([(batch[0].clone(), (outcome, started.elapsed()))]))
+}
+
+fn conclude(results: &Results, selected: usize, duration: Duration) -> Result<()> {
+    out::line("");
+    for (name, (outcome, _)) in results.iter().filter(|(_, (outcome, _))| *outcome != Outcome::Pass) {
+        out::line(format_args!("{:<8} {name}", outcome.word()));
+    }
+    let [passed, failed, skipped] = [Outcome::Pass, Outcome::Fail, Outcome::Skipped]
+        .map(|wanted| results.values().filter(|(outcome, _)| *outcome == wanted).count());
+    out::line(format_args!("{} of {selected} tests ran in {}; see {RECORD}", results.len(), out::seconds(duration)));
+    out::line(format_args!("{passed} passed, {failed} failed, {skipped} skipped"));
+    ensure!(!results.is_empty(), "no selected test fits into the time; allow more --minutes");
+    ensure!(failed == 0, "tests have failed");
+    Ok(())
+}
+
+/// Prints the tests that need attention, and the totals.
+fn list(mut names: Vec<String>, record: &Record) {
+    plan::sort(&mut names, record);
+    let outcome = |name: &str| record.get(name).map(|entry| entry.outcome);
+    let [passed, failed, skipped, new] = [Some(Outcome::Pass), Some(Outcome::Fail), Some(Outcome::Skipped), None]
+        .map(|wanted| names.iter().filter(|name| outcome(name) == wanted).count());
+    for name in names.iter().take(new + failed + skipped + OLDEST_PASSES) {
+        let (result, last_pass) =
+            record.get(name).map_or(("never run", ""), |entry| (entry.outcome.word(), entry.last_pass.as_str()));
+        let last_pass = if last_pass.is_empty() { String::new() } else { format!(" (last pass: {last_pass})") };
+        out::line(format_args!("{result:<10} {name}{last_pass}"));
+    }
+    let total = names.len();
+    out::line(format_args!("{total} tests: {passed} passed, {failed} failed, {skipped} skipped, {new} never run"));
+}
+
+fn load() -> Result<Record> {
+    let path = workspace().join(RECORD);
+    let text = if path.exists() { fs::read_to_string(path)? } else { String::new() };
+    Record::parse(&text).with_context(|| format!("{RECORD} is damaged"))
+}
+
+fn store(record: &Record) -> Result<()> {
+    let path = workspace().join(RECORD);
+    let new = path.with_extension("new");
+    let written = fs::write(&new, record.text()).and_then(|()| fs::rename(&new, &path));
+    written.with_context(|| format!("cannot write {RECORD}"))
+}
+
+/// Returns the short id of the commit, with `+` if there are changes in files that this command does not write.
+fn commit() -> Result<String> {
+    let git = |arguments: &[&str]| output(command("git", arguments).current_dir(workspace()));
+    let id = git(&["rev-parse", "--short=8", "HEAD"]).context("results are recorded only in a git checkout")?;
+    let own = [RECORD, promises::FIGURES, promises::PAGE];
+    let is_dirty = git(&["status", "--porcelain"])?.lines().any(|line| !own.iter().any(|path| line.ends_with(path)));
+    Ok(format!("{}{}", id.trim(), if is_dirty { "+" } else { "" }))
+}
+
+fn now() -> Result<String> {
+    Ok(output(&mut command("date", &["--utc", "+%FT%RZ"]))?.trim().to_owned())
+}

@@ -1,0 +1,89 @@
+//! Checks of `test --all` that are no test functions, and take too long for the gate.
+
+use std::{path::PathBuf, process::Command};
+
+use acp_dev_fixtures::tools::provider_directory;
+use anyhow::{Context as _, Result};
+
+use super::{cargo_tool, find_tool, record::UNMET_NEED, tools_directory};
+use crate::{
+    bench, check,
+    command::{cargo, command, exists, output, run, workspace},
+    package_tests::{install, upgrade},
+    packages,
+    programs::EVERYTHING,
+};
+
+/// Version of cargo-deny that is installed if the program is missing.
+const DENY_VERSION: &str = "0.20.2";
+
+/// The last version of actionlint that Debian 12's Go compiles.
+const ACTIONLINT: &str = "github.com/rhysd/actionlint/cmd/actionlint@v1.6.27";
+
+/// Name of a task, and the function that runs it.
+type Task = (&'static str, fn() -> Result<()>);
+
+const TASKS: [Task; 12] = [
+    ("actionlint", || {
+        run(Command::new(actionlint().context(format!("{UNMET_NEED}actionlint"))?).current_dir(workspace()))
+    }),
+    ("benchmark-unit-tests", || {
+        run(cargo(&["test", "--locked", "--package", bench::PROGRAM, "--lib"]).arg(bench::FEATURE))
+    }),
+    ("benchmarks-and-examples", benchmarks_and_examples),
+    ("deny", deny),
+    ("doc", || run(cargo(&["doc", "--no-deps"]).args(EVERYTHING).env("RUSTDOCFLAGS", "-D warnings"))),
+    ("doc-tests", || run(cargo(&["test", "--doc", "--no-fail-fast"]).args(EVERYTHING))),
+    ("launcher", || run(cargo(&["test", "--locked"]).current_dir(check::launcher_directory()))),
+    ("package-debian-12", || install::test("bookworm")),
+    ("package-debian-13", || install::test("trixie")),
+    ("terraform-provider", terraform_provider),
+    ("upgrade-debian-12", || upgrade::test("bookworm")),
+    ("upgrade-debian-13", || upgrade::test("trixie")),
+];
+
+pub(super) fn names() -> Vec<String> {
+    TASKS.iter().map(|(name, _)| (*name).to_owned()).collect()
+}
+
+pub(super) fn run_task(name: &str) -> Result<()> {
+    let (_, task) = TASKS.into_iter().find(|(known, _)| *known == name).context("there is no such task")?;
+    task()
+}
+
+/// Builds instead of `cargo check`, which would not reuse the libraries of the gate.
+fn benchmarks_and_examples() -> Result<()> {
+    let mut build = cargo(&["build", "--bins", "--examples", bench::FEATURE]);
+    run(build.args(EVERYTHING))?;
+    check::deny_warnings(&mut build)
+}
+
+fn terraform_provider() -> Result<()> {
+    let mut build = cargo(&["check", "--locked", "--all-targets"]);
+    run(build.current_dir(provider_directory()))?;
+    check::deny_warnings(&mut build)
+}
+
+/// Checks the rules of `deny.toml` that need no database from outside (ADR 0007).
+fn deny() -> Result<()> {
+    let program = cargo_tool("cargo-deny", DENY_VERSION)?;
+    for directory in [workspace(), provider_directory()] {
+        run(Command::new(&program).args(["--locked", "check", "bans", "licenses", "sources"]).current_dir(directory))?;
+    }
+    Ok(())
+}
+
+/// Returns the program, and builds it first if it is missing.
+fn actionlint() -> Result<PathBuf> {
+    if let Some(program) = find_tool("actionlint") {
+        return Ok(program);
+    }
+    if !exists("go") {
+        packages::install(&["golang-go"])?;
+    }
+    let tools = tools_directory();
+    let mut build = command("go", &["install", "-modcacherw", ACTIONLINT]);
+    build.env("GOBIN", tools.join("bin")).env("GOPATH", tools.join("go")).env("GOCACHE", tools.join("go/cache"));
+    output(&mut build)?;
+    Ok(tools.join("bin/actionlint"))
+}

@@ -1,0 +1,5 @@
+//! Tests of the daemon library over real sockets.
+
+mod calls;
+mod hostile;
+mod publishing;

@@ -1,0 +1,4 @@
+//! Tests of the NBD client and server.
+
+mod disks;
+mod serving;

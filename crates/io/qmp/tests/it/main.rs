@@ -1,0 +1,5 @@
+//! Tests of the QMP client.
+
+mod fake;
+mod fuzz;
+mod qemu;

@@ -1,0 +1,9 @@
+//! Tests of the interfaces and their types.
+
+mod daemons;
+mod error;
+mod fuzz;
+mod interface;
+mod layout;
+mod node_watch;
+mod replica;

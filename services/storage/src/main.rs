@@ -1,5 +1,0 @@
-//! The storage daemon.
-
-fn main() -> std::process::ExitCode {
-    acp_io_daemon::main::<acp_storage::Storage>()
-}

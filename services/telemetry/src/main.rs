@@ -1,5 +1,0 @@
-//! Program `acp-telemetry`: starts the daemon of the library.
-
-fn main() -> std::process::ExitCode {
-    acp_io_daemon::main::<acp_telemetry::Telemetry>()
-}

@@ -1,0 +1,12 @@
+//! Robustness of a single node. The numbers refer to the scenarios in docs/operations/drills.md.
+
+mod faults;
+mod frozen;
+mod full_disk;
+mod killed;
+mod many;
+pub(crate) mod outage;
+mod power_loss;
+mod stopwatch;
+mod tampering;
+mod units;

@@ -1,0 +1,13 @@
+//! Connections between nodes. The numbers refer to the scenarios in docs/operations/drills.md.
+
+mod agents;
+mod bulk;
+mod credentials;
+mod floods;
+mod frames;
+mod partitions;
+pub(crate) mod peer;
+mod rotation;
+mod routes;
+pub(crate) mod traffic;
+mod view;

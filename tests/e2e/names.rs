@@ -1,0 +1,4 @@
+//! DNS and ingresses.
+
+mod ingress;
+mod zones;

@@ -1,0 +1,4 @@
+//! Upgrades of one node and of a cluster.
+
+mod node;
+mod rolling;
