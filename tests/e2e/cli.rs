@@ -13,13 +13,13 @@ use crate::fixtures::world::{LIMIT, World};
 
 cases! {
     gate {
+        every_kind_has_the_same_verbs_in_acpctl_and_rest: kinds_are_alike;
+        destructive_commands_ask_for_confirmation: destructive_commands_ask;
         errors_have_an_exit_code_and_a_message: exit_codes;
     }
     slow {
-        every_kind_has_the_same_verbs_in_acpctl_and_rest: kinds_are_alike;
         tags_are_found_grouped_and_undone: tags;
         lists_have_name_spec_status_and_age: lists;
-        destructive_commands_ask_for_confirmation: destructive_commands_ask;
         a_single_node_has_api_keys_and_rest: keys_and_rest;
     }
 }

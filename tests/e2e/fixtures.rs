@@ -13,7 +13,10 @@ use std::{
     hash::{BuildHasher as _, RandomState},
     panic::{self, AssertUnwindSafe},
     path::PathBuf,
-    sync::atomic::{AtomicU32, Ordering},
+    sync::{
+        Condvar, Mutex,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 
 use acp_dev_fixtures::{host::needs_root, image, packages, recipe};
@@ -67,13 +70,35 @@ pub(crate) fn run<Parameters>(path: &'static str, needs: &[&[&str]], case: impl 
     ensure!(program.exists(), "{} is missing; `cargo xtask test` builds it", program.display());
     packages::ensure(&[packages::NODE, packages::FEATURES, packages::TESTS].concat())?;
     if !needs.is_empty() {
-        packages::ensure(&needs.concat()).context("unmet need: Debian packages")?;
+        packages::ensure(&needs.concat())?;
     }
     if !image::path().exists() {
         packages::ensure(packages::IMAGE)?;
         image::step()?;
     }
+    let _slot = Slot::take();
     case.run()
+}
+
+/// Permission to run a case. `cargo test` runs many as threads of one process, and has no limit for some of its tests.
+struct Slot;
+
+static FREE_SLOTS: (Mutex<u8>, Condvar) = (Mutex::new(2), Condvar::new());
+
+impl Slot {
+    fn take() -> Self {
+        let (free, released) = &FREE_SLOTS;
+        let free = released.wait_while(free.lock().expect("no thread panics with it"), |free| *free == 0);
+        *free.expect("no thread panics with it") -= 1;
+        Self
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        *FREE_SLOTS.0.lock().expect("no thread panics with it") += 1;
+        FREE_SLOTS.1.notify_one();
+    }
 }
 
 /// Runs a case in a fixture, and takes that down afterwards, also after a panic. Keeps the logs if the case fails.
@@ -100,9 +125,10 @@ pub(crate) fn unique_name(purpose: &str) -> String {
     format!("acp-{purpose}-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Returns a path for a temporary directory. It is short, because sockets are created below it.
+/// Returns a path for a temporary directory. It is short, because sockets are created below it. `cargo xtask test`
+/// recognises the name, and removes the directories of killed tests.
 pub(crate) fn unique_path(purpose: &str) -> PathBuf {
-    PathBuf::from("/tmp").join(unique_name(purpose))
+    PathBuf::from("/tmp").join(unique_name(&format!("t-{purpose}")))
 }
 
 /// Returns the path of a file of a recipe in `tests/fixtures`, and builds that first if necessary.

@@ -19,7 +19,7 @@ use crate::fixtures::{
 };
 
 cases! {
-    slow {
+    gate {
         guests_of_all_nodes_reach_each_other: neighbours;
     }
 }

@@ -12,7 +12,7 @@ use crate::fixtures::{
 };
 
 cases! {
-    slow {
+    gate {
         ports_follow_the_specs: |cluster: &Cluster| script(cluster, "");
     }
     alone {

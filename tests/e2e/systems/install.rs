@@ -11,8 +11,10 @@ use crate::fixtures::{
 };
 
 cases! {
-    slow {
+    gate {
         a_disc_boots_with_an_empty_disk_and_cloud_init_works: disc_and_cloud;
+    }
+    slow {
         debian_is_reached_by_ssh_and_keeps_its_host_keys: debian;
         the_debian_installer_asks_its_first_question: installer;
     }

@@ -11,7 +11,7 @@ use std::{
     env, io,
     os::unix::process::CommandExt as _,
     path::Path,
-    process::{Command, ExitCode, Stdio},
+    process::{Command, ExitCode},
 };
 
 /// Clippy compiles what it reads; with it in the compiler's place, checks, tests and nodes share one build.
@@ -37,7 +37,7 @@ fn main() -> ExitCode {
 
 fn launch(root: &Path, host: &requirements::Host) -> io::Result<ExitCode> {
     // A newer clippy has new lints, and some of them are errors.
-    if env::var_os("RUSTC_WORKSPACE_WRAPPER").is_none() && host.has_oldest_rust() && has_clippy() {
+    if env::var_os("RUSTC_WORKSPACE_WRAPPER").is_none() && host.has_oldest_rust() && host.has_linters {
         env::set_var("RUSTC_WORKSPACE_WRAPPER", COMPILER);
     }
     // Cargo describes this package in these variables. If they reach another cargo, it builds `ring` again.
@@ -59,11 +59,4 @@ fn launch(root: &Path, host: &requirements::Host) -> io::Result<ExitCode> {
         return Ok(ExitCode::FAILURE);
     }
     Err(Command::new(program).args(env::args_os().skip(1)).exec())
-}
-
-/// Whether clippy is installed: rustup has a name for it in the search path also when it is not.
-fn has_clippy() -> bool {
-    let mut version = Command::new(COMPILER);
-    version.arg("-V").stdout(Stdio::null()).stderr(Stdio::null());
-    version.status().map_or(false, |status| status.success())
 }

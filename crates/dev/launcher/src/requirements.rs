@@ -13,6 +13,8 @@ pub struct Host {
     /// Major and minor version of the compiler, and the oldest one that the workspace supports.
     rust: Option<(u32, u32)>,
     rust_min: (u32, u32),
+    /// Whether rustfmt and clippy are installed.
+    pub has_linters: bool,
     is_root: bool,
     /// Content of /etc/os-release.
     os_release: String,
@@ -33,6 +35,10 @@ impl Host {
         Self {
             rust: rustc.split(' ').nth(1).and_then(version),
             rust_min: value(&manifest, "rust-version = ").and_then(version).unwrap_or_default(),
+            // rustup has their names in the search path also when they are not installed.
+            has_linters: ["rustfmt", "clippy-driver"]
+                .iter()
+                .all(|tool| !output(Command::new(tool).arg("-V")).is_empty()),
             is_root: fs::metadata("/proc/self").map_or(false, |process| process.uid() == 0),
             os_release: fs::read_to_string("/etc/os-release").unwrap_or_default(),
             free_gib: free_kib.map(|kib| kib >> 20),
@@ -62,8 +68,13 @@ impl Host {
             "up" => ("up", if self.has_programs { RUN_GIB } else { UP_GIB }),
             "lab" if has(&["up"]) && !has(&["exec"]) => ("lab up", if self.has_programs { RUN_GIB } else { UP_GIB }),
             "test" => ("test", if self.has_tests { RUN_GIB } else { TEST_GIB }),
+            "journey" if arguments.len() > 1 => ("journey", UP_GIB),
             _ => return problems,
         };
+        if command == "test" && !self.has_linters {
+            problems
+                .push("`cargo xtask test` needs rustfmt and clippy; run `rustup component add rustfmt clippy`".into());
+        }
         if !self.is_root {
             problems.push(format!(
                 "`cargo xtask {command}` needs root to install packages and to create networks, cgroups and users; \
@@ -111,6 +122,7 @@ mod tests {
         let mut host = Host {
             rust: Some((1, 100)),
             rust_min: (1, 95),
+            has_linters: true,
             is_root: true,
             os_release: "VERSION_ID=\"12\"\nID=debian\n".to_owned(),
             free_gib: Some(20),

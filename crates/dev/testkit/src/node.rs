@@ -156,7 +156,7 @@ impl Node {
     pub fn prepare(bin: &Path) -> Result<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let dir = PathBuf::from(format!("/tmp/acp-{}-{number}", std::process::id()));
+        let dir = PathBuf::from(format!("/tmp/acp-t-{}-{number}", std::process::id()));
         let own = dir.join("bin");
         install(bin, &own)?;
         let layout = Layout::new(&dir, &own)?;

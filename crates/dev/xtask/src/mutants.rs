@@ -149,7 +149,11 @@ impl Mutant {
 /// Builds and runs a test. A defect that does not compile is an error, and so is a command that selects no test.
 fn judge(tree: &Path, test: &[String]) -> Result<Verdict> {
     let mut build = cargo(&["test", "--locked", "--quiet"]);
-    build.args(test).args(GATE_TESTS);
+    build.args(test);
+    // A command that asks for ignored tests gets the slow ones, too.
+    if !test.iter().any(|word| word == GATE_TESTS[0]) {
+        build.args(GATE_TESTS);
+    }
     let mut run = command("timeout", &["--kill-after=5", &TEST_LIMIT.as_secs().to_string()]);
     run.arg(build.get_program()).args(build.get_args());
     let listed = output(in_tree(tree, &mut build).arg("--list")).context("it does not build")?;

@@ -4,6 +4,7 @@
 
 mod all;
 mod gate;
+mod leftovers;
 mod nextest;
 mod plan;
 mod record;
@@ -67,13 +68,15 @@ pub(crate) fn test(options: &Test) -> Result<()> {
 
 /// Runs `work` while the packages, the Python tools and the image that tests need are prepared.
 fn while_preparing(work: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+    leftovers::remove()?;
     // The checks need git immediately.
     if !exists("git") {
         packages::install(&["git"])?;
     }
     thread::scope(|scope| {
         let preparation = scope.spawn(|| -> Result<()> {
-            packages::install(&[packages::NODE, packages::FEATURES, packages::IMAGE, packages::TESTS].concat())?;
+            packages::install(&[packages::NODE, packages::IMAGE, packages::TESTS].concat())?;
+            packages::install_features()?;
             out::quiet_step("Python tools", |_note| python::interpreter())?;
             image::step().map(drop)
         });

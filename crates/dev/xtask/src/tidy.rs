@@ -37,11 +37,3 @@ pub(crate) fn check() -> Result<String> {
     }
     Ok(code::statistics(&files))
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_workspace_is_tidy() {
-        super::check().expect("every house rule holds");
-    }
-}

@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::fixtures::world::{LIMIT, World};
 
 cases! {
-    slow {
+    gate {
         a_password_is_in_no_log_command_line_or_record: password;
     }
 }

@@ -66,6 +66,7 @@ pub(super) fn run(options: &Test) -> Result<()> {
             results.insert(name, (outcome, duration));
         }
         store(&record)?;
+        super::leftovers::remove()?;
     }
     conclude(&results, selected, started.elapsed())
 }

@@ -113,6 +113,8 @@ fn random_seed() -> u64 {
 
 fn cargo_test() -> Command {
     let mut command = cargo(&["test", "--tests", "--quiet", "--no-fail-fast"]);
+    // Ends a test program that hangs, because `cargo test` has no time limit of its own.
+    command.args(["--config", "target.'cfg(unix)'.runner = 'timeout --foreground --verbose 60m'"]);
     command.args(EVERYTHING).arg("--");
     command
 }
@@ -122,11 +124,11 @@ fn names_without_nextest() -> Result<Vec<String>> {
     Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
 }
 
-/// Returns the command that runs two tests at a time. `cargo test` cannot limit only the end-to-end tests.
+/// Returns the command for hosts without nextest.
 fn run_without_nextest(options: &Test) -> Command {
     out::line("the tests are faster with nextest: cargo install --locked cargo-nextest");
     let mut command = cargo_test();
-    command.arg("--test-threads=2").args(GATE_TESTS).args(&options.filters).envs(options.environment());
+    command.arg("--test-threads=8").args(GATE_TESTS).args(&options.filters).envs(options.environment());
     command
 }
 

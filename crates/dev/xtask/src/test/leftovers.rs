@@ -1,0 +1,57 @@
+//! Takes down the nodes of tests that were killed, for example by Ctrl-C or by a time limit. Nodes outlive the process
+//! that has started them, and would slow down all later tests.
+
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
+
+use acp_dev_lab::Lab;
+use acp_dev_testkit::{Layout, guard};
+use anyhow::Result;
+
+use crate::{
+    command::{command, output},
+    out,
+};
+
+/// Removes every directory `/tmp/acp-t-[PURPOSE-]PID-NUMBER` of root whose process has ended, with its node or lab.
+pub(super) fn remove() -> Result<()> {
+    for entry in fs::read_dir("/tmp")? {
+        let entry = entry?;
+        let Some(pid) = entry.file_name().to_str().and_then(owner) else { continue };
+        let is_roots = entry.metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == 0);
+        if is_roots && !Path::new(&format!("/proc/{pid}")).exists() {
+            let dir = entry.path();
+            take_down(&dir)?;
+            take_down(&dir.join("acp"))?;
+            output(command("rm", &["-rf", "--one-file-system"]).arg(&dir))?;
+            out::line(format_args!("removed {}, which a test has left behind", dir.display()));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the process ID in the name of a test's directory.
+fn owner(name: &str) -> Option<u32> {
+    let mut parts = name.strip_prefix("acp-t-")?.rsplit('-').map(str::parse::<u32>);
+    parts.next()?.ok()?;
+    parts.next()?.ok()
+}
+
+fn take_down(dir: &Path) -> Result<()> {
+    if let Some(lab) = Lab::find(dir)? {
+        lab.down(false)?;
+    } else if dir.join("node.json").exists() {
+        guard::take_down(&Layout::new(dir, dir)?)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_directories_of_tests_have_an_owner() {
+        assert_eq!(["acp-t-71-0", "acp-t-lab-up-71-3"].map(owner), [Some(71); 2]);
+        assert_eq!(["acp-t-71", "acp-t-lab-3", "acp-2026-12", "other-71-0"].map(owner), [None; 4]);
+    }
+}
