@@ -4,7 +4,11 @@
 //! proportional set size, which counts shared pages once in total. In a cluster of five, all shared file pages are
 //! counted for the largest node, because it would not share them on a machine of its own.
 
-use std::{collections::BTreeSet, path::Path, time::Duration};
+use std::{
+    collections::BTreeSet,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use acp_dev_testkit::{Layout, Node, cgroup, process, record::Record, wait_for};
 use acp_io_client::Client;
@@ -35,8 +39,8 @@ const NODES: usize = 5;
 const CLUSTER_LIMIT: f64 = 100.0;
 /// Time limit for the node to become idle.
 const REST_LIMIT: Duration = Duration::from_secs(20);
-/// The node is idle after this many consecutive samples with the same processes and the same memory, to a MiB.
-const RESTING_LOOKS: u32 = 25;
+/// The node is idle when its memory has been the same for this long, to a MiB.
+const RESTING_TIME: Duration = Duration::from_secs(1);
 
 /// Runs the benchmark.
 pub fn run(setup: &Setup) -> Result<Report> {
@@ -105,16 +109,13 @@ fn at_rest(node: &Node) -> Result<u64> {
 }
 
 fn resting(mut memory: impl FnMut() -> Result<u64>) -> Result<u64> {
-    let mut last = 0;
-    let mut equal = 0;
+    let (mut last, mut since) = (0, Instant::now());
     wait_for("the node to come to rest", REST_LIMIT, || {
-        let now = memory().map_err(|error| {
-            equal = 0;
-            format!("{error:#}")
-        })?;
-        equal = if now >> 20 == last >> 20 { equal + 1 } else { 0 };
-        last = now;
-        if equal >= RESTING_LOOKS { Ok(now) } else { Err(format!("{now} bytes")) }
+        let bytes = memory().map_err(|error| format!("{error:#}"))?;
+        if bytes.abs_diff(last) >= 1 << 20 {
+            (last, since) = (bytes, Instant::now());
+        }
+        if since.elapsed() >= RESTING_TIME { Ok(bytes) } else { Err(format!("{bytes} bytes")) }
     })
 }
 
