@@ -78,6 +78,8 @@ pub(crate) fn up(options: &Up) -> Result<()> {
     for RequiredObject { kind, name, create } in image.map_or_else(|| objects::defaults().into(), objects::needed) {
         ensure_object(&layout, kind, name, &create)?;
     }
+    // A network exists even if the node has failed to set it up.
+    node::wait_ready(&layout)?;
     let shown = image.map(|_image| demo(&layout, options.host_network)).transpose()?;
     if let Some(shown) = &shown {
         out::line(format_args!("\n{}\n\n{}\n", shown.greeting, shown.page.trim_end()));
