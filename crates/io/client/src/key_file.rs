@@ -83,6 +83,8 @@ mod tests {
         assert_eq!(read(&path), Ok(None));
         let key = format!("{PREFIX}{}", "0f".repeat(32));
         let put = |content: &str, mode: u32| {
+            // Only root could overwrite the read-only file.
+            drop(fs::remove_file(&path));
             fs::write(&path, content).expect("written");
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("set");
             read(&path)

@@ -41,7 +41,9 @@ pub(super) async fn serve(
     let failed = || WorkerError::io("connect to the server of a disk");
     let (listener, connection) = connect(sockets).map_err(failed())?;
     let mut command = Command::new(PROGRAM).time_limit(limit).listen(listener.into());
-    let disk = tool::chain_node(&mut command, layers);
+    // The server gets its socket as descriptor 3. A layer has that number if this process has closed it before.
+    let moved = layers.into_iter().map(|(layer, format)| Ok((rustix::io::fcntl_dupfd_cloexec(layer, 4)?, format)));
+    let disk = tool::chain_node(&mut command, moved.collect::<io::Result<Vec<_>>>().map_err(failed())?);
     let command = command.args(access.iter().copied()).arg(format!("json:{disk}"));
     let process = command.start().map_err(|error| tool::failed("opening the disk", error))?;
     // A server that has opened the disk greets its client. Otherwise it ends, and the connection with it.

@@ -119,6 +119,7 @@ fn webhook(statuses: Vec<u16>) -> (String, mpsc::Receiver<(String, String)>) {
 }
 
 #[tokio::test]
+#[ignore = "needs curl; run `cargo xtask test`"]
 async fn alarms_are_handed_over_at_once_and_each_receiver_answers() {
     let world = World::new();
     let (good, heard) = webhook(vec![200]);

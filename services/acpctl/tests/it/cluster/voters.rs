@@ -123,6 +123,7 @@ async fn a_backup_is_private_whole_and_replaces_nothing_unasked() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; run `cargo xtask test`"]
 async fn a_node_that_was_restored_is_a_member_of_the_backups_cluster() {
     let bench = Bench::new(Cluster::None, true);
     let file = bench.node.folder().join("lab.backup");
