@@ -26,7 +26,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::{
-    command::{cargo, command, output, workspace},
+    command::{cargo, command, lock, output, workspace},
     out,
     test::GATE_TESTS,
 };
@@ -68,6 +68,7 @@ impl Sandbox {
     pub(crate) fn test(&mut self, name: &str) -> Result<()> {
         let mutant = Mutant::read(&workspace().join(PATCHES).join(format!("{name}.patch")))?;
         let tree = workspace().join("target/mutants/tree");
+        let _lock = lock("mutants")?;
         copy(&tree)?;
         // The failure of a test proves nothing unless it passes without the defect.
         if !self.verified.contains(&mutant.test) {

@@ -45,6 +45,10 @@ pub(crate) struct Test {
     /// Multiplies the rounds, seeds and durations of slow tests.
     #[arg(long, value_name = "N", requires = "all", value_parser = clap::value_parser!(u16).range(1..))]
     times: Option<u16>,
+    /// Runs N test functions at once, also those that need an idle machine and may then fail. Other runs may share the
+    /// checkout.
+    #[arg(long, value_name = "N", requires = "all", value_parser = clap::value_parser!(u16).range(1..))]
+    jobs: Option<u16>,
     /// Runs the tests in random order.
     #[arg(long, conflicts_with = "all")]
     shuffle: bool,

@@ -1,6 +1,7 @@
 //! `test --all`: runs tests of every kind, and records their results.
 //!
-//! **Invariant**: the record is replaced as a whole after each batch, so an interrupted run keeps its results.
+//! **Invariant**: the record is replaced as a whole after each batch, so an interrupted run keeps its results. It is read
+//! again before that, so runs at the same time keep each other's results.
 
 use std::{
     fs,
@@ -39,27 +40,24 @@ pub(super) fn run(options: &Test) -> Result<()> {
         return Ok(());
     }
     needs_root("testing (namespaces, cgroups, users)")?;
-    let _lock = lock("test-all")?;
+    let _lock = options.jobs.is_none().then(|| lock("test-all")).transpose()?;
     let commit = commit()?;
     while_preparing(&mut check::build)?;
-    let mut nextest = Nextest::ensure(options)?;
-    if let Some(times) = options.times {
-        nextest.allow_hours(times)?;
-    }
+    let nextest = Nextest::ensure(options)?;
     let names = names(&nextest)?;
     let mut queue = select(&names, &options.filters)?;
-    let mut record = load()?;
-    record.keep_only(&names);
+    let record = load()?;
     plan::sort(&mut queue, &record);
     let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60) * minutes);
     let (selected, mut results, mut sandbox) = (queue.len(), Results::new(), Sandbox::default());
     loop {
-        let batch = plan::next_batch(&mut queue, &record, limit.saturating_sub(started.elapsed()));
+        let batch = plan::next_batch(&mut queue, &record, limit.saturating_sub(started.elapsed()), options.jobs);
         let Some(first) = batch.first() else { break };
         let others = if batch.len() == 1 { String::new() } else { format!(" and {} more", batch.len() - 1) };
         out::line(format_args!("\n── {} of {selected}: {first}{others}", results.len() + 1));
         let mut found = run_batch(&batch, &nextest, &mut sandbox, &commit)?;
-        let date = now()?;
+        let (_lock, date, mut record) = (lock("results")?, now()?, load()?);
+        record.keep_only(&names);
         for name in batch {
             let (outcome, duration) = found.remove(&name).unwrap_or((Outcome::Fail, Duration::ZERO));
             record.set(&name, &commit, &date, outcome, duration);

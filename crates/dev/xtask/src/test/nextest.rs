@@ -6,7 +6,7 @@ use std::{
     fs,
     hash::{DefaultHasher, Hash as _, Hasher as _},
     path::PathBuf,
-    process::Command,
+    process::{self, Command},
     thread,
     time::Duration,
 };
@@ -36,6 +36,8 @@ pub(super) type Results = BTreeMap<String, (Outcome, Duration)>;
 pub(super) struct Nextest {
     program: PathBuf,
     profile: &'static str,
+    /// Number of tests that run at once
+    threads: usize,
     environment: Vec<(&'static str, String)>,
     /// Generated configuration that is added to that of the workspace
     overrides: Option<PathBuf>,
@@ -46,7 +48,13 @@ impl Nextest {
     pub(super) fn ensure(options: &Test) -> Result<Self> {
         let profile = if options.all { "all" } else { "gate" };
         let program = cargo_tool(PROGRAM, VERSION)?;
-        Ok(Self { program, profile, environment: options.environment(), overrides: None })
+        let processors = thread::available_parallelism().map_or(1, usize::from);
+        let threads = options.jobs.map_or(processors * TESTS_PER_PROCESSOR, usize::from);
+        let mut nextest = Self { program, profile, threads, environment: options.environment(), overrides: None };
+        if options.all {
+            nextest.add_overrides(&all_settings(options))?;
+        }
+        Ok(nextest)
     }
 
     fn command(&self, action: &str) -> Command {
@@ -63,9 +71,10 @@ impl Nextest {
 
     /// Returns the command that runs these tests, or all tests of the profile if there is no name.
     pub(super) fn run(&self, names: &[String]) -> Command {
-        let threads = thread::available_parallelism().map_or(1, usize::from) * TESTS_PER_PROCESSOR;
         let mut command = self.command("run");
-        command.args(["--no-tests=fail", "--retries=0", "--cargo-quiet"]).arg(format!("--test-threads={threads}"));
+        command
+            .args(["--no-tests=fail", "--retries=0", "--cargo-quiet", "--test-threads"])
+            .arg(self.threads.to_string());
         command.envs(self.environment.clone());
         if let Some(path) = &self.overrides {
             command.arg(format!("--tool-config-file=xtask:{}", path.display()));
@@ -79,10 +88,11 @@ impl Nextest {
 
     /// Runs these tests with access to the terminal, and returns their results.
     pub(super) fn results(&self, names: &[String]) -> Result<Results> {
-        let report = store().join(self.profile).join("junit.xml");
-        drop(fs::remove_file(&report));
+        let report = store().join(self.profile).join(format!("{}.xml", process::id()));
         let status = self.run(names).status().context("cannot run nextest")?;
-        junit_results(&fs::read_to_string(&report).with_context(|| format!("nextest ended with {status}"))?)
+        let xml = fs::read_to_string(&report).with_context(|| format!("nextest ended with {status}"))?;
+        fs::remove_file(&report)?;
+        junit_results(&xml)
     }
 
     /// Orders the tests of later runs by a seed. Nextest has no such option, but it starts tests by priority.
@@ -95,20 +105,33 @@ impl Nextest {
         self.add_overrides(&text)
     }
 
-    /// Gives each test of later runs this many hours before it counts as hanging.
-    pub(super) fn allow_hours(&mut self, hours: u16) -> Result<()> {
-        let limit = format!("slow-timeout = {{ period = '60m', terminate-after = {hours} }}");
-        let text = format!("[[profile.{}.overrides]]\nfilter = 'all()'\n{limit}\n", self.profile);
-        self.add_overrides(&text)
-    }
-
     fn add_overrides(&mut self, text: &str) -> Result<()> {
-        let path = store().join(format!("{}.toml", self.profile));
+        let path = store().join(format!("{}.toml", process::id()));
         fs::create_dir_all(store())?;
         fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         self.overrides = Some(path);
         Ok(())
     }
+}
+
+impl Drop for Nextest {
+    fn drop(&mut self) {
+        drop(self.overrides.take().map(fs::remove_file));
+    }
+}
+
+/// Returns the configuration for `--all`: a report of its own, `--times` hours for each test, and no limits besides
+/// `--jobs`.
+fn all_settings(options: &Test) -> String {
+    let mut text = format!("[profile.all]\njunit.path = '{}.xml'\n", process::id());
+    let every_test = "[[profile.all.overrides]]\nfilter = 'all()'\n";
+    if let Some(hours) = options.times {
+        text += &format!("{every_test}slow-timeout = {{ period = '60m', terminate-after = {hours} }}\n");
+    }
+    if options.jobs.is_some() {
+        text += &format!("{every_test}threads-required = 1\ntest-group = '@global'\n");
+    }
+    text
 }
 
 /// Returns the directory in which nextest writes its reports.

@@ -42,8 +42,8 @@ pub(super) fn sort(names: &mut [String], record: &Record) {
 }
 
 /// Takes the next tests that run together from the front of the queue, and drops those that took longer than the time
-/// that is left. Returns no test if the run is over.
-pub(super) fn next_batch(queue: &mut Vec<String>, record: &Record, left: Duration) -> Vec<String> {
+/// that is left. `jobs` is the option `--jobs`. Returns no test if the run is over.
+pub(super) fn next_batch(queue: &mut Vec<String>, record: &Record, left: Duration, jobs: Option<u16>) -> Vec<String> {
     queue.retain(|name| !left.is_zero() && record.get(name).is_none_or(|entry| entry.duration <= left));
     let Some(first) = queue.first() else { return Vec::new() };
     let (mut count, mut sum) = (1, expected_duration(first, record));
@@ -51,8 +51,8 @@ pub(super) fn next_batch(queue: &mut Vec<String>, record: &Record, left: Duratio
         sum += expected_duration(name, record);
         // Only tests of nextest can have the same runner.
         let is_compatible = Runner::of(name) == Runner::of(first);
-        let is_alone = is_in_module(first, "alone") || is_in_module(name, "alone");
-        if !is_compatible || is_alone || sum > left.min(BATCH_DURATION_MAX) {
+        let is_alone = jobs.is_none() && (is_in_module(first, "alone") || is_in_module(name, "alone"));
+        if !is_compatible || is_alone || sum > left.min(BATCH_DURATION_MAX) * u32::from(jobs.unwrap_or(1)) {
             break;
         }
         count += 1;
@@ -72,7 +72,7 @@ mod tests {
 
     fn batches(names: &[&str], record: &Record, left: Duration) -> Vec<String> {
         let mut queue: Vec<String> = names.iter().copied().map(String::from).collect();
-        let batches = std::iter::repeat_with(|| next_batch(&mut queue, record, left).join(", "));
+        let batches = std::iter::repeat_with(|| next_batch(&mut queue, record, left, None).join(", "));
         batches.take_while(|batch| !batch.is_empty()).collect()
     }
 
@@ -100,9 +100,15 @@ mod tests {
     }
 
     #[test]
+    fn with_jobs_no_test_runs_alone() {
+        let mut queue = ["a x", "b alone::y", "b alone::z", "bench a"].map(String::from).to_vec();
+        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, Some(2)).len(), 3);
+    }
+
+    #[test]
     fn a_batch_has_a_limited_size() {
         let mut queue: Vec<String> = (0..2_400).map(|number| format!("a t{number}")).collect();
-        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX).len(), BATCH_TESTS_MAX);
+        assert_eq!(next_batch(&mut queue, &Record::default(), Duration::MAX, None).len(), BATCH_TESTS_MAX);
         assert_eq!(queue.len(), 2_400 - BATCH_TESTS_MAX);
     }
 
