@@ -28,7 +28,7 @@ mod verbs;
 use std::path::PathBuf;
 
 use acp_base::Name;
-use clap::{ArgMatches, Args, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 pub use self::{
     alarm::AlarmVerb,
@@ -81,6 +81,15 @@ impl Cli {
         };
         Ok(Self { global: Global::from_arg_matches_mut(matches)?, command })
     }
+}
+
+/// Selects commands by the words of their names.
+type Selection<'a> = &'a dyn Fn(&str) -> bool;
+
+/// Returns a parser without aliases that may lack the commands that are not selected. If it accepts a command line,
+/// then [`command`], which takes much longer to build, gives the same result.
+pub(crate) fn only(is_selected: Selection<'_>) -> clap::Command {
+    method::add(verbs::add(Cli::command(), is_selected), is_selected)
 }
 
 /// Returns the default directory of the sockets. The environment variable is read here, because clap would print its

@@ -20,7 +20,7 @@ mod terminal;
 mod trace;
 mod wait;
 
-use std::process::ExitCode;
+use std::{ffi::OsString, process::ExitCode};
 
 use acp_base::Failure;
 
@@ -51,6 +51,11 @@ pub fn main() -> ExitCode {
 
 /// Parses the command line. The help text uses the width of the terminal, up to a limit that is easy to read.
 fn read() -> Result<Cli, clap::Error> {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    // Only aliases, help and errors need the parser of all commands.
+    if let Ok(mut matches) = args::only(&|name| words.iter().any(|word| word == name)).try_get_matches_from(&words) {
+        return Cli::read(&mut matches);
+    }
     let width = terminal::size().map_or(HELP_WIDTH_MAX, |(_lines, columns)| usize::from(columns).min(HELP_WIDTH_MAX));
     let mut matches = args::command().term_width(width).try_get_matches()?;
     Cli::read(&mut matches)

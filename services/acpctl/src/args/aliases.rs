@@ -1,9 +1,7 @@
 //! Words that users of other tools try first: hidden aliases, and hints for words without an equivalent command.
 
 use acp_wire_model::resource::ABOUT;
-use clap::{Command, CommandFactory as _};
-
-use super::{Cli, method, verbs};
+use clap::Command;
 
 /// Aliases of a command for all kinds.
 const EVERYWHERE: &[(&str, &[&str])] = &[
@@ -58,7 +56,7 @@ const OTHER_WORDS: &[(&str, &str)] = &[
 
 /// Returns the command line parser with all aliases.
 pub fn command() -> Command {
-    let command = method::add(verbs::add(Cli::command()));
+    let command = super::only(&|_word| true);
     let groups: Vec<String> = command.get_subcommands().map(|group| group.get_name().to_owned()).collect();
     groups.iter().fold(command, |command, group| command.mut_subcommand(group, with_aliases))
 }

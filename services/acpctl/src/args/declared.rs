@@ -25,10 +25,8 @@ pub(super) fn sentence(text: &str) -> String {
     text.trim().trim_end_matches('.').to_owned()
 }
 
-pub(super) fn verbs(command: Command, about: &'static KindInfo) -> Command {
-    let (kind, plural) = (about.kind.name(), about.plural);
-    let one = || name_arg().help(format!("The {kind}"));
-    let some = || one().help(format!("The {plural}")).num_args(1..).action(ArgAction::Append);
+/// Returns the commands `create` and `set`, whose options are the fields of the spec.
+pub(super) fn with_spec(about: &'static KindInfo) -> [Command; 2] {
     let limits = Limits::of(about);
     let flags = |is_new: bool| {
         fields(about.spec).map(|field| flag(field, is_new, &limits)).chain(notes::flags()).collect::<Vec<_>>()
@@ -37,13 +35,13 @@ pub(super) fn verbs(command: Command, about: &'static KindInfo) -> Command {
         let help = "Return at once, without waiting for the nodes to apply it";
         Arg::new("no_wait").long("no-wait").action(ArgAction::SetTrue).help(help)
     };
-    let leaves = if about.leaves.is_empty() { String::new() } else { format!("; {}", about.leaves) };
     let create = Command::new("create")
         .about(format!("Create {}", about.kind.one()))
-        .arg(one())
+        .arg(one_name(about))
         .args(flags(true))
         .arg(no_wait());
-    let set = Command::new("set").about(format!("Change {plural}")).arg(some()).args(flags(false));
+    let set =
+        Command::new("set").about(format!("Change {}", about.plural)).arg(several_names(about)).args(flags(false));
     let (create, set) = match about.kind {
         Kind::System => {
             let create = create.args(short::forms()).args(short::cloud());
@@ -52,15 +50,28 @@ pub(super) fn verbs(command: Command, about: &'static KindInfo) -> Command {
         }
         _ => (create, set),
     };
-    let delete = Command::new("delete").about(format!("Delete unused {plural}{leaves}")).arg(some());
-    let command = command.subcommand(create).subcommand(set.arg(notes::unset()).arg(no_wait()));
+    [create, set.arg(notes::unset()).arg(no_wait())]
+}
+
+/// Returns the commands `rename`, `list`, `show` and `delete`.
+pub(super) fn without_spec(about: &KindInfo) -> [Command; 4] {
+    let plural = about.plural;
+    let leaves = if about.leaves.is_empty() { String::new() } else { format!("; {}", about.leaves) };
     let to = Arg::new("to").value_name("NEW").required(true).value_parser(value_parser!(Name)).help("The new name");
-    let rename = Command::new("rename").about(format!("Rename {}", about.kind.one())).arg(one()).arg(to);
-    command
-        .subcommand(rename)
-        .subcommand(ListFilter::augment_args(Command::new("list")).about(format!("List {plural}")))
-        .subcommand(Command::new("show").about(format!("Show {plural}")).arg(some()))
-        .subcommand(delete)
+    [
+        Command::new("rename").about(format!("Rename {}", about.kind.one())).arg(one_name(about)).arg(to),
+        ListFilter::augment_args(Command::new("list")).about(format!("List {plural}")),
+        Command::new("show").about(format!("Show {plural}")).arg(several_names(about)),
+        Command::new("delete").about(format!("Delete unused {plural}{leaves}")).arg(several_names(about)),
+    ]
+}
+
+fn one_name(about: &KindInfo) -> Arg {
+    name_arg().help(format!("The {}", about.kind.name()))
+}
+
+fn several_names(about: &KindInfo) -> Arg {
+    name_arg().help(format!("The {}", about.plural)).num_args(1..).action(ArgAction::Append)
 }
 
 fn name_arg() -> Arg {

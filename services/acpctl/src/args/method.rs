@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use zlink::idl::{Field, Type};
 
 use super::{
-    Wait,
+    Selection, Wait,
     declared::{flag, given_fields, help, is_given, read as read_value, sentence, wrong},
     limits::Limits,
 };
@@ -69,8 +69,9 @@ pub(crate) fn has_ids(method: &MethodDescription) -> bool {
 }
 
 /// Adds the declared commands.
-pub(super) fn add(command: Command) -> Command {
-    methods().fold(command, |command, (method, words)| put(command, &words, &method))
+pub(super) fn add(command: Command, is_selected: Selection<'_>) -> Command {
+    let selected = methods().filter(|(_method, words)| words.iter().all(|word| is_selected(word)));
+    selected.fold(command, |command, (method, words)| put(command, &words, &method))
 }
 
 /// Creates a group of commands.

@@ -12,6 +12,10 @@ fn parse(arguments: &str) -> Result<Cli, clap::Error> {
         static COMMAND: std::cell::RefCell<clap::Command> = command().into();
     }
     let matches = COMMAND.with_borrow_mut(|command| command.try_get_matches_from_mut(arguments.split(' ')));
+    let selected = only(&|name| arguments.split(' ').any(|word| word == name));
+    if let Ok(short) = selected.try_get_matches_from(arguments.split(' ')) {
+        assert_eq!(Some(&short), matches.as_ref().ok(), "the two parsers disagree about {arguments}");
+    }
     Cli::read(&mut matches?)
 }
 

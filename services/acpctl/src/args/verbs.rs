@@ -9,8 +9,8 @@ use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _};
 use serde_json::Value;
 
 use super::{
-    ListFilter,
-    declared::{read_verb, sentence, verbs},
+    ListFilter, Selection,
+    declared::{read_verb, sentence, with_spec, without_spec},
 };
 
 /// A command for objects of any kind.
@@ -88,8 +88,8 @@ fn described(kind: Kind) -> String {
 }
 
 /// Adds the common commands.
-pub(super) fn add(command: Command) -> Command {
-    let kinds = Kind::ALL.iter().copied().filter(|kind| !common(*kind).is_empty());
+pub(super) fn add(command: Command, is_selected: Selection<'_>) -> Command {
+    let kinds = Kind::ALL.iter().copied().filter(|kind| !common(*kind).is_empty() && is_selected(kind.name()));
     kinds.fold(command, |command, kind| {
         let command = match command.find_subcommand(kind.name()) {
             Some(_group) => command,
@@ -98,16 +98,20 @@ pub(super) fn add(command: Command) -> Command {
         command.mut_subcommand(kind.name(), |group| {
             // The alias distinguishes alarm rules from the rules of firewalls.
             let group = if kind == Kind::Rule { group.visible_alias("alarm-rule") } else { group };
-            group.subcommands(commands(kind))
+            group.subcommands(commands(kind, is_selected))
         })
     })
 }
 
-fn commands(kind: Kind) -> Vec<Command> {
+fn commands(kind: Kind, is_selected: Selection<'_>) -> Vec<Command> {
     match ABOUT.iter().find(|about| about.kind == kind) {
         Some(about) => {
-            let all = verbs(Command::new(kind.name()), about);
-            all.get_subcommands().filter(|verb| common(kind).contains(&verb.get_name())).cloned().collect()
+            let mut all = without_spec(about).to_vec();
+            if is_selected("create") || is_selected("set") {
+                all.splice(..0, with_spec(about));
+            }
+            all.retain(|verb| common(kind).contains(&verb.get_name()));
+            all
         }
         None => {
             let names = Arg::new("name").value_name("NAME").required(true).num_args(1..).help(format!("The {kind}s"));
