@@ -21,9 +21,10 @@ use crate::{
 
 cases! {
     gate {
-        a_system_fails_over_to_its_replica_and_back: fails_over;
+        a_system_runs_from_its_replica_after_its_node_is_lost: runs_from_its_replica;
     }
     slow {
+        a_system_fails_over_to_its_replica_and_back: fails_over;
         a_replicated_system_never_runs_twice_or_from_other_volumes: never_twice;
         replicas_equal_their_disks_after_any_interruption: at_random;
     }
@@ -34,6 +35,25 @@ const INCREMENT_BYTES_MAX: u64 = 4 << 20;
 
 /// Failpoint that every start of a guest passes.
 pub(crate) const SPAWNED: &str = "hypervisor.start.qemu-spawned";
+
+fn runs_from_its_replica(cluster: &Cluster) -> Result<()> {
+    let run = |arguments: &[&str]| cluster.run(NodeId::N2, arguments);
+    begin_to_count(cluster, "twin")?;
+    let counted = last_tick(cluster, NodeId::N1, "twin")?;
+    run(&["replica", "sync", "n2/twin"])?;
+    let promote = ["--yes", "replica", "promote", "n2/twin", "--no-start"];
+    let refused = cluster.acpctl(NodeId::N2, &promote)?;
+    ensure!(refused.stderr.contains("acpctl system move twin n2"), "a system ran twice: {refused:?}");
+
+    cluster.kill(NodeId::N1)?;
+    wait_for("the replica to be promoted", BOOT_LIMIT, || run(&promote).map_err(|error| format!("{error:#}")))?;
+    let kept: u64 = first_line(&file(cluster, NodeId::N2, "twin-data")?)?.parse()?;
+    ensure!(kept >= counted, "the disk has {kept}, and the guest had counted to {counted}");
+    run(&["system", "start", "twin"])?;
+    let status = cluster.json(NodeId::N2, &["system", "show", "twin"])?["status"].take();
+    ensure!(status["state"] == "running" && status["node"] == "n2", "{status}");
+    Ok(())
+}
 
 fn fails_over(cluster: &Cluster) -> Result<()> {
     let (name, data) = ("twin", "twin-data");

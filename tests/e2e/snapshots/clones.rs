@@ -12,6 +12,9 @@ cases! {
     gate {
         a_clone_is_independent_and_screenshots_work: clone;
     }
+    slow {
+        a_rebuilt_clone_keeps_its_address_and_gets_a_new_disk: rebuild;
+    }
 }
 
 /// The port of a node's web server.
@@ -54,6 +57,11 @@ fn clone(world: &World) -> Result<()> {
     world.node.run(&["image", "publish", "golden", "--from", "copy"])?;
     let image = world.node.json(&["image", "show", "golden"])?;
     ensure!(image["spec"]["source"] == "system copy" && image["spec"]["virtual_size_bytes"] == 64 << 20, "{image}");
+    Ok(())
+}
+
+fn rebuild(world: &World) -> Result<()> {
+    clone(world)?;
     let running = world.refused(&["system", "rebuild", "copy", "--image", "golden"], 4)?;
     ensure!(running.contains("has to be stopped"), "unexpected output: {running:?}");
     world.stop_system("copy")?;
