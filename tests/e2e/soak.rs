@@ -26,11 +26,15 @@ mod tight;
 mod verify;
 mod witness;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 
-use crate::fixtures::{host::Release, run_in, seed, times, world::World};
+use crate::fixtures::{
+    host::{Programs, Release},
+    run_in, seed, times,
+    world::World,
+};
 
 cases! {
     slow {
@@ -38,8 +42,8 @@ cases! {
         a_node_survives_the_faults_of_seed_3: |world: &World| on_a_node(world, Plan { time: SHORT, seed: 3 });
     }
     alone {
-        a_node_survives_thirty_minutes_of_faults: with_release_programs;
-        a_node_survives_thirty_minutes_with_failpoints: |world: &World| on_a_node(world, Plan::random(LONG)?);
+        a_node_survives_thirty_minutes_of_faults: |release: &Release| for_long(&release.bin);
+        a_node_survives_thirty_minutes_with_failpoints: |programs: &Programs| for_long(&programs.bin);
     }
 }
 
@@ -77,6 +81,6 @@ fn on_a_node(world: &World, plan: Plan) -> Result<()> {
     conductor::run(world, plan, &report).map(|table| report(&table))
 }
 
-fn with_release_programs(release: &Release) -> Result<()> {
-    run_in(World::with_programs(&release.bin)?, |world| on_a_node(world, Plan::random(LONG)?))
+fn for_long(programs: &Path) -> Result<()> {
+    run_in(World::with_programs(programs)?, |world| on_a_node(world, Plan::random(LONG)?))
 }

@@ -11,7 +11,6 @@ use crate::{
     fixtures::{
         failpoints::{Failpoints, Mode},
         five::{Five, HOST, LIMIT, NODES, others},
-        world::programs,
     },
     membership::joins::is_whole,
 };
@@ -93,14 +92,10 @@ fn replaced(five: &Five) -> Result<()> {
     let first = five.acpctl(REPLACED, &["--yes", "cluster", "restore", path])?;
     let was_killed = points.has_fired(BEGUN);
     drop(points);
-    // Optimised programs have no failpoints, so their first attempt succeeds.
-    ensure!(was_killed || !programs().ends_with("debug"), "the hub was to be killed while it restores: {first:?}");
-    ensure!(was_killed == (first.status != 0), "{first:?}");
-    if was_killed {
-        let again = five.acpctl(REPLACED, &["--yes", "cluster", "restore", path])?;
-        ensure!(again.stderr.contains("to make the node a member again: acpctl cluster init lab"), "{again:?}");
-        five.run(REPLACED, &["cluster", "init", "lab"])?;
-    }
+    ensure!(was_killed && first.status != 0, "the hub was to be killed while it restores: {first:?}");
+    let again = five.acpctl(REPLACED, &["--yes", "cluster", "restore", path])?;
+    ensure!(again.stderr.contains("to make the node a member again: acpctl cluster init lab"), "{again:?}");
+    five.run(REPLACED, &["cluster", "init", "lab"])?;
     let keys = five.json(REPLACED, &["key", "list"])?;
     let names: Vec<&str> = keys.as_array().into_iter().flatten().filter_map(|key| key["name"].as_str()).collect();
     ensure!(names.contains(&KEPT) && names.contains(&"root@n4"), "the keys are {names:?}");

@@ -49,6 +49,9 @@ pub(crate) struct Test {
     /// checkout.
     #[arg(long, value_name = "N", requires = "all", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
+    /// Gives the nodes of end-to-end tests optimised programs. Tests that need failpoints are skipped.
+    #[arg(long, requires = "all")]
+    release: bool,
     /// Runs the tests in random order.
     #[arg(long, conflicts_with = "all")]
     shuffle: bool,
@@ -61,7 +64,8 @@ impl Test {
     /// Returns the variables that configure tests.
     fn environment(&self) -> Vec<(&'static str, String)> {
         let seed = self.seed.filter(|_seed| !self.shuffle).map(|seed| ("ACP_SEED", seed.to_string()));
-        seed.into_iter().chain(self.times.map(|times| ("ACP_TIMES", times.to_string()))).collect()
+        let times = self.times.map(|times| ("ACP_TIMES", times.to_string()));
+        [seed, times, self.release.then(|| ("ACP_RELEASE", "1".to_owned()))].into_iter().flatten().collect()
     }
 }
 

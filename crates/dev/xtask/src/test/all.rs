@@ -22,7 +22,7 @@ use crate::{
     command::{command, lock, output, workspace},
     journey,
     mutants::{self, Sandbox},
-    needs_root, out, promises,
+    needs_root, out, programs, promises,
 };
 
 const RECORD: &str = "tests/results.tsv";
@@ -43,6 +43,9 @@ pub(super) fn run(options: &Test) -> Result<()> {
     let _lock = options.jobs.is_none().then(|| lock("test-all")).transpose()?;
     let commit = commit()?;
     while_preparing(&mut check::build)?;
+    if options.release {
+        programs::release()?;
+    }
     let nextest = Nextest::ensure(options)?;
     let names = names(&nextest)?;
     let mut queue = select(&names, &options.filters)?;
