@@ -24,6 +24,8 @@ const HUB: &str = "hub";
 const UNITS_LIMIT: Duration = Duration::from_secs(2);
 /// Time limit for the control plane to list offline nodes.
 const PRESENCE_LIMIT: Duration = Duration::from_secs(2);
+/// Time for which a node has no session while it connects to another controller, for example after it became a voter.
+const RECONNECT_MAX: Duration = Duration::from_millis(1_500);
 /// Time after which a node counts as offline although the leader has never seen it: an election and a reconnection.
 const NEVER_SEEN_MIN_MS: u64 = 10_000;
 
@@ -76,8 +78,20 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Returns the nodes that are known to be offline; none if the control plane does not answer.
+    /// Returns the nodes that are known to be offline; none if the control plane does not answer. If a node has only just
+    /// lost its session, waits up to 1.5 s for its next one.
     pub async fn offline(self) -> Vec<Name> {
+        let mut nodes = self.without_session().await;
+        let shortest = nodes.iter().filter_map(|node| node.for_ms).min().map(Duration::from_millis);
+        if let Some(rest) = shortest.and_then(|absence| RECONNECT_MAX.checked_sub(absence)) {
+            tokio::time::sleep(rest).await;
+            let later = self.without_session().await;
+            nodes.retain(|node| later.iter().any(|still| still.node.uid == node.node.uid));
+        }
+        nodes.into_iter().map(|node| node.node.name).collect()
+    }
+
+    async fn without_session(self) -> Vec<NodePresence> {
         let offline = NodeFilter { online: Some(false), ..NodeFilter::default() };
         let asked = self.connection.timeout(PRESENCE_LIMIT);
         let reply = match asked.nodes().presence(offline.clone()).await {
@@ -93,7 +107,7 @@ impl<'a> Nodes<'a> {
                 .is_some_and(|judged| judged.standing == MemberLiveness::Down || judged.for_ms >= NEVER_SEEN_MIN_MS);
             node.for_ms.is_some() || is_judged || (node.node.controller && !degraded.is_empty())
         };
-        nodes.into_iter().filter(is_known).map(|node| node.node.name).collect()
+        nodes.into_iter().filter(is_known).collect()
     }
 
     /// Watches the members that match the filter: reports the current ones first, then each change.
