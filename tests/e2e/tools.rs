@@ -12,7 +12,7 @@ use crate::{
     cli::API,
     fixtures::{
         cluster::{Cluster, NodeId},
-        world::{World, programs},
+        world::{World, debug_programs},
     },
 };
 
@@ -45,7 +45,7 @@ fn run(layout: &Layout, script: &str) -> Result<()> {
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tools/{script}.py")))
         .current_dir(directory);
     command.env("ACP_URL", format!("http://{API}")).env("ACP_RUN_DIR", layout.run());
-    command.env("TEST_BIN", programs()).env("TEST_IMAGE", World::image_path());
+    command.env("TEST_BIN", debug_programs()).env("TEST_IMAGE", World::image_path());
     let out = layout.namespace().run(|| Ok(command.output()?))?;
     ensure!(out.status.success(), "{}{}", String::from_utf8_lossy(&out.stdout), String::from_utf8_lossy(&out.stderr));
     Ok(())

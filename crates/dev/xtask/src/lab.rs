@@ -206,7 +206,11 @@ fn raise(dir: &Path, plan: Plan, image: &str) -> Result<()> {
         *note = lab.wait_voters()?.names().join(", ");
         Ok(())
     })?;
-    out::step("pool, network and image on each", |_note| lab.each(|member| lab.equip(member, image)))?;
+    out::step("pool, network and image on each", |_note| {
+        // At the same time, all nodes but one would fail to create the image.
+        lab.members().iter().take(1).try_for_each(|first| lab.equip(first, image))?;
+        lab.each(|member| lab.equip(member, image))
+    })?;
     out::line(format_args!("ready after {}", out::seconds(started.elapsed())));
     Ok(())
 }
