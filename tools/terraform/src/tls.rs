@@ -8,7 +8,7 @@ use tokio_rustls::{
     rustls::{
         self, ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme,
         client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+        crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
         pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime, pem::PemObject as _},
         server::danger::{ClientCertVerified, ClientCertVerifier},
     },
@@ -28,7 +28,7 @@ fn fingerprint(certificate: &CertificateDer<'_>) -> String {
 
 impl PinnedCertificate {
     fn new(fingerprint: String) -> Arc<Self> {
-        Arc::new(Self { fingerprint, algorithms: ring::default_provider().signature_verification_algorithms })
+        Arc::new(Self { fingerprint, algorithms: aws_lc_rs::default_provider().signature_verification_algorithms })
     }
 
     fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), rustls::Error> {

@@ -67,8 +67,10 @@ fn terraform_provider() -> Result<()> {
 /// Checks the rules of `deny.toml` that need no database from outside (ADR 0007).
 fn deny() -> Result<()> {
     let program = cargo_tool("cargo-deny", DENY_VERSION)?;
-    for directory in [workspace(), provider_directory()] {
-        run(Command::new(&program).args(["--locked", "check", "bans", "licenses", "sources"]).current_dir(directory))?;
+    // Only the provider may use aws-lc (ADR 0037).
+    for (directory, exception) in [(workspace(), None), (provider_directory(), Some("--exclude=aws-lc-sys"))] {
+        let mut check = Command::new(&program);
+        run(check.args(exception).args(["--locked", "check", "bans", "licenses", "sources"]).current_dir(directory))?;
     }
     Ok(())
 }
