@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 
 use super::{
-    GATE_TESTS, TIERS, Test, find_tool, is_in_gate,
+    GATE_TESTS, TIERS, Test, find_tool, is_in_gate, leftovers,
     nextest::{self, Nextest},
     select, while_preparing,
 };
@@ -139,14 +139,16 @@ fn counted(command: &mut Command) -> Result<Counts> {
     // The command holds copies of the pipe's write end. While they are open, the output does not end.
     command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut counts = Counts::default();
-    for line in BufReader::new(reader).split(b'\n') {
-        let line = String::from_utf8_lossy(&line?).into_owned();
-        out::line(&line);
-        let found = counts_in(&line).unwrap_or_default();
-        counts.passed += found.passed;
-        counts.failed += found.failed;
-    }
-    let status = child.wait()?;
+    let status = leftovers::remove_after(|| {
+        for line in BufReader::new(reader).split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned();
+            out::line(&line);
+            let found = counts_in(&line).unwrap_or_default();
+            counts.passed += found.passed;
+            counts.failed += found.failed;
+        }
+        Ok(child.wait()?)
+    })?;
     if !status.success() && counts.failed == 0 {
         bail!("the test runner ended with {status}");
     }

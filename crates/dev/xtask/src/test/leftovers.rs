@@ -6,11 +6,22 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 use acp_dev_lab::Lab;
 use acp_dev_testkit::{Layout, guard};
 use anyhow::Result;
+use nix::sys::signal::{SigSet, Signal};
 
 use crate::{
     command::{command, output},
     out,
 };
+
+/// Waits for a test runner that has been started, and removes what it has left behind. Ctrl-C ends the runner at once,
+/// and this program after that.
+pub(super) fn remove_after<T>(wait: impl FnOnce() -> Result<T>) -> Result<T> {
+    let interrupt = SigSet::from(Signal::SIGINT);
+    interrupt.thread_block()?;
+    let (result, removed) = (wait(), remove());
+    interrupt.thread_unblock()?;
+    removed.and(result)
+}
 
 /// Removes every directory `/tmp/acp-t-[PURPOSE-]PID-NUMBER` of root whose process has ended, with its node or lab.
 pub(super) fn remove() -> Result<()> {

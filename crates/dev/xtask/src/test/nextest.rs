@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::{Test, cargo_tool, record::Outcome};
+use super::{Test, cargo_tool, leftovers, record::Outcome};
 use crate::{
     command::{output, workspace},
     programs::EVERYTHING,
@@ -89,7 +89,8 @@ impl Nextest {
     /// Runs these tests with access to the terminal, and returns their results.
     pub(super) fn results(&self, names: &[String]) -> Result<Results> {
         let report = store().join(self.profile).join(format!("{}.xml", process::id()));
-        let status = self.run(names).status().context("cannot run nextest")?;
+        let mut child = self.run(names).spawn().context("cannot run nextest")?;
+        let status = leftovers::remove_after(|| Ok(child.wait()?))?;
         let xml = fs::read_to_string(&report).with_context(|| format!("nextest ended with {status}"))?;
         fs::remove_file(&report)?;
         junit_results(&xml)
