@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_client::Replies;
+use acp_io_client::{Replies, until};
 use acp_wire_api::{
     Empty,
     agent::{AgentStatus, GetStatus, ListMembers, ListMembersReply},
@@ -29,7 +29,7 @@ const RECONNECT_MAX: Duration = Duration::from_millis(1_500);
 /// Time after which a node counts as offline although the leader has never seen it: an election and a reconnection.
 const NEVER_SEEN_MIN_MS: u64 = 10_000;
 
-/// Delay before a lost watch is opened again.
+/// Delay before a lost watch is opened again, or the nodes are listed again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The members of the cluster.
@@ -81,13 +81,17 @@ impl<'a> Nodes<'a> {
     /// Returns the nodes that are known to be offline; none if the control plane does not answer. If a node has only just
     /// lost its session, waits up to 1.5 s for its next one.
     pub async fn offline(self) -> Vec<Name> {
-        let mut nodes = self.without_session().await;
-        let shortest = nodes.iter().filter_map(|node| node.for_ms).min().map(Duration::from_millis);
-        if let Some(rest) = shortest.and_then(|absence| RECONNECT_MAX.checked_sub(absence)) {
-            tokio::time::sleep(rest).await;
-            let later = self.without_session().await;
-            nodes.retain(|node| later.iter().any(|still| still.node.uid == node.node.uid));
-        }
+        let look = || async move {
+            let nodes = self.without_session().await;
+            let mut absences = nodes.iter().filter_map(|node| node.for_ms.map(Duration::from_millis));
+            let is_recent = absences.any(|absence| absence < RECONNECT_MAX);
+            if is_recent { Err("a node has just lost its session") } else { Ok(nodes) }
+        };
+        let deadline = tokio::time::Instant::now() + RECONNECT_MAX;
+        let nodes = match until(deadline, RETRY_PAUSE, "the next session of a node", look).await {
+            Ok(nodes) => nodes,
+            Err(_recent) => self.without_session().await,
+        };
         nodes.into_iter().map(|node| node.node.name).collect()
     }
 
