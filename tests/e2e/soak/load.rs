@@ -179,7 +179,7 @@ impl Plan {
                 let own = own.filter(|own| own.belief == Existence::Present && random.below(2) == 0);
                 let network = own.map_or("default", |own| own.name.as_str());
                 plan.network = Some(network.to_owned());
-                format!("system create {name} --image demo --memory 64MiB --network {network}")
+                format!("system create {name} --image demo --network {network}")
             }
             (Verb::Create, Kind::Volume) => {
                 plan.sizes = vec![STEP_MIB];
