@@ -173,6 +173,8 @@ fn judge(tree: &Path, test: &[String]) -> Result<Verdict> {
 }
 
 fn in_tree<'a>(tree: &Path, command: &'a mut Command) -> &'a mut Command {
+    // Each mutant changes a few lines, so incremental builds pay off here. Lints do not matter.
+    command.env("CARGO_INCREMENTAL", "1").env_remove("RUSTC_WORKSPACE_WRAPPER");
     command.current_dir(tree).env("CARGO_TARGET_DIR", workspace().join("target/mutants/target"))
 }
 
