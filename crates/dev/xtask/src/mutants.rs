@@ -16,11 +16,11 @@
 //! target directory, so that later runs build little.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -33,8 +33,13 @@ use crate::{
 
 /// Folder of the patches.
 const PATCHES: &str = "crates/dev/xtask/mutants";
-/// Time limit of a test, without the build. A test that hangs has detected the defect.
-const TEST_LIMIT: Duration = Duration::from_secs(90);
+/// Time limit of a test without a defect. The build does not count.
+const UNBROKEN_LIMIT: Duration = Duration::from_mins(20);
+/// A test hangs, and so has detected the defect, if it takes this factor longer than without it, plus this time.
+const HANG_FACTOR: u32 = 4;
+const HANG_MIN: Duration = Duration::from_secs(60);
+/// File with the output of the last test.
+const LOG: &str = "target/mutants/test.log";
 /// Exit status of `timeout` after the time limit.
 const TIMED_OUT: i32 = 124;
 
@@ -59,8 +64,8 @@ enum Verdict {
 /// The copy of the checkout in which mutants are tested.
 #[derive(Debug, Default)]
 pub(crate) struct Sandbox {
-    /// Tests that have passed without a defect
-    verified: BTreeSet<Vec<String>>,
+    /// Tests that have passed without a defect, with their durations
+    verified: BTreeMap<Vec<String>, Duration>,
 }
 
 impl Sandbox {
@@ -71,16 +76,21 @@ impl Sandbox {
         let _lock = lock("mutants")?;
         copy(&tree)?;
         // The failure of a test proves nothing unless it passes without the defect.
-        if !self.verified.contains(&mutant.test) {
-            out::step(&format!("unbroken: cargo test {}", mutant.test.join(" ")), |_note| {
-                ensure!(judge(&tree, &mutant.test)? == Verdict::Survived, "the test fails without a defect");
-                Ok(())
-            })?;
-            self.verified.insert(mutant.test.clone());
+        if !self.verified.contains_key(&mutant.test) {
+            let duration =
+                out::step(&format!("unbroken: cargo test {}", mutant.test.join(" ")), |_note| {
+                    match judge(&tree, &mutant.test, UNBROKEN_LIMIT)? {
+                        (Verdict::Survived, duration) => Ok(duration),
+                        (Verdict::Hung, _) => bail!("the test hangs without a defect:\n{}", log()?),
+                        (Verdict::Caught, _) => bail!("the test fails without a defect:\n{}", log()?),
+                    }
+                })?;
+            self.verified.insert(mutant.test.clone(), duration);
         }
+        let limit = self.verified[&mutant.test] * HANG_FACTOR + HANG_MIN;
         out::step(name, |note| {
             apply(&tree, &mutant.path, &[])?;
-            let verdict = judge(&tree, &mutant.test)?;
+            let (verdict, _duration) = judge(&tree, &mutant.test, limit)?;
             *note = format!("{}{}", mutant.breaks, if verdict == Verdict::Hung { " (the test hung)" } else { "" });
             ensure!(verdict != Verdict::Survived, "the test has not detected the defect");
             Ok(())
@@ -91,8 +101,13 @@ impl Sandbox {
 /// Applies every patch, or those whose names contain one of the words, and fails if a test does not detect its defect.
 pub(crate) fn mutants(words: &[String]) -> Result<()> {
     let mut names = names()?;
+    for word in words {
+        ensure!(
+            names.iter().any(|name| name.contains(word.as_str())),
+            "no patch in {PATCHES} has {word:?} in its name"
+        );
+    }
     names.retain(|name| words.is_empty() || words.iter().any(|word| name.contains(word.as_str())));
-    ensure!(!names.is_empty(), "no patch in {PATCHES} has a matching name");
     let mut sandbox = Sandbox::default();
     let failures: Vec<String> =
         names.iter().filter_map(|name| sandbox.test(name).err().map(|error| format!("{name}: {error:#}"))).collect();
@@ -147,29 +162,33 @@ impl Mutant {
     }
 }
 
-/// Builds and runs a test. A defect that does not compile is an error, and so is a command that selects no test.
-fn judge(tree: &Path, test: &[String]) -> Result<Verdict> {
+/// Builds and runs a test, and measures the run. A defect that does not compile is an error, and so is a command that
+/// selects no test or ends without a result.
+fn judge(tree: &Path, test: &[String], limit: Duration) -> Result<(Verdict, Duration)> {
     let mut build = cargo(&["test", "--locked", "--quiet"]);
     build.args(test);
     // A command that asks for ignored tests gets the slow ones, too.
     if !test.iter().any(|word| word == GATE_TESTS[0]) {
         build.args(GATE_TESTS);
     }
-    let mut run = command("timeout", &["--kill-after=5", &TEST_LIMIT.as_secs().to_string()]);
+    let mut run = command("timeout", &["--kill-after=5", &limit.as_secs().to_string()]);
     run.arg(build.get_program()).args(build.get_args());
     let listed = output(in_tree(tree, &mut build).arg("--list")).context("it does not build")?;
     ensure!(listed.lines().any(|line| line.ends_with(": test")), "the command selects no test");
-    let status = in_tree(tree, &mut run)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .context("cannot run timeout")?;
-    Ok(match status.code() {
+    let (file, started) = (fs::File::create(workspace().join(LOG))?, Instant::now());
+    in_tree(tree, &mut run).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
+    let status = run.status().context("cannot run timeout")?;
+    let verdict = match status.code() {
         Some(0) => Verdict::Survived,
+        _ if log()?.contains(" FAILED") => Verdict::Caught,
         Some(TIMED_OUT) => Verdict::Hung,
-        _ => Verdict::Caught,
-    })
+        _ => bail!("the test ended with {status}, but reported no failure:\n{}", log()?),
+    };
+    Ok((verdict, started.elapsed()))
+}
+
+fn log() -> Result<String> {
+    Ok(String::from_utf8_lossy(&fs::read(workspace().join(LOG))?).into_owned())
 }
 
 fn in_tree<'a>(tree: &Path, command: &'a mut Command) -> &'a mut Command {
