@@ -20,8 +20,10 @@ use self::loss::DetectionCounts;
 use crate::fixtures::five::{Five, HOST, LIMIT, NODES};
 
 cases! {
-    slow {
+    gate {
         every_node_knows_each_status_with_reporter_and_age: known_everywhere;
+    }
+    slow {
         a_cluster_service_resynchronises_after_a_crash: killed;
         datagrams_of_non_members_are_rejected: strangers;
     }
