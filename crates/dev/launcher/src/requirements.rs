@@ -5,6 +5,8 @@ use std::{env, fs, os::unix::fs::MetadataExt as _, path::Path, process::Command}
 /// Disk space in GiB for the build and the packages of `up`, and of the tests.
 const UP_GIB: u64 = 5;
 const TEST_GIB: u64 = 10;
+/// Disk space in GiB that `test --all` may add at any time, for other builds, fixtures and virtual machines.
+const ALL_GIB: u64 = 20;
 /// Disk space in GiB for nodes and guests, if everything is built.
 const RUN_GIB: u64 = 1;
 
@@ -43,7 +45,9 @@ impl Host {
             os_release: fs::read_to_string("/etc/os-release").unwrap_or_default(),
             free_gib: free_kib.map(|kib| kib >> 20),
             has_programs: root.join("target/debug/acp-backup-worker").exists(),
-            has_tests: root.join("target/nextest").exists() || root.join("target/venv").exists(),
+            has_tests: fs::read_dir(root.join("target/debug/deps")).into_iter().flatten().flatten().any(|entry| {
+                entry.file_name().to_string_lossy().starts_with("e2e-") && entry.path().extension().is_none()
+            }),
         }
     }
 
@@ -67,11 +71,12 @@ impl Host {
             _ if has(&["--help", "-h", "--list"]) => return problems,
             "up" => ("up", if self.has_programs { RUN_GIB } else { UP_GIB }),
             "lab" if has(&["up"]) && !has(&["exec"]) => ("lab up", if self.has_programs { RUN_GIB } else { UP_GIB }),
+            "test" if has(&["--all"]) => ("test --all", ALL_GIB),
             "test" => ("test", if self.has_tests { RUN_GIB } else { TEST_GIB }),
             "journey" if arguments.len() > 1 => ("journey", UP_GIB),
             _ => return problems,
         };
-        if command == "test" && !self.has_linters {
+        if command.starts_with("test") && !self.has_linters {
             problems
                 .push("`cargo xtask test` needs rustfmt and clippy; run `rustup component add rustfmt clippy`".into());
         }
@@ -135,7 +140,7 @@ mod tests {
 
     #[test]
     fn each_missing_requirement_is_named_with_its_remedy() {
-        for command in ["up", "test", "lab up"] {
+        for command in ["up", "test", "test --all", "lab up"] {
             assert_eq!(problems(command, |_host| {}), "");
             assert!(problems(command, |host| host.rust = Some((1, 63))).contains("this is 1.63; run `rustup update"));
             assert!(problems(command, |host| host.is_root = false).contains("sudo"));

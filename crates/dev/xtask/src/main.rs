@@ -77,7 +77,7 @@ enum Action {
         /// Name of the benchmark [default: list the names]
         name: Option<String>,
         /// Prints one line of JSON.
-        #[arg(long)]
+        #[arg(long, requires = "name")]
         json: bool,
     },
     /// Runs one user's whole job with real software, from an empty node to the result.
@@ -144,6 +144,7 @@ fn dispatch(action: Action) -> Result<ExitCode> {
 }
 
 fn fixture(name: &str) -> Result<()> {
+    needs_root("building a fixture (packages, mounts)")?;
     out::to_standard_error();
     let directory = recipe::build(name)?;
     Ok(writeln!(std::io::stdout(), "{}", directory.display())?)

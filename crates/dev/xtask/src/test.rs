@@ -30,7 +30,8 @@ pub(crate) const TIERS: [&str; 2] = ["slow", "alone"];
 /// Options of `test`.
 #[derive(Args, Debug)]
 pub(crate) struct Test {
-    /// Runs only the tests whose names contain one of these words, and no checks
+    /// Runs only the tests whose names contain one of these words, and no checks. With nextest, a name begins with
+    /// its package.
     #[arg(value_name = "FILTER")]
     filters: Vec<String>,
     /// Also runs slow tests, journeys, benchmarks, mutants and tasks, and writes tests/results.tsv.
@@ -39,7 +40,7 @@ pub(crate) struct Test {
     /// Starts only tests that are expected to end within this time. Failures and the oldest passes come first.
     #[arg(long, value_name = "N", requires = "all")]
     minutes: Option<u32>,
-    /// Shows failures, tests that have never run and the oldest passes. Runs nothing.
+    /// Shows failures, tests that have never run and the oldest passes. Builds the tests, but runs none.
     #[arg(long, requires = "all")]
     list: bool,
     /// Multiplies the rounds, seeds and durations of slow tests.
@@ -55,7 +56,7 @@ pub(crate) struct Test {
     /// Runs the tests in random order.
     #[arg(long, conflicts_with = "all")]
     shuffle: bool,
-    /// Repeats an earlier run: the order with --shuffle, otherwise the decisions of random tests.
+    /// Repeats an earlier run: the order with --shuffle, the decisions of random tests with --all.
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
 }
@@ -71,6 +72,10 @@ impl Test {
 
 /// Runs the selected tests. Fails if one has failed.
 pub(crate) fn test(options: &Test) -> Result<()> {
+    ensure!(
+        options.seed.is_none() || options.all || options.shuffle,
+        "--seed needs --shuffle or --all, because the gate always uses the same seeds"
+    );
     if options.all { all::run(options) } else { gate::run(options) }
 }
 

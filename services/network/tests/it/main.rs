@@ -1,5 +1,5 @@
 //! Tests of the whole daemon in a separate network namespace, with stand-ins for the cluster service and the framework.
-//! They need root, and are skipped with a message without it.
+//! They need root, so `cargo test` ignores them.
 
 mod dhcp;
 mod filter;

@@ -122,6 +122,7 @@ fn conclude(results: &Results, selected: usize, duration: Duration) -> Result<()
     out::line(format_args!("{passed} passed, {failed} failed, {skipped} skipped"));
     ensure!(!results.is_empty(), "no selected test fits into the time; allow more --minutes");
     ensure!(failed == 0, "tests have failed");
+    ensure!(passed > 0, "every selected test was skipped");
     Ok(())
 }
 

@@ -18,15 +18,14 @@ use crate::{
 const DENY_VERSION: &str = "0.20.2";
 
 /// The last version of actionlint that Debian 12's Go compiles.
-const ACTIONLINT: &str = "github.com/rhysd/actionlint/cmd/actionlint@v1.6.27";
+const ACTIONLINT_VERSION: &str = "v1.6.27";
+const ACTIONLINT_MODULE: &str = "github.com/rhysd/actionlint";
 
 /// Name of a task, and the function that runs it.
 type Task = (&'static str, fn() -> Result<()>);
 
 const TASKS: [Task; 12] = [
-    ("actionlint", || {
-        run(Command::new(actionlint().context(format!("{UNMET_NEED}actionlint"))?).current_dir(workspace()))
-    }),
+    ("actionlint", || run(Command::new(actionlint()?).current_dir(workspace()))),
     ("benchmark-unit-tests", || {
         run(cargo(&["test", "--locked", "--package", bench::PROGRAM, "--lib"]).arg(bench::FEATURE))
     }),
@@ -84,8 +83,14 @@ fn actionlint() -> Result<PathBuf> {
         packages::install(&["golang-go"])?;
     }
     let tools = tools_directory();
-    let mut build = command("go", &["install", "-modcacherw", ACTIONLINT]);
-    build.env("GOBIN", tools.join("bin")).env("GOPATH", tools.join("go")).env("GOCACHE", tools.join("go/cache"));
-    output(&mut build)?;
+    let go = |arguments: &[&str], package: &str| {
+        let mut go = command("go", arguments);
+        go.args(["-modcacherw", &format!("{ACTIONLINT_MODULE}{package}@{ACTIONLINT_VERSION}")]);
+        output(
+            go.env("GOBIN", tools.join("bin")).env("GOPATH", tools.join("go")).env("GOCACHE", tools.join("go/cache")),
+        )
+    };
+    go(&["mod", "download"], "").context(format!("{UNMET_NEED}actionlint in PATH, or access to Go's modules"))?;
+    go(&["install"], "/cmd/actionlint")?;
     Ok(tools.join("bin/actionlint"))
 }
