@@ -14,8 +14,7 @@ pub(crate) const START: &str = "systemctl start acp, or in a source tree cargo x
 const TRIES: u32 = 6;
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Returns once the sockets of all daemons have refused every connection since the start of the program. Otherwise
-/// never returns.
+/// Returns once the sockets of all daemons have refused every connection for a while. Otherwise never returns.
 pub(crate) async fn wait_until_detected(run_dir: &Path) -> Failure {
     for _ in 0..TRIES {
         sleep(PAUSE).await;
@@ -27,7 +26,7 @@ pub(crate) async fn wait_until_detected(run_dir: &Path) -> Failure {
 }
 
 /// Returns whether there are sockets, but no daemon listens on any of them.
-async fn has_only_stale_sockets(run_dir: &Path) -> bool {
+pub(crate) async fn has_only_stale_sockets(run_dir: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(run_dir) else { return false };
     let mut is_any = false;
     for path in

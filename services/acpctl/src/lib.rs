@@ -70,6 +70,8 @@ fn start(cli: Cli) -> Result<u8, Failure> {
             return done;
         }
         let is_local = contexts::selected(&cli.global)?.is_none();
+        // The error says that nothing was changed. That is only true if the command has never reached a daemon.
+        let is_down = is_local && absence::has_only_stale_sockets(&run_dir).await;
         let work = async {
             let mut session = Session::open(&cli.global).await?;
             commands::run(&mut session, cli.command).await
@@ -77,7 +79,7 @@ fn start(cli: Cli) -> Result<u8, Failure> {
         tokio::select! {
             biased;
             done = work => done,
-            failure = absence::wait_until_detected(&run_dir), if is_local => Err(failure),
+            failure = absence::wait_until_detected(&run_dir), if is_down => Err(failure),
         }
     })
 }

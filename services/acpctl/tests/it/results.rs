@@ -2,6 +2,7 @@
 
 use acp_dev_nodes::Nodes;
 use serde_json::json;
+use tokio::io::AsyncReadExt as _;
 
 use crate::node::{Node, member, system};
 
@@ -74,6 +75,18 @@ async fn status_says_the_cause_first_and_fails() {
     assert!(!run.out.contains("Problems:"), "{}", run.out);
     let run = Node::new().run("status").await;
     assert!(run.out.is_empty() && run.err.starts_with("error: ACP does not run on this node; start it:"), "{run:?}");
+}
+
+#[tokio::test]
+async fn a_node_that_ends_during_a_command_is_not_reported_as_never_reached() {
+    let node = Node::new();
+    let cluster = tokio::net::UnixListener::bind(node.folder().join("cluster.sock")).expect("bound");
+    let read_and_end = async move {
+        // A connection that only checks the socket sends nothing.
+        while cluster.accept().await.expect("a connection").0.read_u8().await.is_err() {}
+    };
+    let (run, ()) = tokio::join!(node.run("--timeout 4s network create lan --address 10.9.0.1/24"), read_and_end);
+    assert!(run.status != Some(0) && !run.err.contains("ACP does not run"), "{run:?}");
 }
 
 #[tokio::test]
