@@ -135,7 +135,7 @@ impl ActiveFaults {
             Fault::FreezeNode | Fault::PowerOff if self.away().count() >= AWAY_MAX => Ok(None),
             Fault::FreezeNode => {
                 let for_so_long = time(random, FROZEN_NODE_MS);
-                soak.five.lab().freeze(name(at)?, true)?;
+                soak.guests.freeze(soak.five, at, true)?;
                 self.frozen.push((Instant::now() + for_so_long, at));
                 Ok(Some(format!("n{at} for {for_so_long:?}")))
             }
@@ -223,7 +223,7 @@ impl ActiveFaults {
             process.signal(Signal::CONT)?;
         }
         for (_, number) in self.frozen.extract_if(.., |(until, _)| *until <= at) {
-            soak.five.lab().freeze(name(number)?, false)?;
+            soak.guests.freeze(soak.five, number, false)?;
             journal.note(&format!("n{number} goes on"));
         }
         for (_, number) in self.off.extract_if(.., |(until, _)| *until <= at) {

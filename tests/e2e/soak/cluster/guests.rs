@@ -1,9 +1,10 @@
 //! Guests that should run all the time. Their processes are observed from outside.
 
 use std::{
+    collections::BTreeMap,
     fs,
     sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use acp_base::Mutex;
@@ -14,12 +15,14 @@ use acp_dev_testkit::{
 use anyhow::{Context as _, Result};
 
 use crate::{
-    fixtures::five::{Five, NODES},
+    fixtures::five::{Five, NODES, name},
     soak::{journal::Journal, stop::Stop},
 };
 
 /// Interval of the checks. It is much shorter than the start of a guest.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// Time for a node that was frozen to kill the guests whose leases have ended meanwhile.
+const THAW_LIMIT: Duration = Duration::from_secs(3);
 /// First part of the name of QEMU's program, which the kernel truncates.
 const QEMU: &str = "qemu-system";
 
@@ -42,6 +45,8 @@ pub(super) struct Guests {
     looks: AtomicU64,
     /// Number of times that a floating guest was ended, as its lease requires.
     ended: AtomicU64,
+    /// Cgroups of the nodes that have been frozen, and since when they run again.
+    frozen: Mutex<BTreeMap<String, Option<Instant>>>,
 }
 
 impl Guest {
@@ -84,7 +89,15 @@ impl Guests {
     /// Creates and starts the guests, each on its node.
     pub(super) fn start(five: &Five, sites: &[(usize, bool)]) -> Result<Self> {
         let guests = sites.iter().enumerate().map(|(number, site)| Guest::start(five, number, *site));
-        Ok(Self { guests: guests.collect::<Result<_>>()?, looks: AtomicU64::new(0), ended: AtomicU64::new(0) })
+        let guests = guests.collect::<Result<_>>()?;
+        Ok(Self { guests, looks: AtomicU64::new(0), ended: AtomicU64::new(0), frozen: Mutex::new(BTreeMap::new()) })
+    }
+
+    /// Freezes a node or lets it continue. Its processes do not run meanwhile, and so it cannot kill any.
+    pub(super) fn freeze(&self, five: &Five, number: usize, is_frozen: bool) -> Result<()> {
+        five.lab().freeze(name(number)?, is_frozen)?;
+        self.frozen.lock().insert(five.member(number).layout.name(), (!is_frozen).then(Instant::now));
+        Ok(())
     }
 
     /// Records that a node loses power, so its guests end.
@@ -95,7 +108,12 @@ impl Guests {
     /// Checks the guests until the soak test ends.
     pub(super) fn watch(&self, journal: &Journal, stop: &Stop) {
         while !stop.wait_for_end(INTERVAL) {
-            let running = running();
+            let mut running = running();
+            for (node, thawed) in self.frozen.lock().iter() {
+                if thawed.is_none_or(|thawed| thawed.elapsed() < THAW_LIMIT) {
+                    running.retain(|(_, groups)| !groups.contains(node));
+                }
+            }
             let wrong: Vec<String> = self.guests.iter().filter_map(|guest| guest.look(&running, &self.ended)).collect();
             self.looks.fetch_add(1, Ordering::Relaxed);
             if !wrong.is_empty() {
