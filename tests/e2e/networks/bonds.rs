@@ -82,7 +82,7 @@ fn a_vlan_over_two_cables(release: &Release) -> Result<()> {
     by_agreement(&exec)?;
     wait_for("the health of the machine's disk", DISK_LIMIT, || {
         match exec("acpctl device list --where state=healthy --fields name,pools") {
-            Ok(list) if list.lines().any(|line| line.split_whitespace().eq(["disk-of-n1", "1"])) => Ok(()),
+            Ok(list) if list.lines().any(|line| line.split_whitespace().eq(["disk-of-n1", "default"])) => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })?;

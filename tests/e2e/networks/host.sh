@@ -144,6 +144,8 @@ step Docker
 within node iptables -P FORWARD DROP
 start docker node dockerd --storage-driver vfs --data-root /var/lib/docker
 wait_for within node docker info
+# The node may have seen the policy before Docker made its chains.
+wait_for prints "$blocked.*DOCKER-USER" health
 # `health` keeps a problem longer each time that it returns, by now for more than ten minutes.
 is_healthy() { a network list >"$output" && ! grep -q 'firewall of this node' "$output"; }
 follow_advice $blocked both_work
