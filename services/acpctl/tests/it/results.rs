@@ -2,7 +2,7 @@
 
 use acp_dev_nodes::Nodes;
 use serde_json::json;
-use tokio::io::AsyncReadExt as _;
+use tokio::{io::AsyncReadExt as _, net::UnixListener};
 
 use crate::node::{Node, member, system};
 
@@ -80,13 +80,19 @@ async fn status_says_the_cause_first_and_fails() {
 #[tokio::test]
 async fn a_node_that_ends_during_a_command_is_not_reported_as_never_reached() {
     let node = Node::new();
-    let cluster = tokio::net::UnixListener::bind(node.folder().join("cluster.sock")).expect("bound");
-    let read_and_end = async move {
-        // A connection that only checks the socket sends nothing.
-        while cluster.accept().await.expect("a connection").0.read_u8().await.is_err() {}
-    };
-    let (run, ()) = tokio::join!(node.run("--timeout 4s network create lan --address 10.9.0.1/24"), read_and_end);
-    assert!(run.status != Some(0) && !run.err.contains("ACP does not run"), "{run:?}");
+    let [agent, cluster] =
+        ["agent.sock", "cluster.sock"].map(|name| UnixListener::bind(node.folder().join(name)).expect("bound"));
+    let daemons = tokio::spawn(async move {
+        loop {
+            let accepted = tokio::select! { one = agent.accept() => one, one = cluster.accept() => one };
+            // A connection that only checks the socket sends nothing.
+            if accepted.expect("a connection").0.read_u8().await.is_ok() {
+                return;
+            }
+        }
+    });
+    let run = node.run("--timeout 4s network create lan --address 10.9.0.1/24").await;
+    assert!(daemons.is_finished() && run.status != Some(0) && !run.err.contains("ACP does not run"), "{run:?}");
 }
 
 #[tokio::test]
