@@ -40,8 +40,6 @@ const HANG_FACTOR: u32 = 4;
 const HANG_MIN: Duration = Duration::from_secs(60);
 /// File with the output of the last test.
 const LOG: &str = "target/mutants/test.log";
-/// Exit status of `timeout` after the time limit.
-const TIMED_OUT: i32 = 124;
 
 /// A patch, and the claim in its first two lines.
 #[derive(Clone, Debug)]
@@ -181,7 +179,7 @@ fn judge(tree: &Path, test: &[String], limit: Duration) -> Result<(Verdict, Dura
     let verdict = match status.code() {
         Some(0) => Verdict::Survived,
         _ if log()?.contains(" FAILED") => Verdict::Caught,
-        Some(TIMED_OUT) => Verdict::Hung,
+        _ if started.elapsed() >= limit => Verdict::Hung,
         _ => bail!("the test ended with {status}, but reported no failure:\n{}", log()?),
     };
     Ok((verdict, started.elapsed()))

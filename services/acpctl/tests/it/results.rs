@@ -1,8 +1,10 @@
 //! Output of results.
 
+use std::time::Duration;
+
 use acp_dev_nodes::Nodes;
 use serde_json::json;
-use tokio::{io::AsyncReadExt as _, net::UnixListener};
+use tokio::{io::AsyncReadExt as _, net::UnixListener, time::timeout};
 
 use crate::node::{Node, member, system};
 
@@ -82,7 +84,7 @@ async fn a_node_that_ends_during_a_command_is_not_reported_as_never_reached() {
     let node = Node::new();
     let [agent, cluster] =
         ["agent.sock", "cluster.sock"].map(|name| UnixListener::bind(node.folder().join(name)).expect("bound"));
-    let daemons = tokio::spawn(async move {
+    let daemons = timeout(Duration::from_secs(60), async move {
         loop {
             let accepted = tokio::select! { one = agent.accept() => one, one = cluster.accept() => one };
             // A connection that only checks the socket sends nothing.
@@ -91,8 +93,8 @@ async fn a_node_that_ends_during_a_command_is_not_reported_as_never_reached() {
             }
         }
     });
-    let run = node.run("--timeout 4s network create lan --address 10.9.0.1/24").await;
-    assert!(daemons.is_finished() && run.status != Some(0) && !run.err.contains("ACP does not run"), "{run:?}");
+    let (run, reached) = tokio::join!(node.run("--timeout 4s network create lan --address 10.9.0.1/24"), daemons);
+    assert!(reached.is_ok() && run.status != Some(0) && !run.err.contains("ACP does not run"), "{run:?}");
 }
 
 #[tokio::test]
