@@ -108,7 +108,8 @@ pub(crate) fn run_in<F: Fixture>(fixture: F, case: impl FnOnce(&F) -> Result<()>
         return fixture.end().context("the case has left something behind");
     };
     eprintln!("{}", fixture.evidence(case_name()));
-    if let Err(remains) = fixture.end() {
+    // A panic of the clean-up has been printed, and must not hide the error.
+    if let Ok(Err(remains)) = panic::catch_unwind(AssertUnwindSafe(|| fixture.end())) {
         eprintln!("after the failure: {remains:#}");
     }
     Err(error)

@@ -76,7 +76,11 @@ fn members(group: &Path) -> Vec<i32> {
 }
 
 fn is_stranger(group: &Path, pid: i32) -> bool {
-    group.ends_with(SHELTER) && !process::name(pid).starts_with(OURS)
+    // While the shim starts a unit, its child has the name `exe`.
+    let is_ours = |program: PathBuf| program.file_name().is_some_and(|name| name.to_string_lossy().starts_with(OURS));
+    group.ends_with(SHELTER)
+        && !process::name(pid).starts_with(OURS)
+        && !fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(is_ours)
 }
 
 /// Returns all processes of the node, without duplicates.
@@ -97,7 +101,8 @@ fn release_strangers(folder: &Path) -> Result<()> {
     }
     let above = folder.parent().context("a node's folder lies below a hierarchy's top")?;
     for group in [folder, above] {
-        let given = fs::read_to_string(group.join("cgroup.subtree_control")).unwrap_or_default();
+        // Version 1 has no such file.
+        let Ok(given) = fs::read_to_string(group.join("cgroup.subtree_control")) else { continue };
         let taken: Vec<String> = given.split_whitespace().map(|controller| format!("-{controller}")).collect();
         // A group that enables controllers for its children cannot contain processes.
         fs::write(group.join("cgroup.subtree_control"), taken.join(" "))
