@@ -117,7 +117,7 @@ impl<'a> Soak<'a> {
             sites,
             shared: Shared::new(disk, (0..sites.clients.len()).map(model)),
             guests: Guests::start(five, &sites.guests)?,
-            specs: Specs::declare(five)?,
+            specs: Specs::new(),
             hurt: Mutex::default(),
             agreed: Mutex::default(),
         };

@@ -64,7 +64,7 @@ impl Sites {
 }
 
 /// Deletes a pool of a node.
-pub(super) fn delete_pool(five: &Five, number: usize, name: &str) -> Result<()> {
+fn delete_pool(five: &Five, number: usize, name: &str) -> Result<()> {
     let pool = objects::find(&five.member(number).layout, "pool", name)?.context("the pool is declared")?;
     let asked = json!({ "kind": "pool", "uid": pool["uid"] });
     five.call(number, "cluster", "acp.cluster.Delete", asked).map(drop)

@@ -1,5 +1,5 @@
-//! Specs that clients create, change, read and delete through any node: images without a file, which have no effect on
-//! a host.
+//! Specs that clients create, change, read and delete through any node: registries that no image uses, which have no
+//! effect on a host.
 //!
 //! An operation with an unknown result may still be executed later. Its object is not used until this is impossible,
 //! and is then checked.
@@ -14,11 +14,9 @@ use std::{
 };
 
 use acp_base::Mutex;
-use acp_dev_testkit::objects;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 
-use super::sites;
 use crate::{
     fixtures::{
         five::{Five, NODES, ask},
@@ -33,8 +31,6 @@ pub(super) const CLIENTS: usize = 4;
 const OBJECTS: usize = 6;
 /// Prefix of their names.
 const PREFIX: &str = "spec-";
-/// Pool of the images, on n1.
-const POOL: &str = "specs";
 /// Time limit of a client for an answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Time during which an unanswered operation may still be executed: its deadline, and the delay by a frozen node.
@@ -42,7 +38,7 @@ pub(super) const REST: Duration = Duration::from_secs(20);
 /// Pause between two operations of a client.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Returns whether an object is one of these images.
+/// Returns whether an object is one of these specs.
 pub(super) fn is_one(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
@@ -100,8 +96,8 @@ fn call(five: &Five, node: usize, method: &str, parameters: &Value) -> CallResul
 }
 
 fn value_of(object: &Value) -> Result<u64> {
-    let source = object["spec"]["source"].as_str().with_context(|| format!("no source in {object}"))?;
-    source.strip_prefix('v').and_then(|digits| digits.parse().ok()).with_context(|| format!("{source:?} is no value"))
+    let host = object["spec"]["host"].as_str().with_context(|| format!("no host in {object}"))?;
+    host.strip_prefix('v').and_then(|digits| digits.parse().ok()).with_context(|| format!("{host:?} is no value"))
 }
 
 /// Returns the UID and the value of an object.
@@ -144,15 +140,14 @@ impl Spec {
 }
 
 impl Specs {
-    /// Creates the pool. There are no objects yet.
-    pub(super) fn declare(five: &Five) -> Result<Self> {
-        objects::ensure(&five.member(1).layout, "pool", POOL, &["pool", "create", POOL])?;
+    /// There are no objects yet.
+    pub(super) fn new() -> Self {
         let spec = |client: usize, number: usize| Spec {
             name: format!("{PREFIX}{client}-{number}"),
             known: ExpectedState::Absent,
         };
         let client = |client: usize| Mutex::new((0..OBJECTS).map(|number| spec(client, number)).collect());
-        Ok(Self { clients: (0..CLIENTS).map(client).collect(), values: AtomicU64::new(0) })
+        Self { clients: (0..CLIENTS).map(client).collect(), values: AtomicU64::new(0) }
     }
 
     /// Sends operations until the soak test ends or an answer contradicts a confirmed operation.
@@ -202,11 +197,8 @@ impl Specs {
 
     fn create(&self, five: &Five, node: usize, spec: &mut Spec) -> Result<Answer> {
         let value = self.next_value();
-        let declared = json!({
-            "nodes": ["n1"], "pool": POOL, "format": "raw", "size_bytes": 512, "virtual_size_bytes": 512,
-            "sha256": "0".repeat(64), "source": format!("v{value}"),
-        });
-        let asked = json!({ "kind": "image", "name": spec.name, "spec": declared });
+        let declared = json!({ "host": format!("v{value}") });
+        let asked = json!({ "kind": "registry", "name": spec.name, "spec": declared });
         Ok(match call(five, node, "acp.cluster.Create", &asked) {
             Ok(made) => {
                 spec.learn(Some((made["uid"].as_str().context("an object has a uid")?.to_owned(), value)));
@@ -218,7 +210,7 @@ impl Specs {
 
     fn update(&self, five: &Five, node: usize, spec: &mut Spec, uid: &str) -> Result<Answer> {
         let value = self.next_value();
-        let asked = json!({ "kind": "image", "uid": uid, "patch": { "source": format!("v{value}") } });
+        let asked = json!({ "kind": "registry", "uid": uid, "patch": { "host": format!("v{value}") } });
         Ok(match call(five, node, "acp.cluster.Update", &asked) {
             Ok(_done) => {
                 spec.learn(Some((uid.to_owned(), value)));
@@ -230,7 +222,7 @@ impl Specs {
 
     /// Reads the latest state.
     fn read(&self, five: &Five, node: usize, spec: &mut Spec) -> Result<Answer> {
-        let asked = json!({ "kind": "image", "name": spec.name, "linearizable": true });
+        let asked = json!({ "kind": "registry", "name": spec.name, "linearizable": true });
         let seen = match call(five, node, "acp.cluster.Get", &asked) {
             Ok(reply) => Some(found(&reply["object"])?),
             Err(Answer::Failed { code, .. }) if code == "NotFound" => None,
@@ -272,13 +264,13 @@ impl Specs {
     /// Deletes the objects.
     pub(super) fn delete(&self, five: &Five) -> Result<()> {
         for (name, (uid, _)) in list(five)? {
-            let asked = json!({ "kind": "image", "uid": uid });
+            let asked = json!({ "kind": "registry", "uid": uid });
             five.call(1, "cluster", "acp.cluster.Delete", asked).with_context(|| name)?;
         }
         for spec in self.clients.iter().flat_map(|client| client.lock().drain(..).collect::<Vec<_>>()) {
             drop(spec);
         }
-        sites::delete_pool(five, 1, POOL)
+        Ok(())
     }
 }
 
@@ -297,7 +289,7 @@ fn doubted(spec: &mut Spec, value: Option<u64>, failed: Answer) -> Answer {
 }
 
 fn delete(five: &Five, node: usize, spec: &mut Spec, uid: &str) -> Result<Answer> {
-    Ok(match call(five, node, "acp.cluster.Delete", &json!({ "kind": "image", "uid": uid })) {
+    Ok(match call(five, node, "acp.cluster.Delete", &json!({ "kind": "registry", "uid": uid })) {
         Ok(_done) => {
             spec.learn(None);
             Answer::Done
@@ -308,7 +300,11 @@ fn delete(five: &Five, node: usize, spec: &mut Spec, uid: &str) -> Result<Answer
 
 /// Lists the existing objects by name, according to n1.
 fn list(five: &Five) -> Result<Vec<(String, (String, u64))>> {
-    let images = five.json(1, &["object", "list", "image"])?;
-    let ours = images.as_array().context("a list")?.iter().filter(|image| image["name"].as_str().is_some_and(is_one));
-    ours.map(|image| Ok((image["name"].as_str().unwrap_or_default().to_owned(), found(image)?))).collect()
+    let registries = five.json(1, &["object", "list", "registry"])?;
+    let ours = registries
+        .as_array()
+        .context("a list")?
+        .iter()
+        .filter(|registry| registry["name"].as_str().is_some_and(is_one));
+    ours.map(|registry| Ok((registry["name"].as_str().unwrap_or_default().to_owned(), found(registry)?))).collect()
 }
