@@ -17,7 +17,8 @@ a network create office --uplink ovs:br0 --vlan 40
 on n1 'printf "#!/bin/sh\nip address add 192.0.2.2/24 dev eth1; ip link set eth1 up\n" >/run/script'
 a system create plain --image demo --memory 128MiB --network default --nic office --user-data /run/script
 wait_for a system start plain
-wait_for reaches vlan40
+# The guest needs minutes of the single emulated processor to boot, and each check takes seconds of it.
+(pause=20 limit=1500; wait_for reaches vlan40)
 on n1 'ip netns exec vlan40 busybox wget -O - http://192.0.2.2/' || fail "TCP does not work"
 if reaches vlan41; then fail "another VLAN reaches the guest"; fi
 a network set office --vlan 41
