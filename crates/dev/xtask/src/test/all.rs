@@ -49,7 +49,7 @@ pub(super) fn run(options: &Test) -> Result<()> {
     let nextest = Nextest::ensure(options)?;
     let names = names(&nextest)?;
     let mut queue = select(&names, &options.filters)?;
-    let record = load()?;
+    let record = load_existing(&names)?;
     plan::sort(&mut queue, &record);
     let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60) * minutes);
     let (selected, mut results, mut sandbox) = (queue.len(), Results::new(), Sandbox::default());
@@ -60,7 +60,6 @@ pub(super) fn run(options: &Test) -> Result<()> {
         out::line(format_args!("\n── {} of {selected}: {first}{others}", results.len() + 1));
         let mut found = run_batch(&batch, &nextest, &mut sandbox, &commit)?;
         let (_lock, date, mut record) = (lock("results")?, now()?, load()?);
-        record.keep_only(&names);
         for name in batch {
             let (outcome, duration) = found.remove(&name).unwrap_or((Outcome::Fail, Duration::ZERO));
             record.set(&name, &commit, &date, outcome, duration);
@@ -146,6 +145,14 @@ fn load() -> Result<Record> {
     let path = workspace().join(RECORD);
     let text = if path.exists() { fs::read_to_string(path)? } else { String::new() };
     Record::parse(&text).with_context(|| format!("{RECORD} is damaged"))
+}
+
+/// Drops the results of deleted tests. Later in a run, another one may have recorded tests that this one does not know.
+fn load_existing(names: &[String]) -> Result<Record> {
+    let (_lock, mut record) = (lock("results")?, load()?);
+    record.keep_only(names);
+    store(&record)?;
+    Ok(record)
 }
 
 fn store(record: &Record) -> Result<()> {
