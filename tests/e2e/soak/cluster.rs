@@ -197,10 +197,11 @@ impl<'a> Soak<'a> {
     /// There are no failures at this time.
     fn agree(&self) -> Result<()> {
         let began = Instant::now();
+        // While clients work, some network or system is always starting.
+        let pause = self.shared.gate.write().unwrap_or_else(PoisonError::into_inner);
         for number in NODES {
             node::wait_ready(&self.five.member(number).layout).with_context(|| format!("n{number}"))?;
         }
-        let pause = self.shared.gate.write().unwrap_or_else(PoisonError::into_inner);
         let mut models: Vec<MutexGuard<'_, Model>> = self.shared.models.iter().map(|model| model.lock()).collect();
         let hurt = self.hurt.lock().clone();
         self.five.wait_agreed()?;

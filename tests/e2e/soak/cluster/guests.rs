@@ -53,8 +53,8 @@ impl Guest {
     fn start(five: &Five, number: usize, (home, is_floating): (usize, bool)) -> Result<Self> {
         let kind = if is_floating { "floating" } else { "pinned" };
         let name = format!("guest-{number}-{kind}");
-        let more: &[&str] = if is_floating { &["--floating"] } else { &["--image", "demo"] };
-        let create = ["system", "create", &name, "--on", &format!("n{home}"), "--memory", "64MiB"];
+        let more: &[&str] = if is_floating { &["--floating", "--memory", "64MiB"] } else { &["--image", "demo"] };
+        let create = ["system", "create", &name, "--on", &format!("n{home}")];
         five.run(home, &[&create[..], more].concat())?;
         five.run(home, &["system", "start", &name])?;
         let shown = objects::find(&five.member(home).layout, "system", &name)?.context("the guest is declared")?;
