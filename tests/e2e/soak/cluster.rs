@@ -200,7 +200,7 @@ impl<'a> Soak<'a> {
         // While clients work, some network or system is always starting.
         let pause = self.shared.gate.write().unwrap_or_else(PoisonError::into_inner);
         for number in NODES {
-            node::wait_ready(&self.five.member(number).layout).with_context(|| format!("n{number}"))?;
+            node::wait_recovered(&self.five.member(number).layout).with_context(|| format!("n{number}"))?;
         }
         let mut models: Vec<MutexGuard<'_, Model>> = self.shared.models.iter().map(|model| model.lock()).collect();
         let hurt = self.hurt.lock().clone();
