@@ -43,7 +43,7 @@ const BEGUN: &str = "chick";
 const MADE: &str = "hypervisor.create.volume-made";
 
 /// Command that makes a guest count from the number on its disk, and print each number after it was stored.
-const COUNT: &[u8] = b"\ri=$(head -n1 /dev/vdb | tr -dc 0-9); i=${i:-0}; echo from-$i; while :; do i=$((i+1)); \
+const COUNT: &[u8] = b"\ri=$(head -c20 /dev/vdb | tr -dc 0-9); i=${i:-0}; echo from-$i; while :; do i=$((i+1)); \
     echo $i | dd of=/dev/vdb conv=fsync 2>&-; echo tick-$i; sleep 0.1; done\r";
 
 fn runs_elsewhere(cluster: &Cluster, has_unfinished_system: bool) -> Result<()> {
