@@ -292,7 +292,6 @@ impl<'a> Soak<'a> {
             }
             if left.is_empty() { Ok(()) } else { Err(left.join("\n    ")) }
         })?;
-        self.sites.strip(self.five)?;
         self.five.wait_agreed()
     }
 

@@ -4,7 +4,6 @@ use std::{collections::BTreeSet, fs};
 
 use acp_dev_testkit::objects;
 use anyhow::{Context as _, Result};
-use serde_json::json;
 
 use super::specs;
 use crate::{
@@ -49,25 +48,6 @@ impl Sites {
         fs::write(&disk, crate::soak::conductor::boot_disk())?;
         Ok(disk.to_str().context("a path without strange characters")?.to_owned())
     }
-
-    /// Removes what was created on these nodes.
-    pub(super) fn strip(&self, five: &Five) -> Result<()> {
-        for number in self.nodes().into_iter().filter(|number| *number != HOST) {
-            for what in ["image delete demo", "network delete default"] {
-                let words: Vec<&str> = std::iter::once("--yes").chain(what.split(' ')).collect();
-                five.run(number, &words)?;
-            }
-            delete_pool(five, number, "default")?;
-        }
-        Ok(())
-    }
-}
-
-/// Deletes a pool of a node.
-fn delete_pool(five: &Five, number: usize, name: &str) -> Result<()> {
-    let pool = objects::find(&five.member(number).layout, "pool", name)?.context("the pool is declared")?;
-    let asked = json!({ "kind": "pool", "uid": pool["uid"] });
-    five.call(number, "cluster", "acp.cluster.Delete", asked).map(drop)
 }
 
 /// Returns the objects that are on a node, without the specs of this soak test, which have no effect on a host.
