@@ -21,6 +21,9 @@ const LIMIT: f64 = 3_000.0;
 const SHARE: f64 = 0.95;
 /// Number of times that each side loses its leader.
 const DEATHS: usize = 10;
+/// Time for which a leader must work before it dies. If several leaders in a row last less than three seconds, the voters
+/// assume overload and make elections slower on purpose (`pace.rs` in `crates/io/raft`).
+const LEADER_AGE: Duration = Duration::from_secs(4);
 /// Time limit of a write, after which the client tries again.
 const PATIENCE: Duration = Duration::from_millis(500);
 /// Pause after a write that failed immediately.
@@ -52,7 +55,11 @@ fn our_leader_dies(cluster: &Cluster, registers: &Registers) -> Result<Duration>
     // The write goes through the next node.
     let caller = registers.caller(cluster, leader % MEMBERS, MEMBERS)?;
     let took = within(cluster, async || {
-        caller.write("before").await?;
+        let began = Instant::now();
+        while began.elapsed() < LEADER_AGE {
+            caller.write("before").await?;
+            pause(began).await?;
+        }
         let at = Instant::now();
         cluster.kill(leader)?;
         while caller.write_within("after", PATIENCE).await.is_err() {
