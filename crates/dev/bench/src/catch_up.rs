@@ -43,7 +43,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
         };
         let mut writers: Vec<Caller> = (0..WRITERS).map(writer).collect::<Result<_>>()?;
         while position(&cluster, 1)? < target {
-            load::run(&mut writers, BATCH, async |caller| caller.write("while it was away").await.map(drop)).await?;
+            load::run(&mut writers, BATCH, async |caller| caller.write("missed").await.map(drop)).await?;
         }
         Ok(())
     })?;

@@ -3,7 +3,13 @@
 //!
 //! The objects are images without a file: their source is free text, and changing it has no effect on a host.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use acp_base::Uid;
 use acp_io_client::Client;
@@ -17,6 +23,9 @@ use crate::cluster::Cluster;
 /// Time limit of a call.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// Number of the next write. It is part of the value, because an update that changes nothing is not added to the log.
+static WRITES: AtomicU64 = AtomicU64::new(0);
+
 /// The objects.
 #[derive(Clone, Debug)]
 pub(crate) struct Registers(Vec<Uid>);
@@ -26,6 +35,8 @@ pub(crate) struct Registers(Vec<Uid>);
 pub(crate) struct Caller {
     client: Client,
     uid: Uid,
+    /// Log index of its last write.
+    index: Arc<AtomicU64>,
 }
 
 impl Registers {
@@ -58,16 +69,18 @@ impl Registers {
 
     /// Like [`caller`](Self::caller), with an existing client.
     pub(crate) fn caller_through(&self, client: Client, number: usize) -> Caller {
-        Caller { client, uid: self.0[number % self.0.len()] }
+        Caller { client, uid: self.0[number % self.0.len()], index: Arc::default() }
     }
 }
 
 impl Caller {
     /// Writes the value, with a time limit. Returns the log index.
     pub(crate) async fn write_within(&self, value: &str, patience: Duration) -> Result<u64> {
-        let patch = json!({ "source": value });
+        let patch = json!({ "source": format!("{value} {}", WRITES.fetch_add(1, Ordering::Relaxed)) });
         let request = UpdateRequest { kind: Kind::Image, uid: self.uid, patch, if_version: None };
-        Ok(self.client.service("cluster").deadline(patience).call::<Update>(request).await?.index)
+        let index = self.client.service("cluster").deadline(patience).call::<Update>(request).await?.index;
+        ensure!(index > self.index.swap(index, Ordering::Relaxed), "a write has added nothing to the log");
+        Ok(index)
     }
 
     /// Writes the value. Returns the log index.
