@@ -26,7 +26,7 @@ impl Cluster {
     /// Starts this many nodes as one cluster.
     pub(crate) fn start(bin: &Path, nodes: usize) -> Result<Self> {
         let nodes = u8::try_from(nodes).context("a lab has few nodes")?;
-        let dir = PathBuf::from(format!("/tmp/acp-bench-{}", std::process::id()));
+        let dir = PathBuf::from(format!("/tmp/acp-t-bench-{}-0", std::process::id()));
         let lab = Lab::plan(
             &dir,
             Plan { nodes, domains: 1, voters: None, bin: bin.to_owned(), second_bin: None, machines: None },

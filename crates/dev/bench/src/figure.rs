@@ -65,7 +65,8 @@ impl Figure {
     /// Limits our result, without a peer.
     pub fn at_most(name: &str, ours: f64, limit: f64, unit: &'static str) -> Self {
         let holds = ours <= limit;
-        Self { name: name.to_owned(), ours: rounded(ours), peer: None, ratio: None, limit: Some(limit), unit, holds }
+        let limit = Some(rounded(limit));
+        Self { name: name.to_owned(), ours: rounded(ours), peer: None, ratio: None, limit, unit, holds }
     }
 
     /// Records a result without a limit or peer.
