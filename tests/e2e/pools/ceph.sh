@@ -77,4 +77,8 @@ wait_for a volume delete ceph/after
 a system stop scribe
 wait_for a system start scribe
 wait_for is_at_least found 5000
+# Processes that wait for a Ceph that has ended cannot be killed, and would delay the end of the lab.
+a system stop scribe
+a system delete scribe
+a pool delete ceph
 step "done"

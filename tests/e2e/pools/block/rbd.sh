@@ -41,4 +41,6 @@ a system delete scribe
 host_ignores_guest_data
 wait_for has_images 4
 takeover --driver rbd --source vms/acp
+# Processes that wait for a Ceph that has ended cannot be killed, and would delay the end of the lab.
+a pool delete san
 step "done"
