@@ -18,9 +18,13 @@ use crate::{
 pub(super) fn remove_after<T>(wait: impl FnOnce() -> Result<T>) -> Result<T> {
     let interrupt = SigSet::from(Signal::SIGINT);
     interrupt.thread_block()?;
-    let (result, removed) = (wait(), remove());
+    let result = wait();
+    // The results of the tests must not be lost.
+    if let Err(error) = remove() {
+        out::line(format_args!("cannot remove what a test has left behind: {error:#}"));
+    }
     interrupt.thread_unblock()?;
-    removed.and(result)
+    result
 }
 
 /// Removes every directory `/tmp/acp-t-[PURPOSE-]PID-NUMBER` of root whose process has ended, with its node or lab.
@@ -48,6 +52,10 @@ fn owner(name: &str) -> Option<u32> {
 }
 
 fn take_down(dir: &Path) -> Result<()> {
+    // In a copy of the programs, `acp` is a file.
+    if !dir.is_dir() {
+        return Ok(());
+    }
     if let Some(lab) = Lab::find(dir)? {
         lab.down(false)?;
     } else if dir.join("node.json").exists() {
@@ -59,6 +67,11 @@ fn take_down(dir: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_program_is_no_lab() {
+        take_down(&std::env::current_exe().unwrap()).unwrap();
+    }
 
     #[test]
     fn only_directories_of_tests_have_an_owner() {
