@@ -1,9 +1,9 @@
 //! Checks of `test --all` that are no test functions, and take too long for the gate.
 
-use std::{path::PathBuf, process::Command};
+use std::{fs, path::PathBuf, process::Command};
 
 use acp_dev_fixtures::tools::provider_directory;
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use super::{cargo_tool, find_tool, record::UNMET_NEED, tools_directory};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     command::{cargo, command, exists, output, run, workspace},
     package_tests::{install, upgrade},
     packages,
-    programs::EVERYTHING,
+    programs::{self, EVERYTHING},
 };
 
 /// Version of cargo-deny that is installed if the program is missing.
@@ -21,10 +21,13 @@ const DENY_VERSION: &str = "0.20.2";
 const ACTIONLINT_VERSION: &str = "v1.6.27";
 const ACTIONLINT_MODULE: &str = "github.com/rhysd/actionlint";
 
+/// Size limit of the released program `acp` (ADR 0037).
+const RELEASE_LIMIT_BYTES: u64 = 45_000_000;
+
 /// Name of a task, and the function that runs it.
 type Task = (&'static str, fn() -> Result<()>);
 
-const TASKS: [Task; 12] = [
+const TASKS: [Task; 13] = [
     ("actionlint", || run(Command::new(actionlint()?).current_dir(workspace()))),
     ("benchmark-unit-tests", || {
         run(cargo(&["test", "--locked", "--package", bench::PROGRAM, "--lib"]).arg(bench::FEATURE))
@@ -36,6 +39,7 @@ const TASKS: [Task; 12] = [
     ("launcher", || run(cargo(&["test", "--locked"]).current_dir(check::launcher_directory()))),
     ("package-debian-12", || install::test("bookworm")),
     ("package-debian-13", || install::test("trixie")),
+    ("release-size", release_size),
     ("terraform-provider", terraform_provider),
     ("upgrade-debian-12", || upgrade::test("bookworm")),
     ("upgrade-debian-13", || upgrade::test("trixie")),
@@ -55,6 +59,13 @@ fn benchmarks_and_examples() -> Result<()> {
     let mut build = cargo(&["build", "--bins", "--examples", bench::FEATURE]);
     run(build.args(EVERYTHING))?;
     check::deny_warnings(&mut build)
+}
+
+fn release_size() -> Result<()> {
+    let program = programs::release()?.join("acp");
+    let bytes = fs::metadata(&program).with_context(|| format!("cannot read {}", program.display()))?.len();
+    ensure!(bytes <= RELEASE_LIMIT_BYTES, "acp has {bytes} bytes, and the limit is {RELEASE_LIMIT_BYTES}");
+    Ok(())
 }
 
 fn terraform_provider() -> Result<()> {
