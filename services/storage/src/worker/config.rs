@@ -21,6 +21,8 @@ pub struct WorkerConfig {
     pub stall_limit_s: u64,
     /// Time limit for connecting to the server of a download.
     pub connect_limit_s: u64,
+    /// Time for which a change of a shared pool waits for changes by other nodes. Keep it below `call_limit_s` in `storage.toml`.
+    pub lock_limit_s: u64,
     /// Maximum number of redirects that a download follows.
     pub redirects_max: u32,
 }
@@ -34,6 +36,7 @@ impl Default for WorkerConfig {
             download_limit_s: 6 * 3600,
             stall_limit_s: 60,
             connect_limit_s: 15,
+            lock_limit_s: 20,
             redirects_max: 5,
         }
     }
@@ -50,6 +53,10 @@ impl WorkerConfig {
 
     pub(super) const fn download_limit(&self) -> Duration {
         Duration::from_secs(self.download_limit_s)
+    }
+
+    pub(super) const fn lock_limit(&self) -> Duration {
+        Duration::from_secs(self.lock_limit_s)
     }
 
     pub(super) const fn stall_limit(&self) -> Duration {

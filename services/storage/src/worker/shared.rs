@@ -34,8 +34,8 @@ const USE: i64 = 1;
 /// Byte that is locked shared while somebody waits for a merge to stop.
 const WAIT: i64 = 2;
 
-/// Time limit for changes by other nodes. Syncing a large image takes the longest.
-const TURN_LIMIT: Duration = Duration::from_secs(20);
+/// Time for which a worker that has no staging directory yet waits for changes by other nodes.
+const STAGING_LIMIT: Duration = Duration::from_secs(20);
 /// Polling interval while waiting for a lock.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Interval at which a merge checks whether others are waiting.
@@ -66,16 +66,18 @@ impl Worker {
     /// Waits for the lock on changes.
     pub(super) async fn change(&self) -> Result<Change, WorkerError> {
         let here = Arc::clone(&self.changes).lock_owned().await;
-        let among_nodes = self.among_nodes(|turns| wait(turns, CHANGE, Kind::Exclusive)).await?;
+        let limit = self.config.lock_limit();
+        let among_nodes = self.among_nodes(move |turns| wait(turns, CHANGE, Kind::Exclusive, limit)).await?;
         Ok(Change { _here: here, _among_nodes: among_nodes })
     }
 
     /// Stops merges and prevents new ones, on all nodes.
     pub(super) async fn use_files(&self) -> Result<Use, WorkerError> {
         let here = self.merging.pause_merges().await;
-        let among_nodes = self.among_nodes(|turns| {
+        let limit = self.config.lock_limit();
+        let among_nodes = self.among_nodes(move |turns| {
             try_lock(turns, WAIT, Kind::Shared)?;
-            wait(turns, USE, Kind::Shared)?;
+            wait(turns, USE, Kind::Shared, limit)?;
             try_lock(turns, WAIT, Kind::None).map(drop)
         });
         Ok(Use { _here: here, _among_nodes: among_nodes.await? })
@@ -136,11 +138,11 @@ fn open(directory: &OwnedFd, name: &str) -> Result<File, WorkerError> {
 }
 
 /// Waits until the byte is locked. Blocks.
-fn wait(file: &File, byte: i64, kind: Kind) -> Result<(), WorkerError> {
-    let end = Instant::now() + TURN_LIMIT;
+fn wait(file: &File, byte: i64, kind: Kind, limit: Duration) -> Result<(), WorkerError> {
+    let end = Instant::now() + limit;
     while !try_lock(file, byte, kind)? {
         if Instant::now() >= end {
-            return Err(WorkerError::Busy(TURN_LIMIT.as_secs()));
+            return Err(WorkerError::Busy(limit.as_secs()));
         }
         std::thread::sleep(PAUSE);
     }
@@ -167,7 +169,7 @@ impl StagingArea {
     pub(super) fn make(root: &OwnedFd, staging: &OwnedFd) -> Result<Self, WorkerError> {
         let turns = open(root, TURNS)?;
         // This lock prevents other workers from removing the new directory before its lock file is locked.
-        wait(&turns, CHANGE, Kind::Exclusive)?;
+        wait(&turns, CHANGE, Kind::Exclusive, STAGING_LIMIT)?;
         let left = names(staging).map_err(WorkerError::errno("list the pool's staging area"))?;
         for life in left.iter().filter_map(|name| name.strip_suffix(LOCK_ENDING)) {
             let lock = format!("{life}{LOCK_ENDING}");

@@ -10,6 +10,7 @@ writes_on() { wait_for is_at_least wrote 1; wait_for is_at_least wrote $(($(last
 prepare_machines() {
     stop_optional_daemons
     both "etc=$lab/\$(hostname)/etc"'; mkdir -p $etc; printf "scan_limit_s = 60\ncall_limit_s = 120\n" >$etc/storage.toml
+        echo "lock_limit_s = 100" >$etc/storage-worker.toml
         acpctl --yes service restart storage'
     put /etc/udev/rules.d/59-acp.rules <"${0%/*}/../../../../deploy/udev/59-acp.rules"
     both '/lib/systemd/systemd-udevd --daemon >/dev/null 2>&1'
