@@ -9,7 +9,7 @@ use serde::Deserialize;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where HTTP is answered, as `IP:PORT`: a loopback address, because keys travel as they are. With 127.0.0.1 it is [::1], too.
+    /// Where HTTP is answered, as `IP:PORT`: a loopback address, because keys travel as they are. With 127.0.0.1 it is `::1`, too.
     /// Port 0: one that is free.
     pub listen: SocketAddr,
 }

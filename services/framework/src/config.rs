@@ -54,7 +54,7 @@ const LOG_FILES_MAX: u32 = 100;
 
 impl Config {
     /// Checks that all values are within their ranges. Templates are checked together with the shipped ones, in
-    /// [`crate::catalog`].
+    /// `catalog`.
     ///
     /// # Errors
     ///

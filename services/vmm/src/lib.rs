@@ -1,6 +1,6 @@
 #![doc = include_str!("../README.md")]
 //!
-//! The machine's state, as [`service`] reports it:
+//! The machine's state, as `service` reports it:
 //! ```text
 //! connecting ──greeting──▶ prelaunch ⇄ running ⇄ paused ──SHUTDOWN──▶ shutdown ──▶ gone
 //!     ▲                        └──────────┴─────────┴── connection lost ────────────▲

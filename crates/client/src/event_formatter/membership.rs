@@ -4,7 +4,7 @@ use acp_base::Uid;
 use serde_json::Value;
 
 /// Describes a membership command, like `admitted node n4`. Nodes that the command refers to by ID are shown by ID; see
-/// [`node_named`]. An unknown command is described by its type.
+/// `node_named`. An unknown command is described by its type.
 pub fn in_words(command: &Value) -> String {
     let at = |pointer: &str| command.pointer(pointer).map_or_else(|| "?".to_owned(), plain);
     let newcomer = || format!("node {} at {}", at("/node/name"), at("/node/address"));

@@ -4,7 +4,7 @@
 //! The results are checked by [`crate::audit`] and [`crate::ledger`].
 //!
 //! **Invariants**: the names of all created objects start with [`PREFIX`]. A name is never used twice on a node. Each
-//! client only has a few objects at a time. It ends after [`OPERATIONS_MAX`] objects, at the first failure, or when the
+//! client only has a few objects at a time. It ends after `OPERATIONS_MAX` objects, at the first failure, or when the
 //! node is gone.
 
 use std::{

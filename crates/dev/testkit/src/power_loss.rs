@@ -1,4 +1,4 @@
-//! Test with repeated power failures: a node in a virtual machine loses its power under load. See [`crate::machine`],
+//! Test with repeated power failures: a node in a virtual machine loses its power under load. See
 //! [`crate::load`] and [`crate::ledger`].
 
 use std::{

@@ -220,7 +220,7 @@ pub struct CreateRequest {
     pub reserve: bool,
 }
 
-/// See [`Copy`].
+/// See [`struct@Copy`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
 pub struct CopyRequest {
@@ -230,7 +230,7 @@ pub struct CopyRequest {
     pub target: String,
 }
 
-/// See [`Copy`].
+/// See [`struct@Copy`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 pub struct CopyReply {
     /// Progress, 0 to 100.

@@ -34,7 +34,7 @@ const TASKS: [Task; 13] = [
     }),
     ("benchmarks-and-examples", benchmarks_and_examples),
     ("deny", deny),
-    ("doc", || run(cargo(&["doc", "--no-deps"]).args(EVERYTHING).env("RUSTDOCFLAGS", "-D warnings"))),
+    ("doc", || run(cargo(&["doc", "--no-deps", "--keep-going"]).args(EVERYTHING).env("RUSTDOCFLAGS", "-D warnings"))),
     ("doc-tests", || run(cargo(&["test", "--doc", "--no-fail-fast"]).args(EVERYTHING))),
     ("launcher", || run(cargo(&["test", "--locked"]).current_dir(check::launcher_directory()))),
     ("package-debian-12", || install::test("bookworm")),
