@@ -6,7 +6,7 @@ use zlink::introspect::Type;
 
 use crate::Kind;
 
-/// Name of the migration operation in [`JobStatus`].
+/// Name of the migration operation in `JobStatus`.
 pub const SYSTEM_MOVE: &str = "system-move";
 
 /// Verb of the job that moves a disk of a system to another pool.
