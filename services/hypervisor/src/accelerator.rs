@@ -28,6 +28,10 @@ use crate::{
 /// Oldest version of QEMU with which vhost-user was tested. Version 7.2 crashes under emulation.
 const VHOST_USER_QEMU_MIN: u32 = 10;
 
+/// Time limit for the first start of QEMU. After a boot it reads all its libraries from a busy disk, and giving up early
+/// would leave every guest of the node with emulation.
+const FIRST_START_LIMIT: Duration = Duration::from_secs(300);
+
 /// Result of the probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Verdict {
@@ -159,7 +163,11 @@ pub(crate) async fn decide(config: &Config, state: &Path) -> Verdict {
 async fn decide_accelerator(config: &Config, state: &Path) -> Verdict {
     let qemu = match version(&config.qemu).await {
         Ok(qemu) => qemu,
-        Err(error) => return tcg(format!("QEMU does not answer ({error}); nothing was probed"), String::new()),
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the version of QEMU");
+            let verdict = if config.accelerator == AcceleratorChoice::Kvm { kvm } else { tcg };
+            return verdict(format!("QEMU does not answer ({error}); nothing was probed"), String::new());
+        }
     };
     match config.accelerator {
         AcceleratorChoice::Tcg => tcg("the configuration selects tcg".to_owned(), qemu),
@@ -261,7 +269,7 @@ async fn machines(qemu: &str) -> Option<[MachineType; 2]> {
 }
 
 async fn version(qemu: &str) -> Result<String, ProcessError> {
-    let output = Command::new(qemu).arg("--version").run_ok().await?;
+    let output = Command::new(qemu).arg("--version").time_limit(FIRST_START_LIMIT).run_ok().await?;
     let text = output.text();
     let line = text.lines().next().unwrap_or_default();
     Ok(line.strip_prefix("QEMU emulator version ").unwrap_or(line).to_owned())
@@ -288,6 +296,15 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let booted = boot("qemu-system-x86_64", Accelerator::Tcg, directory.path(), LIMIT).await;
         assert!(matches!(booted, Ok(true)), "{booted:?}");
+    }
+
+    #[tokio::test]
+    async fn configured_kvm_is_kept_when_qemu_does_not_answer() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let config = Config { accelerator: AcceleratorChoice::Kvm, qemu: "false".to_owned(), ..Config::default() };
+        let verdict = decide_accelerator(&config, directory.path()).await;
+        assert_eq!(verdict.accelerator, Accelerator::Kvm, "{verdict:?}");
+        assert!(verdict.reason.contains("QEMU does not answer"), "{verdict:?}");
     }
 
     #[tokio::test]

@@ -14,9 +14,8 @@ pub(super) const PAGE: &str =
     "address=$(acpctl system log web | sed -n 's/.*web is up at \\([0-9.]*\\).*/\\1/p' | tail -n 1)
     curl --silent --show-error --fail --max-time 5 \"http://$address/\"";
 
-/// Installs a package. First reads QEMU into the page cache, because the node's version query would otherwise time out
-/// here.
-pub(super) const INSTALL: &str = "qemu-system-x86_64 --version; apt-get install --yes /mnt/acp_*";
+/// Installs a package.
+pub(super) const INSTALL: &str = "apt-get install --yes /mnt/acp_*";
 
 /// Succeeds when a new node is ready. This takes a while on an emulated processor.
 pub(super) const USABLE: &str = "test -e /var/lib/acp/has-defaults; systemctl is-active acp.service; acpctl status";
