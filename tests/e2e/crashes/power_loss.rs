@@ -14,7 +14,7 @@ use anyhow::{Result, ensure};
 use crate::fixtures::{
     host::{Directory, Programs},
     seed, times,
-    world::World,
+    world::{World, debug_programs},
 };
 
 cases! {
@@ -27,10 +27,13 @@ cases! {
 const MACHINES: u64 = 2;
 /// Number of power losses of each machine.
 const ROUNDS: u32 = 2;
+/// The program that sends requests inside a machine. It is not among the programs of a node.
+const LOAD: &str = "acp-dev-load";
 
 fn machines(programs: &Programs) -> Result<()> {
     let (seed, dir, image) = (seed()?, Directory::closed("power")?, World::image_path());
     let rounds = ROUNDS * times()?;
+    std::fs::copy(debug_programs().join(LOAD), programs.bin.join(LOAD))?;
     let one = |number: u64| -> Result<u64> {
         let plan = Plan { rounds, seed: seed.wrapping_add(number), systems: 0 };
         let summary = power_loss(&dir.0.join(number.to_string()), &programs.bin, &image, plan)?;
