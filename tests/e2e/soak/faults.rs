@@ -272,8 +272,10 @@ fn network(world: &World, name: &str) -> Result<look::ObservedObject> {
 }
 
 fn remove_bridge(world: &World) -> Result<String> {
-    let before = network(world, "default")?.status;
-    let link = before["link"].as_str().context("a network without link")?.to_owned();
+    // A service that was just restarted has not reported the link yet.
+    let link = patiently("the link of the network", || {
+        Ok(network(world, "default")?.status["link"].as_str().context("a network without link")?.to_owned())
+    })?;
     let index = |world: &World| in_namespace(world, "ip", &["-oneline", "link", "show", &link]);
     let old = index(world)?;
     in_namespace(world, "ip", &["link", "delete", &link])?;
