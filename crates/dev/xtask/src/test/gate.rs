@@ -126,7 +126,6 @@ fn names_without_nextest() -> Result<Vec<String>> {
 
 /// Returns the command for hosts without nextest.
 fn run_without_nextest(options: &Test) -> Command {
-    out::line("the tests are faster with nextest: cargo install --locked cargo-nextest");
     let mut command = cargo_test();
     command.arg("--test-threads=8").args(GATE_TESTS).args(&options.filters).envs(options.environment());
     command
