@@ -355,6 +355,7 @@ impl Owner {
                 drop(reply.send(self.find(&name).map(Entry::stop_time).ok_or_else(|| self.unknown(&name))));
             }
             Message::Accelerator => {
+                self.apply_accelerator();
                 self.sample_node();
                 self.publish_node();
             }

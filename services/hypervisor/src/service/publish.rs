@@ -120,6 +120,9 @@ impl Owner {
             trouble => trouble,
         };
         let (run, spec) = (entry.run(), &entry.spec);
+        // Until the verdict is known, the accelerator of a running virtual machine is only assumed.
+        let accelerator =
+            entry.accelerator.filter(|_| runs && (spec.is_container() || self.verdict.borrow().is_some()));
         let status = SystemStatus {
             state: if is_new { SystemState::Creating } else { report.state },
             intent: report.intent,
@@ -140,7 +143,7 @@ impl Owner {
             killed: entry.killed.clone(),
             node,
             pid,
-            accelerator: entry.accelerator.filter(|_| runs).map(|accelerator| accelerator.name().to_owned()),
+            accelerator: accelerator.map(|accelerator| accelerator.name().to_owned()),
             healthy: entry.is_healthy.filter(|_| runs),
             restarts: if runs { entry.restarts } else { 0 },
             oom_kills: if runs { u32::try_from(entry.oom_kills).unwrap_or(u32::MAX) } else { 0 },

@@ -202,6 +202,22 @@ impl Owner {
         }
     }
 
+    /// Replaces the emulation that was assumed for running guests until the accelerator was known, and reports it.
+    pub(super) fn apply_accelerator(&mut self) {
+        let Some(decided) = self.verdict.borrow().as_ref().map(|verdict| verdict.accelerator) else { return };
+        for entry in self.entries.values_mut().filter(|entry| entry.accelerator == Some(Accelerator::Tcg)) {
+            entry.accelerator = Some(decided);
+            // Another reservation belongs to memory that is being added.
+            if entry.limit == Some(limits::reservation(entry.run(), Accelerator::Tcg)) {
+                entry.limit = Some(limits::reservation(entry.run(), decided));
+            }
+        }
+        let running = self.entries.iter().filter(|(_, entry)| entry.accelerator.is_some());
+        for uid in running.map(|(uid, _)| *uid).collect::<Vec<_>>() {
+            self.publish_system(uid);
+        }
+    }
+
     /// Returns the system of a unit, unless the event concerns an earlier unit of the same name.
     fn accepts(&self, unit: &Unit) -> Option<Uid> {
         let (template, uid) = split(&unit.name)?;

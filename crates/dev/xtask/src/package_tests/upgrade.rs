@@ -116,7 +116,7 @@ fn story(machine: &Machine) -> Result<()> {
     out::step("the power fails during an upgrade from apt", |_note| machine.reboot(&interrupted))?;
     wait("the upgrade ends by itself", DONE)?;
     machine.run("acpctl system start web")?;
-    step("the guest still uses KVM", "acpctl system show web | grep 'Accelerator: *kvm'")?;
+    wait("the guest still uses KVM", "acpctl system show web | grep 'Accelerator: *kvm'")?;
     has("test2")?;
     out::step("the host is updated and rebooted", |_note| {
         machine.reboot(&format!("{START} --host --reboot needed --no-wait"))
