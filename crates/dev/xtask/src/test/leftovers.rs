@@ -37,6 +37,7 @@ pub(super) fn remove() -> Result<()> {
             let dir = entry.path();
             take_down(&dir)?;
             take_down(&dir.join("acp"))?;
+            unmount_below(&dir)?;
             output(command("rm", &["-rf", "--one-file-system"]).arg(&dir))?;
             out::line(format_args!("removed {}, which a test has left behind", dir.display()));
         }
@@ -60,6 +61,16 @@ fn take_down(dir: &Path) -> Result<()> {
         lab.down(false)?;
     } else if dir.join("node.json").exists() {
         guard::take_down(&Layout::new(dir, dir)?)?;
+    }
+    Ok(())
+}
+
+/// Detaches the file systems that a test has mounted in its directory, the newest first.
+fn unmount_below(dir: &Path) -> Result<()> {
+    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
+    let points = mounts.lines().rev().filter_map(|line| line.split(' ').nth(4));
+    for point in points.filter(|point| Path::new(point).starts_with(dir)) {
+        output(&mut command("umount", &["--lazy", point]))?;
     }
     Ok(())
 }
