@@ -42,7 +42,13 @@ function entry(name, content) {
   put(octal(0, 11), 136);
   put("        0", 148);
   put("ustar\x0000", 257);
-  put(`${octal(head.reduce((sum, byte) => sum + byte, 0), 6)} `, 148);
+  put(
+    `${octal(
+      head.reduce((sum, byte) => sum + byte, 0),
+      6,
+    )} `,
+    148,
+  );
   return Buffer.concat([head, content, Buffer.alloc((BLOCK - (content.length % BLOCK)) % BLOCK)]);
 }
 
@@ -50,10 +56,17 @@ const dist = join(HERE, "dist");
 const packed = files(dist).map((path) => {
   const content = readFileSync(path);
   if (path.endsWith(".woff2")) return entry(relative(dist, path), content);
-  const options = { params: { [constants.BROTLI_PARAM_QUALITY]: 11, [constants.BROTLI_PARAM_SIZE_HINT]: content.length } };
+  const options = {
+    params: { [constants.BROTLI_PARAM_QUALITY]: 11, [constants.BROTLI_PARAM_SIZE_HINT]: content.length },
+  };
   return entry(`${relative(dist, path)}.br`, brotliCompressSync(content, options));
 });
-const archive = Buffer.concat([entry("sources.hash", Buffer.from(`${hashOfSources()}\n`)), ...packed, Buffer.alloc(2 * BLOCK)]);
-if (archive.length > SIZE_MAX) throw new Error(`${ARCHIVE} would have ${archive.length} bytes, and may have ${SIZE_MAX}`);
+const archive = Buffer.concat([
+  entry("sources.hash", Buffer.from(`${hashOfSources()}\n`)),
+  ...packed,
+  Buffer.alloc(2 * BLOCK),
+]);
+if (archive.length > SIZE_MAX)
+  throw new Error(`${ARCHIVE} would have ${archive.length} bytes, and may have ${SIZE_MAX}`);
 writeFileSync(ARCHIVE, archive);
 console.log(`${relative(process.cwd(), ARCHIVE)}: ${archive.length} bytes, ${packed.length} files`);

@@ -11,8 +11,9 @@ use crate::{
 };
 
 /// Arguments of the npm commands, in order.
-const STEPS: [(&str, &[&str]); 5] = [
+const STEPS: [(&str, &[&str]); 6] = [
     ("packages", &["ci", "--no-audit", "--no-fund"]),
+    ("format and lints", &["run", "lint"]),
     ("types", &["run", "types"]),
     ("unit tests", &["test"]),
     ("pages", &["run", "build"]),

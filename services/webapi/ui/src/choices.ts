@@ -1,6 +1,6 @@
 //! Pools, networks and other objects to choose from in forms: defaults have to work.
 
-import { placeOn, type Place, type Thing } from "./api/shapes";
+import { type Place, placeOn, type Thing } from "./api/shapes";
 import { isFull, roomOf } from "./room";
 
 export interface Choice {
@@ -16,7 +16,8 @@ const isBroken = (place: Place): boolean => BROKEN.includes(place.state);
 function fault(thing: Thing, places: Place[]): string | undefined {
   const working = places.filter((place) => !isBroken(place));
   if (!working.length) return places[0]?.state;
-  if (thing.kind === "pool" && working.every(isFull)) return `${Math.round(Math.min(...working.map((place) => roomOf(place).used)) * 100)}% full`;
+  if (thing.kind === "pool" && working.every(isFull))
+    return `${Math.round(Math.min(...working.map((place) => roomOf(place).used)) * 100)}% full`;
   return undefined;
 }
 
@@ -27,7 +28,12 @@ export function offered(things: Thing[], node?: string): Choice[] {
     if (!places.length) return [];
     const why = fault(thing, places);
     const disabled = places.every(isBroken);
-    return [{ rank: disabled ? 2 : why ? 1 : 0, choice: { value: thing.name, label: why ? `${thing.name} (${why})` : thing.name, disabled } }];
+    return [
+      {
+        rank: disabled ? 2 : why ? 1 : 0,
+        choice: { value: thing.name, label: why ? `${thing.name} (${why})` : thing.name, disabled },
+      },
+    ];
   });
   return ranked.sort((a, b) => a.rank - b.rank).map(({ choice }) => choice);
 }

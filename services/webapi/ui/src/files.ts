@@ -28,17 +28,37 @@ export function readListing(path: string, lines: string[]): GuestFile[] {
     if (!rest || rest === "." || rest === "..") return [];
     const [name = "", target] = type === "l" ? rest.split(" -> ") : [rest];
     const kind = type === "d" ? "directory" : type === "l" ? "link" : "file";
-    return [{ name, path: name.startsWith("/") ? name : `${path.replace(/\/+$/, "")}/${name}`, kind, bytes: size!.includes(",") ? undefined : Number(size), changed: changed.replace(/\s+/g, " "), target }];
+    return [
+      {
+        name,
+        path: name.startsWith("/") ? name : `${path.replace(/\/+$/, "")}/${name}`,
+        kind,
+        bytes: size!.includes(",") ? undefined : Number(size),
+        changed: changed.replace(/\s+/g, " "),
+        target,
+      },
+    ];
   });
   return files.sort((a, b) => Number(b.kind === "directory") - Number(a.kind === "directory"));
 }
 
 /** A directory is downloaded as a tar archive. */
-export function downloadCommand(source: FileSource, path: string, isDirectory: boolean, filesystem?: string, hasPassphrase?: boolean): string {
+export function downloadCommand(
+  source: FileSource,
+  path: string,
+  isDirectory: boolean,
+  filesystem?: string,
+  hasPassphrase?: boolean,
+): string {
   const name = path.split("/").findLast(Boolean) ?? source.system;
   const from = "snapshot" in source ? `${source.system}@${source.snapshot}` : `${source.repository}/${source.system}`;
   // The guest chooses the names. They must not be read as an option, or replace a hidden file like .profile.
   const to = `${name.replace(/^[-.]+/, "") || "file"}${isDirectory ? ".tar" : ""}`;
-  const options = { at: "at" in source ? source.at : undefined, filesystem: filesystem || undefined, passphrase_file: hasPassphrase ? "FILE" : undefined, to };
+  const options = {
+    at: "at" in source ? source.at : undefined,
+    filesystem: filesystem || undefined,
+    passphrase_file: hasPassphrase ? "FILE" : undefined,
+    to,
+  };
   return ["acpctl backup files", word(from), word(path), ...switchesOf(options)].join(" ");
 }

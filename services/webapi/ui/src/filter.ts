@@ -72,11 +72,14 @@ function holds(condition: Condition, fields: Fields): boolean {
     return operator === ">" ? number > wanted : number < wanted;
   }
   const all = Array.isArray(value) ? value : value === undefined ? [] : [value];
-  const equal = all.some((one) => (typeof one === "number" ? values.some((wanted) => readSize(wanted) === one) : condition.isNamed(String(one))));
+  const equal = all.some((one) =>
+    typeof one === "number" ? values.some((wanted) => readSize(wanted) === one) : condition.isNamed(String(one)),
+  );
   return equal === (operator === "=");
 }
 
-export const matches = (conditions: Condition[], fields: Fields): boolean => conditions.every((one) => holds(one, fields));
+export const matches = (conditions: Condition[], fields: Fields): boolean =>
+  conditions.every((one) => holds(one, fields));
 
 export interface Suggestion {
   /** The whole filter with the suggestion in it. */
@@ -104,10 +107,15 @@ export function suggest(text: string, all: Fields[], choices: string[]): Suggest
   const earlier = parse(before);
   const rest = all.filter((fields) => matches(earlier, fields));
   const values = new Set(rest.flatMap((fields) => fields[field] ?? []).map(String));
-  const open = [...values].filter((value) => value.toLowerCase().startsWith(begun) && !chosen.split(",").includes(value));
-  return open.sort().slice(0, SUGGESTIONS_MAX).map((value) => {
-    const next = `${field}${operator}${chosen}${value}`;
-    const condition = parse(next);
-    return { text: before + next, label: value, leaves: rest.filter((fields) => matches(condition, fields)).length };
-  });
+  const open = [...values].filter(
+    (value) => value.toLowerCase().startsWith(begun) && !chosen.split(",").includes(value),
+  );
+  return open
+    .sort()
+    .slice(0, SUGGESTIONS_MAX)
+    .map((value) => {
+      const next = `${field}${operator}${chosen}${value}`;
+      const condition = parse(next);
+      return { text: before + next, label: value, leaves: rest.filter((fields) => matches(condition, fields)).length };
+    });
 }

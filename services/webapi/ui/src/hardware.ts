@@ -1,9 +1,9 @@
 //! Changes of one disk or interface of a system: what can be asked for, and the action that follows.
 
-import { change, moveDisk, type Action } from "./actions";
-import { free, type Choice } from "./choices";
+import { type Action, change, moveDisk } from "./actions";
 import type { Json, Thing } from "./api/shapes";
-import { ask, YES_NO, type Question } from "./parts/ask";
+import { type Choice, free } from "./choices";
+import { ask, type Question, YES_NO } from "./parts/ask";
 import { patchBack, readVariables, variableLines } from "./spec";
 import { isOff } from "./states";
 import { readSize, size } from "./words";
@@ -19,24 +19,40 @@ function patched(system: Thing, kind: "disks" | "nics", name: string, next: Json
 export function diskQuestion(system: Thing, name: string, bytes: number, pools: Choice[]): Question {
   const { mount, pool, volume, reserve = false } = system.spec.disks[name];
   const isContainer = system.spec.type === "container";
-  const later = isContainer ? "Takes effect when the container restarts." : isOff(system) ? "" : "Takes effect at once. Then extend the partition and the file system in the guest.";
+  const later = isContainer
+    ? "Takes effect when the container restarts."
+    : isOff(system)
+      ? ""
+      : "Takes effect at once. Then extend the partition and the file system in the guest.";
   return ask({
     title: "Save",
     about: `A disk can only grow. ${later}${volume && pools.length > 1 ? " Choose another pool to move the disk there with its snapshots." : ""}`,
     fields: {
       room: { label: "Size", value: size(bytes) },
       mount: { label: "Mount path", value: mount, only: () => isContainer },
-      thick: { label: "Reserve all its space", value: reserve ? "yes" : "no", choices: YES_NO, only: () => !isContainer },
+      thick: {
+        label: "Reserve all its space",
+        value: reserve ? "yes" : "no",
+        choices: YES_NO,
+        only: () => !isContainer,
+      },
       to: { label: "Pool", value: pool, choices: pools, only: () => !!volume && pools.length > 1 },
     },
     make: ({ room, mount: path, to, thick }) => {
       const isToggled = (thick === "yes") !== reserve;
-      if (to && to !== pool) return room === size(bytes) && !isToggled && (!isContainer || path === mount) ? moveDisk(system.name, name, to) : "Change either the pool or the other fields.";
+      if (to && to !== pool)
+        return room === size(bytes) && !isToggled && (!isContainer || path === mount)
+          ? moveDisk(system.name, name, to)
+          : "Change either the pool or the other fields.";
       const next = room === size(bytes) ? bytes : readSize(room);
       if (!next) return "Enter a size like 20 GiB.";
       if (next < bytes) return `The disk has ${size(bytes)} already, and cannot shrink.`;
       if (isContainer && !path.startsWith("/")) return "Enter the path in the container, like /var/lib/data.";
-      const made = patched(system, "disks", name, { ...(next > bytes && { size_bytes: next }), ...(isToggled && { reserve: !reserve }), ...(isContainer && { mount: path }) });
+      const made = patched(system, "disks", name, {
+        ...(next > bytes && { size_bytes: next }),
+        ...(isToggled && { reserve: !reserve }),
+        ...(isContainer && { mount: path }),
+      });
       return typeof made === "string" || next === bytes ? made : { ...made, label: `Grow by ${size(next - bytes)}` };
     },
   });
@@ -57,14 +73,24 @@ export function nicQuestion(system: Thing, name: string, networks: Choice[], fir
       to: { label: "Network", value: network, choices: networks },
       ip: { label: "IPv4 address", value: address, hint: "empty: automatic" },
       wall: { label: "Firewall", value: firewall, choices: [{ value: "", label: "as the network" }, ...firewalls] },
-      ports: { label: "Port forwarding from the node", value: variableLines(forwards), hint: "ssh=2222:22", lines: true },
+      ports: {
+        label: "Port forwarding from the node",
+        value: variableLines(forwards),
+        hint: "ssh=2222:22",
+        lines: true,
+      },
     },
     make: ({ to, ip, wall, ports }) => {
       const read = readVariables(ports);
       if (typeof read === "string") return `${read.split(":")[0]}: a line is like ssh=2222:22.`;
       // An address belongs to the subnet of its network.
       const kept = to !== network && ip === address ? undefined : ip || undefined;
-      return patched(system, "nics", name, { ...(to !== network && { network: to }), address: kept, firewall: wall || undefined, forwards: forwards || Object.keys(read).length ? read : undefined });
+      return patched(system, "nics", name, {
+        ...(to !== network && { network: to }),
+        address: kept,
+        firewall: wall || undefined,
+        forwards: forwards || Object.keys(read).length ? read : undefined,
+      });
     },
   });
 }

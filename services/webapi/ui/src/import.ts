@@ -1,7 +1,7 @@
 //! The import of a virtual machine: defaults that work, the options for the node, and the equivalent `acpctl` command.
 
 import { named, type Thing } from "./api/shapes";
-import { free, preferred, type Choice } from "./choices";
+import { type Choice, free, preferred } from "./choices";
 import { word } from "./spec";
 import { flagSize } from "./words";
 
@@ -42,7 +42,8 @@ export interface ImportOptions {
 const DESCRIPTION = /\.(ovf|vmx|conf|xml)$/i;
 /** Why a file is refused before anything is uploaded. */
 export function fileFault({ name, size }: { name: string; size: number }): string | undefined {
-  if (DESCRIPTION.test(name)) return `${name} does not contain the disks. Export an OVA, or copy all files to a node and run: acpctl system import ${word(name)}`;
+  if (DESCRIPTION.test(name))
+    return `${name} does not contain the disks. Export an OVA, or copy all files to a node and run: acpctl system import ${word(name)}`;
   return size ? undefined : `${name} is empty, or it is a folder.`;
 }
 
@@ -63,13 +64,19 @@ export const oldNetworks = ({ nics }: ImportPlan): { from: string; count: number
   });
 
 /** All disks of the machine. A plan names a disk that cannot be read only in its problems, but the user must be able to leave it out. */
-export function oldDisks({ disks, problems }: ImportPlan): { id: string; size_bytes?: number; isUnreadable?: boolean }[] {
-  const unreadable = problems.flatMap((problem) => /^disk (.+?): /.exec(problem)?.[1] ?? []).filter((id) => !disks.some((disk) => disk.id === id));
+export function oldDisks({
+  disks,
+  problems,
+}: ImportPlan): { id: string; size_bytes?: number; isUnreadable?: boolean }[] {
+  const unreadable = problems
+    .flatMap((problem) => /^disk (.+?): /.exec(problem)?.[1] ?? [])
+    .filter((id) => !disks.some((disk) => disk.id === id));
   return [...disks, ...[...new Set(unreadable)].map((id) => ({ id, isUnreadable: true }))];
 }
 
 /** Whether the imported system has a MAC address of the original. */
-export const keepsMacs = ({ nics }: ImportPlan, options: ImportOptions): boolean => !options.new_macs && nics.some((nic) => nic.network && nic.mac);
+export const keepsMacs = ({ nics }: ImportPlan, options: ImportOptions): boolean =>
+  !options.new_macs && nics.some((nic) => nic.network && nic.mac);
 
 /** Whether an entry of `omitted` says that the node cannot keep the network settings of the guest. */
 export const needsGuestfish = (omitted: string): boolean => omitted.includes("guestfish");
@@ -77,20 +84,31 @@ export const needsGuestfish = (omitted: string): boolean => omitted.includes("gu
 /** The system that has one of the machine's MAC addresses. */
 export function macOwner({ nics }: ImportPlan, systems: Thing[]): string | undefined {
   const macs = new Set(nics.flatMap((nic) => nic.mac?.toLowerCase() ?? []));
-  return macs.size ? systems.find((system) => named(system.spec.nics).some((nic) => macs.has(nic.mac?.toLowerCase())))?.name : undefined;
+  return macs.size
+    ? systems.find((system) => named(system.spec.nics).some((nic) => macs.has(nic.mac?.toLowerCase())))?.name
+    : undefined;
 }
 
 /**
  * Options with which the import works in this cluster. `found`: the plan without options. An old network gets the network with its name.
  * Only the first one gets another network instead, because networks that were separate must not be joined without the user's choice.
  */
-export function defaultOptions(found: ImportPlan, systems: Thing[], pools: Choice[], networks: Choice[]): ImportOptions {
-  const namesake = (from: string) => networks.find((one) => !one.disabled && one.value === found.nics.find((nic) => nic.from === from)?.network)?.value;
+export function defaultOptions(
+  found: ImportPlan,
+  systems: Thing[],
+  pools: Choice[],
+  networks: Choice[],
+): ImportOptions {
+  const namesake = (from: string) =>
+    networks.find((one) => !one.disabled && one.value === found.nics.find((nic) => nic.from === from)?.network)?.value;
   const old = oldNetworks(found).map(({ from }) => ({ from, to: namesake(from) }));
   const usual = preferred(networks, "default") || undefined;
   const isConnected = old.some((one) => one.to);
   return {
-    as: free(found.name, systems.map((one) => one.name)),
+    as: free(
+      found.name,
+      systems.map((one) => one.name),
+    ),
     pool: preferred(pools, found.pool) || undefined,
     networks: old.length ? old.map((one, at) => (isConnected || at ? one : { ...one, to: usual })) : [{ to: usual }],
     new_macs: !!macOwner(found, systems),

@@ -11,7 +11,13 @@ export const jobTitle = (job: Thing): string => {
   if (verb === "replica-sync" && system) return `Replicate ${system} to ${repository}`;
   if (verb === "system-disk-move") return `Move a disk of ${name}`;
   if (verb === "backup-restore") return `Restore ${system ?? name}`;
-  return `${upper(verb.replace(/^system-/, "").split("-").reverse().join(" "))} ${name}`;
+  return `${upper(
+    verb
+      .replace(/^system-/, "")
+      .split("-")
+      .reverse()
+      .join(" "),
+  )} ${name}`;
 };
 
 const PAGES: Record<string, (name: string) => string> = {
@@ -33,7 +39,8 @@ export function objectOf(job: Thing): { name: string; to: string } {
 
 export const isRunning = ({ state }: Thing): boolean => state === "running";
 /** `seen`: when the list of jobs was last looked at. */
-export const isNewFailure = (job: Thing, seen: number): boolean => job.state === "failed" && (statusOf(job).ended_ms ?? 0) > seen;
+export const isNewFailure = (job: Thing, seen: number): boolean =>
+  job.state === "failed" && (statusOf(job).ended_ms ?? 0) > seen;
 
 /** Running jobs, then failures that nobody has seen, then the newest. */
 export function inOrder(jobs: Thing[], seen: number): Thing[] {
@@ -53,5 +60,7 @@ const [PERCENT_MIN, MEASURED_MIN_MS] = [2, 2_000];
 /** Estimates the time until 100 % from two moments of the same step. */
 export function timeLeft(first: Progress, last: Progress): number | undefined {
   const [done, took] = [last.percent - first.percent, last.ms - first.ms];
-  return done >= PERCENT_MIN && took >= MEASURED_MIN_MS && last.percent < 100 ? (took / done) * (100 - last.percent) : undefined;
+  return done >= PERCENT_MIN && took >= MEASURED_MIN_MS && last.percent < 100
+    ? (took / done) * (100 - last.percent)
+    : undefined;
 }

@@ -11,21 +11,30 @@ export interface Stroke {
 const MODIFIERS = [[], ["ShiftLeft"], ["AltRight"], ["AltRight", "ShiftLeft"]];
 const PLAIN: Record<string, string> = { " ": "Space", "\n": "Enter", "\t": "Tab" };
 /** Accents that stand alone, with the combining character of the key that types them before a space. */
-const ACCENTS: Record<string, string> = { "`": "\u0300", "´": "\u0301", "^": "\u0302", "~": "\u0303", "¨": "\u0308", "¸": "\u0327" };
+const ACCENTS: Record<string, string> = {
+  "`": "\u0300",
+  "´": "\u0301",
+  "^": "\u0302",
+  "~": "\u0303",
+  "¨": "\u0308",
+  "¸": "\u0327",
+};
 
 const read = new Map<string, Map<string, Stroke>>();
 function strokesOf(layout: string): Map<string, Stroke> {
   const known = read.get(layout);
   if (known) return known;
-  const strokes = new Map<string, Stroke>(Object.entries(PLAIN).map(([letter, code]) => [letter, { code, modifiers: [] }]));
+  const strokes = new Map<string, Stroke>(
+    Object.entries(PLAIN).map(([letter, code]) => [letter, { code, modifiers: [] }]),
+  );
   const keys = (TABLES[layout] ?? TABLES.us!)[1].split("\t");
   // Keys without modifiers first: some characters are on several keys.
-  MODIFIERS.forEach((modifiers, level) =>
+  MODIFIERS.forEach((modifiers, level) => {
     keys.forEach((letters, at) => {
       const letter = letters[level];
       if (letter && letter !== " " && !strokes.has(letter)) strokes.set(letter, { code: KEYS[at]!, modifiers });
-    }),
-  );
+    });
+  });
   read.set(layout, strokes);
   return strokes;
 }
@@ -44,12 +53,16 @@ export function strokesFor(layout: string, letter: string): Stroke[] | undefined
 export const lettersOf = (text: string): string[] => [...text.replace(/\r\n?/g, "\n").normalize("NFC")];
 
 /** The characters of a text that the layout lacks. */
-export const missingIn = (layout: string, text: string): string[] => [...new Set(lettersOf(text))].filter((letter) => !strokesFor(layout, letter));
+export const missingIn = (layout: string, text: string): string[] =>
+  [...new Set(lettersOf(text))].filter((letter) => !strokesFor(layout, letter));
 
 /** The layout that somebody with this language probably has. */
 export function layoutFor(language: string): string {
   const [spoken = "", country = ""] = language.toLowerCase().split("-");
-  const wanted = [country === "ch" && spoken === "fr" ? "ch-fr" : country, { en: "us", da: "dk", sv: "se", nb: "no", nn: "no" }[spoken] ?? spoken];
+  const wanted = [
+    country === "ch" && spoken === "fr" ? "ch-fr" : country,
+    { en: "us", da: "dk", sv: "se", nb: "no", nn: "no" }[spoken] ?? spoken,
+  ];
   return wanted.find((one) => one in TABLES) ?? "us";
 }
 

@@ -14,13 +14,16 @@ export function readLine(line: string): LogEntry | undefined {
   if (!line.startsWith("{")) return undefined;
   try {
     const { timestamp, level, message, target: _module, span: _span, ...fields } = JSON.parse(line);
-    return message && timestamp ? { ms: Date.parse(timestamp), level: String(level), message: String(message), fields } : undefined;
+    return message && timestamp
+      ? { ms: Date.parse(timestamp), level: String(level), message: String(message), fields }
+      : undefined;
   } catch {
     return undefined;
   }
 }
 
-const PROBLEM = /\b(?:warn(?:ing)?|err(?:or)?|fail(?:ed|ure)?|fatal|crit(?:ical)?|panic|exception|segfault|timed out)\b/i;
+const PROBLEM =
+  /\b(?:warn(?:ing)?|err(?:or)?|fail(?:ed|ure)?|fatal|crit(?:ical)?|panic|exception|segfault|timed out)\b/i;
 /** Whether a line reports a problem, by its level or by the words that programs use for it. */
 export function isProblem(line: string): boolean {
   const entry = readLine(line);

@@ -7,12 +7,14 @@ import type { Thing } from "./api/shapes";
 import { size, sizeOf } from "./words";
 
 /** The share of its memory that a system uses; `undefined` if that is not known. */
-export const memoryShare = ({ spec, stats }: Thing): number | undefined => (spec.type === "container" ? (stats.memory_bytes ?? 0) / spec.memory_bytes : undefined);
+export const memoryShare = ({ spec, stats }: Thing): number | undefined =>
+  spec.type === "container" ? (stats.memory_bytes ?? 0) / spec.memory_bytes : undefined;
 
 /** Title, axis and labels of the memory chart. */
 export function memoryChart({ spec }: Thing, values: (number | null)[] = []) {
   const own: number = spec.memory_bytes;
-  if (spec.type === "container") return { title: "Memory", top: own, say: (value: number) => sizeOf(value, own), sayAxis: size };
+  if (spec.type === "container")
+    return { title: "Memory", top: own, say: (value: number) => sizeOf(value, own), sayAxis: size };
   // The axis ends at a multiple of half the guest's memory, above all values.
   const top = (Math.floor(Math.max(own, ...values.map((one) => one ?? 0)) / (own / 2)) + 1) * (own / 2);
   return { title: "Host memory", top, level: own, say: (value: number) => `${size(value)} with QEMU`, sayAxis: size };

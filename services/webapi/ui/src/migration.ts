@@ -2,7 +2,7 @@
 //!
 //! A job only has its current progress, so the course begins when the page is opened.
 
-import { timeLeft, type Progress } from "./jobs";
+import { type Progress, timeLeft } from "./jobs";
 import { span } from "./words";
 
 /** The steps in their order, each with a word that the job's step contains. */
@@ -37,7 +37,10 @@ const POINTS_MAX = 1_000;
 export function advance(course: Course, step: string, percent: number | undefined, ms: number): Course {
   const before = step === course.step ? course.points : [];
   if (step === course.step && (percent === undefined || percent === before.at(-1)?.percent)) return course;
-  const at = Math.max(course.at, STEPS.findIndex(([word]) => word.test(step)));
+  const at = Math.max(
+    course.at,
+    STEPS.findIndex(([word]) => word.test(step)),
+  );
   const kept = before.length < POINTS_MAX ? before : before.filter((_, place) => place % 2 === 0);
   return {
     step,
@@ -64,10 +67,18 @@ export function estimate(points: Progress[], now: number): { percentPerS: number
   // A copy that stalls reports nothing, so the time since the last report counts.
   const last = { ms: Math.max(now, newest.ms), percent: newest.percent };
   // Progress falls back when a new pass copies what the guest has written meanwhile.
-  const pass = points.slice(Math.max(0, points.findLastIndex((one, at) => at > 0 && one.percent < points[at - 1]!.percent)));
-  const first = pass.findLast((one) => last.ms - one.ms >= WINDOW_MS && last.percent - one.percent >= WINDOW_PERCENT) ?? pass[0]!;
+  const pass = points.slice(
+    Math.max(
+      0,
+      points.findLastIndex((one, at) => at > 0 && one.percent < points[at - 1]!.percent),
+    ),
+  );
+  const first =
+    pass.findLast((one) => last.ms - one.ms >= WINDOW_MS && last.percent - one.percent >= WINDOW_PERCENT) ?? pass[0]!;
   const leftMs = timeLeft(first, last);
-  return leftMs === undefined ? undefined : { percentPerS: ((last.percent - first.percent) * 1000) / (last.ms - first.ms), leftMs };
+  return leftMs === undefined
+    ? undefined
+    : { percentPerS: ((last.percent - first.percent) * 1000) / (last.ms - first.ms), leftMs };
 }
 
 /** The remaining time that was shown at a moment. */

@@ -6,7 +6,9 @@ export function axisOf(times: number[], left: number, right: number, apart: numb
   const gaps = Math.max(1, times.length - 1);
   // Half of the width at least is shared equally, so that an old point does not push all others together.
   const fixed = Math.min(right - left, Math.max(apart * gaps, (right - left) / 2));
-  const places = times.map((ms, at) => left + (at * fixed) / gaps + ((ms - first) / Math.max(1, last - first)) * (right - left - fixed));
+  const places = times.map(
+    (ms, at) => left + (at * fixed) / gaps + ((ms - first) / Math.max(1, last - first)) * (right - left - fixed),
+  );
   return (ms) => {
     const next = times.findIndex((one) => one >= ms);
     if (next <= 0) return next < 0 ? right : left;

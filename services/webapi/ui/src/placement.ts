@@ -37,9 +37,13 @@ export function placementRows(current: string, nodes: Ranked[]): PlacementRow[] 
   const here = nodes.find((one) => one.name === current);
   const others = nodes.filter((one) => one !== here);
   const [second, ...rest] = others.filter((one) => one.fits);
-  const reasons = gathered(others.filter((one) => !one.fits), (one) => one.why).sort((a, b) => b.length - a.length);
+  const reasons = gathered(
+    others.filter((one) => !one.fits),
+    (one) => one.why,
+  ).sort((a, b) => b.length - a.length);
   const unlisted = reasons.slice(REASONS_MAX);
-  const row = (alike: Ranked[], role: PlacementRow["role"], text: string): PlacementRow[] => (alike.length ? [{ nodes: alike.map((one) => one.name), role, text }] : []);
+  const row = (alike: Ranked[], role: PlacementRow["role"], text: string): PlacementRow[] =>
+    alike.length ? [{ nodes: alike.map((one) => one.name), role, text }] : [];
   return [
     ...(here ? row([here], "current node", partsOf(here).usage) : []),
     ...(second ? row([second], second === nodes[0] ? "best choice now" : "second choice", partsOf(second).usage) : []),

@@ -11,7 +11,8 @@ const LOCAL = [
   /^\/v1\/nodes\/[^/]+\/(?:volumes|services|jobs|pipelines)(?:\/|$)/,
 ];
 
-export const needsQuorum = ({ path, then }: Action): boolean => !LOCAL.some((one) => one.test(path)) || (!!then && needsQuorum(then));
+export const needsQuorum = ({ path, next }: Action): boolean =>
+  !LOCAL.some((one) => one.test(path)) || (!!next && needsQuorum(next));
 
 /** Why such an action is disabled. */
 export const NO_QUORUM = "No quorum: the configuration cannot be changed until a majority of the voters is back.";

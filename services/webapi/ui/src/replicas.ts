@@ -23,15 +23,34 @@ export interface SystemReplica {
 /** If the first transfer has failed, there are only statistics, so node and system are read from the name. */
 export function toReplica(thing: Thing): SystemReplica {
   const [node = "", system = ""] = thing.name.split("/");
-  const { system_uid: systemUid, restore_point: restorePoint, taken_ms: taken, allocated_bytes: bytes, reason: obsolete = "" } = statusOf(thing);
-  return { name: thing.name, node, system, systemUid, restorePoint, taken, bytes, obsolete, error: thing.stats.error ?? "" };
+  const {
+    system_uid: systemUid,
+    restore_point: restorePoint,
+    taken_ms: taken,
+    allocated_bytes: bytes,
+    reason: obsolete = "",
+  } = statusOf(thing);
+  return {
+    name: thing.name,
+    node,
+    system,
+    systemUid,
+    restorePoint,
+    taken,
+    bytes,
+    obsolete,
+    error: thing.stats.error ?? "",
+  };
 }
 
 /** A new system can have the name of a deleted one. */
-export const isReplicaOf = (replica: SystemReplica, system: Thing): boolean => (replica.systemUid ? replica.systemUid === system.uid : replica.system === system.name);
+export const isReplicaOf = (replica: SystemReplica, system: Thing): boolean =>
+  replica.systemUid ? replica.systemUid === system.uid : replica.system === system.name;
 
 /** The replicas of a system, the newest first. */
-export const replicasOf = (all: SystemReplica[], system: Thing): SystemReplica[] => all.filter((one) => isReplicaOf(one, system)).sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0));
+export const replicasOf = (all: SystemReplica[], system: Thing): SystemReplica[] =>
+  all.filter((one) => isReplicaOf(one, system)).sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0));
 
 /** `silent`: the nodes that are not online. */
-export const canPromote = (replica: SystemReplica, system: Thing, silent: ReadonlySet<string>): boolean => !!replica.restorePoint && silent.has(nodeOf(system)) && !silent.has(replica.node);
+export const canPromote = (replica: SystemReplica, system: Thing, silent: ReadonlySet<string>): boolean =>
+  !!replica.restorePoint && silent.has(nodeOf(system)) && !silent.has(replica.node);

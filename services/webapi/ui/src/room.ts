@@ -17,7 +17,13 @@ export interface Room {
 }
 
 export function roomOf({ stats }: Place): Room {
-  const { capacity_bytes: whole = 0, free_bytes: free = 0, volumes_bytes: disks = 0, snapshots_bytes: snapshots = 0, images_bytes: images = 0 } = stats;
+  const {
+    capacity_bytes: whole = 0,
+    free_bytes: free = 0,
+    volumes_bytes: disks = 0,
+    snapshots_bytes: snapshots = 0,
+    images_bytes: images = 0,
+  } = stats;
   const others = Math.max(0, whole - free - disks - snapshots - images);
   const used = whole ? Math.max(1 - free / whole, (stats.used_percent ?? 0) / 100) : 0;
   return { whole, free, used, bytes: { disks, snapshots, images, others }, promised: stats.promised_bytes ?? 0 };
@@ -29,4 +35,5 @@ export const isFull = (place: Place): boolean => place.state === "full" || roomO
 /** Whether all its nodes see the same files there. */
 export const isShared = ({ spec }: Thing): boolean => !!spec.shared || spec.driver === "nfs";
 /** The places that count when sizes are added up: of a shared pool one has it all. */
-export const counted = (pool: Thing): Place[] => (isShared(pool) ? pool.places.filter((place) => place.stats.capacity_bytes).slice(0, 1) : pool.places);
+export const counted = (pool: Thing): Place[] =>
+  isShared(pool) ? pool.places.filter((place) => place.stats.capacity_bytes).slice(0, 1) : pool.places;

@@ -1,19 +1,19 @@
 //! The URLs of all pages. A URL contains everything that is shown: filter, row, tab, and with `?at=` the past.
 
 import { createRootRoute, createRoute, createRouter, retainSearchParams } from "@tanstack/react-router";
-import { Frame } from "./parts/frame";
-import { Failed, Waiting } from "./parts/bits";
-import { onDemand } from "./parts/guard";
-import { Page } from "./parts/page";
+import { AlarmsPage } from "./pages/alarms";
+import { ConsolePage } from "./pages/console";
 import { EventsPage } from "./pages/events";
 import { JobsPage } from "./pages/jobs";
 import { NodePage } from "./pages/node";
 import { NodesPage } from "./pages/nodes";
 import { OverviewPage } from "./pages/overview";
 import { SystemPage } from "./pages/system";
-import { AlarmsPage } from "./pages/alarms";
-import { ConsolePage } from "./pages/console";
 import { SystemsPage } from "./pages/systems";
+import { Failed, Waiting } from "./parts/bits";
+import { Frame } from "./parts/frame";
+import { onDemand } from "./parts/guard";
+import { Page } from "./parts/page";
 
 export interface Search {
   at?: number;
@@ -45,7 +45,8 @@ export interface Search {
   wall?: string;
 }
 
-const text = (value: unknown): string | undefined => (typeof value === "string" || typeof value === "number" ? String(value) : undefined) || undefined;
+const text = (value: unknown): string | undefined =>
+  (typeof value === "string" || typeof value === "number" ? String(value) : undefined) || undefined;
 
 function read(search: Record<string, unknown>): Search {
   const at = Number(search.at);
@@ -81,7 +82,8 @@ const root = createRootRoute({
   ),
 });
 
-const page = <const Path extends string>(path: Path, component: () => React.ReactNode) => createRoute({ getParentRoute: () => root, path, component });
+const page = <const Path extends string>(path: Path, component: () => React.ReactNode) =>
+  createRoute({ getParentRoute: () => root, path, component });
 
 /** A page that is loaded when it is first opened, so that the first load stays small. */
 function later(title: string, load: () => Promise<() => React.ReactNode>) {
@@ -100,7 +102,9 @@ const NetworkPage = later("Network", () => import("./pages/network").then((pages
 const StoragePage = later("Storage", () => import("./pages/storage").then((pages) => pages.StoragePage));
 const PipelinesPage = later("Pipelines", () => import("./pages/pipelines").then((pages) => pages.PipelinesPage));
 const SourcesPage = later("Sources", () => import("./pages/sources").then((pages) => pages.SourcesPage));
-const ChangesPage = later("Your changes as a script", () => import("./pages/changes").then((pages) => pages.ChangesPage));
+const ChangesPage = later("Your changes as a script", () =>
+  import("./pages/changes").then((pages) => pages.ChangesPage),
+);
 const ProtectionPage = later("Protection", () => import("./pages/protection").then((pages) => pages.ProtectionPage));
 const SnapshotsPage = later("Snapshots", () => import("./pages/snapshots").then((pages) => pages.SnapshotsPage));
 
@@ -145,8 +149,14 @@ export const router = createRouter({
   parseSearch: (search) => Object.fromEntries(new URLSearchParams(search)),
   stringifySearch: (search) => {
     const words = new URLSearchParams();
-    for (const [key, value] of Object.entries(search)) if (value !== undefined && value !== "") words.set(key, String(value));
-    const written = words.toString().replaceAll("%3D", "=").replaceAll("%2C", ",").replaceAll("%2F", "/").replaceAll("%40", "@");
+    for (const [key, value] of Object.entries(search))
+      if (value !== undefined && value !== "") words.set(key, String(value));
+    const written = words
+      .toString()
+      .replaceAll("%3D", "=")
+      .replaceAll("%2C", ",")
+      .replaceAll("%2F", "/")
+      .replaceAll("%40", "@");
     return written ? `?${written}` : "";
   },
 });

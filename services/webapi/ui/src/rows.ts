@@ -18,11 +18,14 @@ export const UNTAGGED = "No tags";
  * each of its tags.
  */
 export type Row = Group | { system: Thing; tag?: string; isGone?: boolean };
-export const rowKey = (row: Row): string => ("group" in row ? `group ${row.group}` : row.tag ? `${row.system.uid} ${row.tag}` : row.system.uid);
+export const rowKey = (row: Row): string =>
+  "group" in row ? `group ${row.group}` : row.tag ? `${row.system.uid} ${row.tag}` : row.system.uid;
 
-export const addressOf = (system: Thing): string | undefined => named(system.spec.nics).find((nic) => nic.address)?.address;
+export const addressOf = (system: Thing): string | undefined =>
+  named(system.spec.nics).find((nic) => nic.address)?.address;
 const inOrder = (address = ""): string => address.replace(/\d+/g, (digits) => digits.padStart(3, "0"));
-const cpuOf = ({ state, spec, stats }: Thing): number => (state === "running" ? (stats.cpu_percent ?? 0) / (spec.cpus || 1) : -1);
+const cpuOf = ({ state, spec, stats }: Thing): number =>
+  state === "running" ? (stats.cpu_percent ?? 0) / (spec.cpus || 1) : -1;
 
 /** What a column is sorted by. Numbers begin with the largest. */
 const COLUMNS: Record<string, (system: Thing) => string | number> = {
@@ -71,12 +74,21 @@ export function rowsOf(shown: Thing[], all: Thing[], grouping: Grouping, sort?: 
   if (grouping === "flat") return toRows(shown);
   const grouped = (systems: Thing[]) => (grouping === "tag" ? byTag(systems) : Map.groupBy(systems, nodeOf));
   const totals = grouped(all);
-  const groups = [...grouped(shown)].sort(([a], [b]) => Number(a === UNTAGGED) - Number(b === UNTAGGED) || a.localeCompare(b, "en", { numeric: true }));
-  return groups.flatMap(([group, systems]) => [{ group, all: totals.get(group)!.length, shown: systems }, ...toRows(systems, grouping === "tag" ? group : undefined)]);
+  const groups = [...grouped(shown)].sort(
+    ([a], [b]) => Number(a === UNTAGGED) - Number(b === UNTAGGED) || a.localeCompare(b, "en", { numeric: true }),
+  );
+  return groups.flatMap(([group, systems]) => [
+    { group, all: totals.get(group)!.length, shown: systems },
+    ...toRows(systems, grouping === "tag" ? group : undefined),
+  ]);
 }
 
 /** The items of `before` at their places, as they are now. What is not in the list any more is marked, and what is new waits. */
-export function keepPlaces<Item extends object>(before: Item[], now: Item[], keyOf: (item: Item) => string): (Item & { isGone?: boolean })[] {
+export function keepPlaces<Item extends object>(
+  before: Item[],
+  now: Item[],
+  keyOf: (item: Item) => string,
+): (Item & { isGone?: boolean })[] {
   const known = new Map(now.map((item) => [keyOf(item), item]));
   return before.map((item) => known.get(keyOf(item)) ?? { ...item, isGone: true });
 }

@@ -6,21 +6,40 @@ import { fieldsOf } from "./systems";
 import { listed } from "./words";
 
 const DAY_S = 86_400;
-export const EVERY: Record<string, number> = { "every minute": 60, "every 5 min": 300, "every 15 min": 900, "every hour": 3_600, "every 6 hours": 21_600, "every day": DAY_S, "every week": 604_800 };
-const UNITS: [seconds: number, name: string][] = [[DAY_S, "days"], [3_600, "hours"], [60, "min"], [1, "s"]];
+export const EVERY: Record<string, number> = {
+  "every minute": 60,
+  "every 5 min": 300,
+  "every 15 min": 900,
+  "every hour": 3_600,
+  "every 6 hours": 21_600,
+  "every day": DAY_S,
+  "every week": 604_800,
+};
+const UNITS: [seconds: number, name: string][] = [
+  [DAY_S, "days"],
+  [3_600, "hours"],
+  [60, "min"],
+  [1, "s"],
+];
 
 export function often(seconds: number): string {
   const [unit, name] = UNITS.find(([unit]) => seconds % unit === 0)!;
   return Object.keys(EVERY).find((words) => EVERY[words] === seconds) ?? `every ${seconds / unit} ${name}`;
 }
 /** For a schedule that runs once a day or less often, people look for the time of the day. */
-export const rhythm = ({ every_s: every, at }: Json): string => (every % DAY_S === 0 && at ? `${often(every)} at ${at} UTC` : often(every));
+export const rhythm = ({ every_s: every, at }: Json): string =>
+  every % DAY_S === 0 && at ? `${often(every)} at ${at} UTC` : often(every);
 
 /** Where a schedule stores its copies, in words that follow its systems. */
-export const purpose = ({ backup, replicate }: Json): string => (backup ? `backups in ${backup}` : replicate ? `replicas on ${listed(replicate)}` : "snapshots");
+export const purpose = ({ backup, replicate }: Json): string =>
+  backup ? `backups in ${backup}` : replicate ? `replicas on ${listed(replicate)}` : "snapshots";
 
 /** `daily=7,weekly=4` in words. */
-export const retention = (keep: string): string => keep.split(",").map((part) => part.split("=").reverse().join(" ")).join(", ");
+export const retention = (keep: string): string =>
+  keep
+    .split(",")
+    .map((part) => part.split("=").reverse().join(" "))
+    .join(", ");
 
 /** The start of the next period, computed as in `crates/core/system/src/schedule.rs`. */
 export function nextRun({ every_s: seconds, at = "00:00" }: Json, now: number): number {
@@ -45,7 +64,11 @@ export function selector(filter: string): (system: Thing) => boolean {
 }
 
 /** Names the systems that a schedule gains and loses with another filter. */
-export function selectionChange(systems: Thing[], before: string, after: string): { added: string[]; removed: string[] } {
+export function selectionChange(
+  systems: Thing[],
+  before: string,
+  after: string,
+): { added: string[]; removed: string[] } {
   const [was, is] = [selector(before), selector(after)];
   const names = (test: (system: Thing) => boolean) => systems.filter(test).map((one) => one.name);
   return { added: names((one) => is(one) && !was(one)), removed: names((one) => was(one) && !is(one)) };

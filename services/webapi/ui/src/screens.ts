@@ -1,8 +1,8 @@
 //! Data for the wall of screens: what a tile shows, the order of the tiles, and their pictures.
 
-import { link, type Answer } from "./api/link";
+import { type Answer, link } from "./api/link";
 import type { Thing } from "./api/shapes";
-import { isOff, oughtToRun, systemLook, type Glyph } from "./states";
+import { type Glyph, isOff, oughtToRun, systemLook } from "./states";
 
 /** The screen of a virtual machine, or the end of a log: of a container, and of a guest that is down. */
 export type Shown = "screen" | "log" | "nothing";
@@ -13,7 +13,12 @@ export function shownOf(system: Thing): Shown {
 
 const RANK: Glyph[] = ["down", "warn", "paused", "busy", "moving", "unknown", "runs", "parked", "stopped"];
 /** Keeps each system at the place that it had first, as uids in `known`. New ones follow, those with problems first. */
-export function inPlace(known: Map<string, number>, systems: Thing[], troubled: ReadonlySet<string>, silent: ReadonlySet<string>): Thing[] {
+export function inPlace(
+  known: Map<string, number>,
+  systems: Thing[],
+  troubled: ReadonlySet<string>,
+  silent: ReadonlySet<string>,
+): Thing[] {
   const rank = (system: Thing) => (troubled.has(system.uid) ? 0.5 : RANK.indexOf(systemLook(system, silent).glyph));
   const fresh = systems.filter((one) => !known.has(one.uid)).map((one): [number, Thing] => [rank(one), one]);
   for (const [, { uid }] of fresh.sort(([a], [b]) => a - b)) known.set(uid, known.size);
@@ -48,7 +53,12 @@ export interface Picture {
 /** Fetches the screen of a system, unless it still looks like `last`. */
 export async function pictureOf(system: Thing, width: number, last: Picture | undefined): Promise<Picture> {
   const path = `/v1/systems/${encodeURIComponent(system.name)}/screenshot?width=${width}`;
-  const { status, headers, body }: Answer<Blob> = await link.call("GET", path, undefined, last && { "If-None-Match": last.etag });
+  const { status, headers, body }: Answer<Blob> = await link.call(
+    "GET",
+    path,
+    undefined,
+    last && { "If-None-Match": last.etag },
+  );
   if (last && status === 304) return { ...last, at: Date.now() };
   return { url: await addressOf(body), etag: headers.etag ?? "", at: Date.now() };
 }

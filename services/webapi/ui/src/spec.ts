@@ -9,15 +9,23 @@ export const isParts = (value: Json): boolean => value !== null && typeof value 
 /** The merge patch that makes of one spec another: `null` takes away what the other has not. */
 export function patchBack(was: Json, is: Json): Json {
   if (!isParts(was) || !isParts(is)) return was ?? null;
-  const fields = [...new Set([...Object.keys(was), ...Object.keys(is)])].filter((field) => JSON.stringify(was[field]) !== JSON.stringify(is[field]));
+  const fields = [...new Set([...Object.keys(was), ...Object.keys(is)])].filter(
+    (field) => JSON.stringify(was[field]) !== JSON.stringify(is[field]),
+  );
   return Object.fromEntries(fields.map((field) => [field, patchBack(was[field], is[field])]));
 }
 
 /** A word of a command line, in quotes where a shell needs them. */
-export const word = (text: string): string => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`);
+export const word = (text: string): string =>
+  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
 
 /** Without its unit, a system's `node` is `on`, and an end time is `for`. */
-const flagOf = (field: string): string => (field === "node" ? "on" : field === "until_ms" ? "for" : field.replace(/_(bytes|s)$|(?<=_max)_percent$/, "").replaceAll("_", "-"));
+const flagOf = (field: string): string =>
+  field === "node"
+    ? "on"
+    : field === "until_ms"
+      ? "for"
+      : field.replace(/_(bytes|s)$|(?<=_max)_percent$/, "").replaceAll("_", "-");
 
 function written(field: string, value: Json): string {
   if (typeof value === "boolean") return value ? "yes" : "no";
@@ -35,8 +43,12 @@ export function flagsOf(spec: Json): string[] {
   for (const [field, value] of entries({ ...fields, ...notes })) {
     const flag = flagOf(field);
     if (value === null) gone.push(flag);
-    else if (isParts(value)) for (const [name, part] of entries(value)) flags.push(...partOf(flag.replace(/s$/, ""), name, part, gone));
-    else flags.push(typeof value === "boolean" ? `--${flag}=${written(field, value)}` : `--${flag} ${word(written(field, value))}`);
+    else if (isParts(value))
+      for (const [name, part] of entries(value)) flags.push(...partOf(flag.replace(/s$/, ""), name, part, gone));
+    else
+      flags.push(
+        typeof value === "boolean" ? `--${flag}=${written(field, value)}` : `--${flag} ${word(written(field, value))}`,
+      );
   }
   return gone.length ? [...flags, `--unset ${gone.join(",")}`] : flags;
 }
@@ -48,34 +60,56 @@ export const switchesOf = (request: Json): string[] =>
     return value === true ? `--${flagOf(name)}` : `--${flagOf(name)} ${word(written(name, given))}`;
   });
 
-const entries = (fields: Json): [string, Json][] => Object.entries<Json>(fields).filter(([, value]) => value !== undefined);
+const entries = (fields: Json): [string, Json][] =>
+  Object.entries<Json>(fields).filter(([, value]) => value !== undefined);
 
 /** One part, like a disk: what is given of it; what is taken away of it is added to `gone`. A variable is nothing but its value. */
 function partOf(flag: string, name: string, part: Json, gone: string[]): string[] {
-  if (part === null) return gone.push(`${flag}.${name}`), [];
+  if (part === null) {
+    gone.push(`${flag}.${name}`);
+    return [];
+  }
   if (!isParts(part)) return [`--${flag} ${word(flag === "tag" && !part ? name : `${name}=${part}`)}`];
-  const fields = entries(part).flatMap(([field, value]): [string, Json][] => (isParts(value) ? entries(value).map(([one, is]) => [`${field.replace(/s$/, "")}.${one}`, is]) : [[field, value]]));
+  const fields = entries(part).flatMap(([field, value]): [string, Json][] =>
+    isParts(value) ? entries(value).map(([one, is]) => [`${field.replace(/s$/, "")}.${one}`, is]) : [[field, value]],
+  );
   const given = fields.filter(([, value]) => value !== null);
   for (const [field, value] of fields) if (value === null) gone.push(`${flag}.${name}.${flagOf(field)}`);
   if (!given.length && fields.length) return [];
-  return [`--${flag} ${word([name, ...given.map(([field, value]) => `${flagOf(field)}=${written(field, value)}`)].join(","))}`];
+  return [
+    `--${flag} ${word([name, ...given.map(([field, value]) => `${flagOf(field)}=${written(field, value)}`)].join(","))}`,
+  ];
 }
 
 const VARIABLE = /^([^\s=]+)=(.*)$/;
 /** Variables from lines like `NAME=VALUE`; a text: what is wrong with one. */
 export function readVariables(text: string): Record<string, string> | string {
-  const lines = text.split("\n").map((line) => line.trim()).filter(Boolean);
+  const lines = text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
   const wrong = lines.find((line) => !VARIABLE.test(line));
-  return wrong ? `${wrong}: a line is like NAME=VALUE.` : Object.fromEntries(lines.map((line) => VARIABLE.exec(line)!.slice(1)));
+  return wrong
+    ? `${wrong}: a line is like NAME=VALUE.`
+    : Object.fromEntries(lines.map((line) => VARIABLE.exec(line)!.slice(1)));
 }
-export const variableLines = (variables: Record<string, string> = {}): string => Object.entries(variables).map(([name, value]) => `${name}=${value}`).join("\n");
+export const variableLines = (variables: Record<string, string> = {}): string =>
+  Object.entries(variables)
+    .map(([name, value]) => `${name}=${value}`)
+    .join("\n");
 
 /** What was typed into a field, and what had stood there. */
 export interface Typed {
   text: string;
   over: string;
 }
-const sortedParts = (text: string): string => text.split(/[\n,]/).map((part) => part.trim()).filter(Boolean).sort().join();
+const sortedParts = (text: string): string =>
+  text
+    .split(/[\n,]/)
+    .map((part) => part.trim())
+    .filter(Boolean)
+    .sort()
+    .join();
 /** A field of several things that somebody else has changed since it was typed into: what they have added would be taken away. */
 export const overtaken = (fields: [string, Field][], typed: Record<string, Typed>): [string, Field] | undefined =>
   fields.find(([name, { lines, many, value = "" }]) => {

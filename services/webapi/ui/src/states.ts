@@ -1,6 +1,6 @@
 //! The glyph and the word for the state of an object.
 
-import { named, nodeOf, statusOf, type Json, type Member, type Quorum, type Thing } from "./api/shapes";
+import { type Json, type Member, named, nodeOf, type Quorum, statusOf, type Thing } from "./api/shapes";
 
 export type Glyph = "runs" | "stopped" | "paused" | "parked" | "moving" | "busy" | "warn" | "down" | "unknown";
 export interface Look {
@@ -17,10 +17,12 @@ export const isOff = (system: Thing): boolean => ["stopped", "failed"].includes(
 const isStuck = (system: Thing): boolean => system.state === "creating" && !!system.reason;
 
 /** Whether a snapshot or a backup would contain anything. The image of a container is a disk without a volume. */
-export const hasVolumes = ({ spec }: Thing): boolean => named(spec.disks).some((disk) => spec.type !== "container" || disk.volume);
+export const hasVolumes = ({ spec }: Thing): boolean =>
+  named(spec.disks).some((disk) => spec.type !== "container" || disk.volume);
 
 /** Whether a part of its data is still only in a backup. */
-export const isRestoring = ({ spec }: Thing): boolean => Object.values<Json>(spec.disks ?? {}).some((disk) => disk.restoring);
+export const isRestoring = ({ spec }: Thing): boolean =>
+  Object.values<Json>(spec.disks ?? {}).some((disk) => disk.restoring);
 
 export function systemLook(system: Thing, silent: ReadonlySet<string> = new Set()): Look {
   if (silent.has(nodeOf(system))) return { glyph: "unknown", word: "Unknown" };

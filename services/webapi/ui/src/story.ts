@@ -16,14 +16,19 @@ function said(field: string, value: Json): string {
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (typeof value !== "object") return String(value);
   if (Array.isArray(value)) return value.length ? value.map((one) => said(field, one)).join(", ") : "none";
-  return Object.entries(value).filter(([key]) => key !== "slot").map(([key, one]) => `${label(key)} ${said(key, one)}`).join(" ");
+  return Object.entries(value)
+    .filter(([key]) => key !== "slot")
+    .map(([key, one]) => `${label(key)} ${said(key, one)}`)
+    .join(" ");
 }
 
-export const label = (field: string): string => (field === "cpus" ? "CPUs" : field.replace(/_bytes$/, "").replaceAll("_", " "));
+export const label = (field: string): string =>
+  field === "cpus" ? "CPUs" : field.replace(/_bytes$/, "").replaceAll("_", " ");
 
 /** The node of a floating system records the volumes that it has created, with the ids of their pools. */
 export const CREATED = "volumes created:";
-const volumeNames = (places: string[] | null | undefined): string => places?.map((place) => place.split("/").at(-1)).join(", ") || "none";
+const volumeNames = (places: string[] | null | undefined): string =>
+  places?.map((place) => place.split("/").at(-1)).join(", ") || "none";
 
 /** Field by field; of a part that both have, like a disk, what is different in it. */
 export function differences(was: Json, is: Json): Change[] {
@@ -38,15 +43,23 @@ export function differences(was: Json, is: Json): Change[] {
     if (field === "made") return [{ field: CREATED, was: volumeNames(before), is: volumeNames(after) }];
     const named = PARTS[field];
     if (named || (isParts(before) && isParts(after)))
-      return differences(before, after).map((change) => ({ ...change, field: `${named ?? label(field)} ${change.field}` }));
+      return differences(before, after).map((change) => ({
+        ...change,
+        field: `${named ?? label(field)} ${change.field}`,
+      }));
     return [{ field: label(field), was: said(field, before), is: said(field, after) }];
   });
 }
 /** Whether a disk was enlarged. */
 export const isGrowth = ({ field, was }: Change): boolean => /^disk \S+ size$/.test(field) && was !== "none";
 const tagChanges = (was: Record<string, string>, is: Record<string, string>): Change[] => {
-  const value = (tags: Record<string, string>, name: string) => (tags[name] === undefined || tags[name] === null ? "none" : tags[name] || "yes");
-  const changed = Object.keys({ ...was, ...is }).map((name) => ({ field: `tag ${name}`, was: value(was, name), is: value(is, name) }));
+  const value = (tags: Record<string, string>, name: string) =>
+    tags[name] === undefined || tags[name] === null ? "none" : tags[name] || "yes";
+  const changed = Object.keys({ ...was, ...is }).map((name) => ({
+    field: `tag ${name}`,
+    was: value(was, name),
+    is: value(is, name),
+  }));
   return changed.filter((one) => one.was !== one.is);
 };
 /** Fields that hold parts by name, and how one of them is called. */
@@ -102,16 +115,33 @@ function isOverwritten(patch: Json, later: Json[]): boolean {
   return Object.entries<Json>(patch).some(([field, value]) => {
     const values = later.filter((one) => field in one).map((one) => one[field]);
     if (!values.length) return false;
-    return isObject(value) && values.every(isObject) ? isOverwritten(value, values) : JSON.stringify(values[0]) !== JSON.stringify(value);
+    return isObject(value) && values.every(isObject)
+      ? isOverwritten(value, values)
+      : JSON.stringify(values[0]) !== JSON.stringify(value);
   });
 }
 
 /** Whether the cluster would undo an entry. It undoes neither deletions nor the steps of daemons, and disks cannot shrink. Created objects are deleted on their own page, which tells what is lost. */
 export function canUndo({ index, action, refused }: Entry, changes: Change[] | undefined, entries: Entry[]): boolean {
-  if (refused || action?.type !== "update" || ["alarm", "upgrade", "primary"].includes(action.kind) || (action.kind === "node" && "maintenance" in action.patch)) return false;
+  if (
+    refused ||
+    action?.type !== "update" ||
+    ["alarm", "upgrade", "primary"].includes(action.kind) ||
+    (action.kind === "node" && "maintenance" in action.patch)
+  )
+    return false;
   if (changes?.length === 0 || changes?.some((one) => isGrowth(one) || one.field === CREATED)) return false;
-  const later = entries.filter((one) => one.index > index && !one.refused && one.action?.uid === action.uid).sort((a, b) => b.index - a.index).map((one) => one.action);
-  return !later.some((one) => one.type === "delete") && !isOverwritten(action.patch, later.filter((one) => one.type === "update").map((one) => one.patch));
+  const later = entries
+    .filter((one) => one.index > index && !one.refused && one.action?.uid === action.uid)
+    .sort((a, b) => b.index - a.index)
+    .map((one) => one.action);
+  return (
+    !later.some((one) => one.type === "delete") &&
+    !isOverwritten(
+      action.patch,
+      later.filter((one) => one.type === "update").map((one) => one.patch),
+    )
+  );
 }
 
 function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Json): string {
@@ -120,34 +150,60 @@ function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Json): strin
 }
 
 const ACCOUNT_CHANGES: Record<string, string> = {
-  signed_in: "signed in", refused: "failed to sign in", session_ended: "session ended", confirmed: "confirmed by the provider", closed: "account closed at the provider",
+  signed_in: "signed in",
+  refused: "failed to sign in",
+  session_ended: "session ended",
+  confirmed: "confirmed by the provider",
+  closed: "account closed at the provider",
 };
-const MAINTENANCE_STEPS: Record<string, string> = { stop: "systems shut down", down: "host goes down", check: "host has booted", restore: "systems are brought back" };
+const MAINTENANCE_STEPS: Record<string, string> = {
+  stop: "systems shut down",
+  down: "host goes down",
+  check: "host has booted",
+  restore: "systems are brought back",
+};
 const maintenanceChange = ({ maintenance, maintenance_failure }: Json): string =>
-  maintenance_failure ?? (!maintenance ? "maintenance ended" : maintenance.action ? `${maintenance.action} begins` : (MAINTENANCE_STEPS[maintenance.step] ?? "maintenance continues"));
+  maintenance_failure ??
+  (!maintenance
+    ? "maintenance ended"
+    : maintenance.action
+      ? `${maintenance.action} begins`
+      : (MAINTENANCE_STEPS[maintenance.step] ?? "maintenance continues"));
 function upgradeChange({ started_ms, work, nodes, state, reason }: Json): string {
   if (started_ms) return work?.back ? "rollback started" : "started";
-  const turns = Object.entries<Json>(nodes ?? {}).filter(([, node]) => node?.state).map(([name, node]) => `${name}: ${node.state}`);
+  const turns = Object.entries<Json>(nodes ?? {})
+    .filter(([, node]) => node?.state)
+    .map(([name, node]) => `${name}: ${node.state}`);
   return [...turns, state, reason].filter(Boolean).join("; ") || "continues";
 }
-const accountChange = ({ change, what, session }: Json): string => `${what ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
+const accountChange = ({ change, what, session }: Json): string =>
+  `${what ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
 
 type Names = (uid: string) => string | undefined;
 const id = (uid: string | undefined): string => (uid ? `…${uid.slice(-8)}` : "something");
 
 /** A browser has a key that nobody knows by its name. */
-export const reasonOf = (why: string): string => why.replace(/^(?:requested by key web-\d{13}(?:@\S+)?|key web-\d{13}(?:@\S+)? asked for it)$/, "requested in a browser");
+export const reasonOf = (why: string): string =>
+  why.replace(
+    /^(?:requested by key web-\d{13}(?:@\S+)?|key web-\d{13}(?:@\S+)? asked for it)$/,
+    "requested in a browser",
+  );
 
 export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
   const action = entry.action ?? {};
   const called = (uid: string | undefined) => (uid && names(uid)) || id(uid);
   const told = (subject: string, what: string, more: Partial<Told> = {}): Told => ({
-    subject, what, kind: "cluster", internal: false, ...more,
+    subject,
+    what,
+    kind: "cluster",
+    internal: false,
+    ...more,
   });
   switch (action.type) {
     case "create":
       // Alarms have pages of their own, and names for machines.
-      if (action.kind === "alarm") return told(action.spec.object, action.spec.text, { kind: "alarm", uid: action.uid, internal: true });
+      if (action.kind === "alarm")
+        return told(action.spec.object, action.spec.text, { kind: "alarm", uid: action.uid, internal: true });
       if (action.kind === "upgrade") return told("Upgrade", upgradeChange(action.spec));
       return told(action.name, `${action.kind} created`, { kind: action.kind, uid: action.uid });
     case "rename":
@@ -158,9 +214,11 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
       const fields = changes
         ? changes.map(changeInWords)
         : differences({}, action.patch).map(({ field, is }) => `${field} ${is}`);
-      if (action.kind === "alarm") return told(called(action.uid), alarmChange(action.patch), { kind: "alarm", uid: action.uid, internal: true });
+      if (action.kind === "alarm")
+        return told(called(action.uid), alarmChange(action.patch), { kind: "alarm", uid: action.uid, internal: true });
       if (action.kind === "upgrade") return told("Upgrade", upgradeChange(action.patch));
-      if (action.kind === "node" && "maintenance" in action.patch) return told(called(action.uid), maintenanceChange(action.patch), { kind: "node", uid: action.uid });
+      if (action.kind === "node" && "maintenance" in action.patch)
+        return told(called(action.uid), maintenanceChange(action.patch), { kind: "node", uid: action.uid });
       return told(called(action.uid), fields.join(", ") || "not changed", { kind: action.kind, uid: action.uid });
     }
     case "note":
@@ -169,12 +227,21 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
       return told(called(action.node), `is ${action.standing}`, { kind: "node", uid: action.node, internal: true });
     case "lease": {
       const { act, node } = action.act ?? {};
-      const verb = act === "grant" ? "has its lease on" : act === "release" ? "released its lease on" : "lost its lease on";
-      return told(called(action.system), `${verb} ${called(node)}`, { kind: "system", uid: action.system, internal: true });
+      const verb =
+        act === "grant" ? "has its lease on" : act === "release" ? "released its lease on" : "lost its lease on";
+      return told(called(action.system), `${verb} ${called(node)}`, {
+        kind: "system",
+        uid: action.system,
+        internal: true,
+      });
     }
     case "move": {
       const isKept = action.from === action.to;
-      return told(called(action.system), `${isKept ? "kept on" : "moved to"} ${called(action.to)}: ${reasonOf(action.why)}`, { kind: "system", uid: action.system, internal: isKept });
+      return told(
+        called(action.system),
+        `${isKept ? "kept on" : "moved to"} ${called(action.to)}: ${reasonOf(action.why)}`,
+        { kind: "system", uid: action.system, internal: isKept },
+      );
     }
     case "arming": {
       const { act, for_ms: pause, node } = action.act ?? {};
@@ -188,7 +255,11 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
     case "feature_level":
       return told("The cluster", `has feature level ${action.level}`, { internal: true });
     case "account":
-      return told(called(action.user), accountChange(action.change ?? {}), { kind: "user", uid: action.user, internal: action.change?.change === "confirmed" });
+      return told(called(action.user), accountChange(action.change ?? {}), {
+        kind: "user",
+        uid: action.user,
+        internal: action.change?.change === "confirmed",
+      });
     case "membership":
       return membership(action.command ?? {}, called, told);
     default:
@@ -196,7 +267,11 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
   }
 }
 
-function membership(c: Json, called: (uid?: string) => string, told: (s: string, w: string, m?: Partial<Told>) => Told): Told {
+function membership(
+  c: Json,
+  called: (uid?: string) => string,
+  told: (s: string, w: string, m?: Partial<Told>) => Told,
+): Told {
   const node = { kind: "node", uid: c.node?.uid ?? c.node };
   switch (c.type) {
     case "init":
@@ -220,11 +295,19 @@ function membership(c: Json, called: (uid?: string) => string, told: (s: string,
     case "set_controller":
       return told(called(c.node), "can be a voter", { ...node, internal: true });
     case "set_learner":
-      return told(called(c.node), c.is_learner ? "keeps the log without a vote" : "has a vote", { ...node, internal: true });
+      return told(called(c.node), c.is_learner ? "keeps the log without a vote" : "has a vote", {
+        ...node,
+        internal: true,
+      });
     case "set_voters":
       return told("The cluster", `set to ${c.wanted} voters`);
     case "set_role":
-      return told(c.name, ["role", c.units && `runs ${c.units.join(", ")}`, c.nodes && `is on ${c.nodes.join(", ") || "no node"}`].filter(Boolean).join(" "));
+      return told(
+        c.name,
+        ["role", c.units && `runs ${c.units.join(", ")}`, c.nodes && `is on ${c.nodes.join(", ") || "no node"}`]
+          .filter(Boolean)
+          .join(" "),
+      );
     case "leave":
       return told(called(c.node), "left the cluster", node);
     case "remove":
@@ -233,7 +316,9 @@ function membership(c: Json, called: (uid?: string) => string, told: (s: string,
     case "revoke_token":
       return told("Join token", c.type === "create_token" ? "created" : "revoked");
     case "create_key":
-      return browserSince(c.name) ? told("A browser", "signed in with a link", { internal: true }) : told(c.name, `key created with scope ${c.scope}`);
+      return browserSince(c.name)
+        ? told("A browser", "signed in with a link", { internal: true })
+        : told(c.name, `key created with scope ${c.scope}`);
     case "revoke_key":
       return told(c.name, "key revoked");
     default:

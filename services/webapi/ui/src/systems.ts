@@ -1,16 +1,35 @@
 //! What systems can be filtered by. Fields are called as the flags of `acpctl` are.
 
-import { named, nodeOf, type Json, type Thing } from "./api/shapes";
+import { type Json, named, nodeOf, type Thing } from "./api/shapes";
 import type { Condition, Fields } from "./filter";
 import { systemLook } from "./states";
 import { notesOf, tagWords } from "./tags";
 
-export const FIELDS = ["name", "state", "node", "memory", "cpus", "cpu", "image", "pool", "network", "firewall", "address", "autostart", "floating", "tag", "description"];
+export const FIELDS = [
+  "name",
+  "state",
+  "node",
+  "memory",
+  "cpus",
+  "cpu",
+  "image",
+  "pool",
+  "network",
+  "firewall",
+  "address",
+  "autostart",
+  "floating",
+  "tag",
+  "description",
+];
 
 /** The fields that these conditions can use: if one has another field, the tags of all systems as well. */
 export function fieldNames(systems: Thing[], conditions: Condition[]): string[] {
   if (conditions.every(({ field }) => !field || FIELDS.includes(field))) return FIELDS;
-  return [...FIELDS, ...new Set(systems.flatMap((system) => Object.keys(notesOf(system).tags).flatMap((name) => [name, `tag.${name}`])))];
+  return [
+    ...FIELDS,
+    ...new Set(systems.flatMap((system) => Object.keys(notesOf(system).tags).flatMap((name) => [name, `tag.${name}`]))),
+  ];
 }
 
 const known = new WeakMap<Thing, { word: string; fields: Fields }>();
@@ -28,8 +47,17 @@ export function fieldsOf(system: Thing, silent: ReadonlySet<string>): Fields {
 function read(system: Thing, word: string): Fields {
   const { spec, stats } = system;
   const { tags, description } = notesOf(system);
-  const values = Object.entries(tags).flatMap(([name, value]) => [[`tag.${name}`, value], ...(FIELDS.includes(name) ? [] : [[name, value]])]);
-  const all = (parts: Json, field: string): string[] => [...new Set<string>(named(parts).map((one) => one[field]).filter(Boolean))];
+  const values = Object.entries(tags).flatMap(([name, value]) => [
+    [`tag.${name}`, value],
+    ...(FIELDS.includes(name) ? [] : [[name, value]]),
+  ]);
+  const all = (parts: Json, field: string): string[] => [
+    ...new Set<string>(
+      named(parts)
+        .map((one) => one[field])
+        .filter(Boolean),
+    ),
+  ];
   // Parts are looked through only if somebody asks for them: there may be 20,000 systems.
   return {
     ...Object.fromEntries(values),

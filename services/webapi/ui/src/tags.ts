@@ -2,13 +2,22 @@
 
 import type { Json, Thing } from "./api/shapes";
 
-export const notesOf = ({ spec }: Thing): { description: string; tags: Record<string, string> } => ({ description: "", tags: {}, ...spec.notes });
+export const notesOf = ({ spec }: Thing): { description: string; tags: Record<string, string> } => ({
+  description: "",
+  tags: {},
+  ...spec.notes,
+});
 
 /** Tags as they are typed: `prod`, `rack=12`. */
-export const tagWords = (thing: Thing): string[] => Object.entries(notesOf(thing).tags).map(([name, value]) => (value ? `${name}=${value}` : name));
+export const tagWords = (thing: Thing): string[] =>
+  Object.entries(notesOf(thing).tags).map(([name, value]) => (value ? `${name}=${value}` : name));
 
 /** The patch that adds the tags in a text, which are separated by spaces. */
 export function tagPatch(text: string): Json {
   const words = text.split(/\s+/).filter(Boolean);
-  return { notes: { tags: Object.fromEntries(words.map((word) => [word.split("=", 1)[0], word.split("=").slice(1).join("=")])) } };
+  return {
+    notes: {
+      tags: Object.fromEntries(words.map((word) => [word.split("=", 1)[0], word.split("=").slice(1).join("=")])),
+    },
+  };
 }

@@ -1,9 +1,18 @@
 //! Mantine in this interface's colours. All values come from `css/tokens.css`.
 
-import { createTheme, type CSSVariablesResolver, type MantineColorsTuple } from "@mantine/core";
+import { type CSSVariablesResolver, createTheme, type MantineColorsTuple } from "@mantine/core";
 
 const ink: MantineColorsTuple = [
-  "#edf1f2", "#e3e8e6", "#b0bcc1", "#8b989e", "#617178", "#435054", "#263035", "#1c2428", "#141a1d", "#12191b",
+  "#edf1f2",
+  "#e3e8e6",
+  "#b0bcc1",
+  "#8b989e",
+  "#617178",
+  "#435054",
+  "#263035",
+  "#1c2428",
+  "#141a1d",
+  "#12191b",
 ];
 
 export const theme = createTheme({

@@ -1,9 +1,9 @@
 //! Problems, the worst first: from the reports of the nodes, and from alarms.
 
 import * as actions from "./actions";
-import { statusOf, type Member, type Score, type Step, type Thing } from "./api/shapes";
+import { type Member, type Score, type Step, statusOf, type Thing } from "./api/shapes";
 import { counted, isFull, roomOf } from "./room";
-import { memberLook, systemLook, type Glyph } from "./states";
+import { type Glyph, memberLook, systemLook } from "./states";
 import { listed, Some, span } from "./words";
 
 export interface Trouble {
@@ -17,34 +17,79 @@ export interface Trouble {
   remedy?: actions.Action;
 }
 
-export function troubles(systems: Thing[], pools: Thing[], networks: Thing[], members: Member[], silent: ReadonlySet<string>): Trouble[] {
+export function troubles(
+  systems: Thing[],
+  pools: Thing[],
+  networks: Thing[],
+  members: Member[],
+  silent: ReadonlySet<string>,
+): Trouble[] {
   const found: Trouble[] = [];
   for (const system of systems) {
     const { since_ms: since, exit, trouble } = statusOf(system);
     const to = `/systems/${system.name}`;
     const { glyph } = systemLook(system, silent);
-    if (trouble && glyph !== "down" && glyph !== "unknown") found.push({ id: system.uid, glyph: "warn", subject: system.name, what: "runs with a problem", why: trouble, to });
+    if (trouble && glyph !== "down" && glyph !== "unknown")
+      found.push({
+        id: system.uid,
+        glyph: "warn",
+        subject: system.name,
+        what: "runs with a problem",
+        why: trouble,
+        to,
+      });
     if (glyph !== "down") continue;
     const why = system.reason || (exit ? String(exit).replaceAll("_", " ") : "");
-    found.push({ id: system.uid, glyph: "down", subject: system.name, what: "is down but should be running", why, since, to, remedy: actions.start(system.name) });
+    found.push({
+      id: system.uid,
+      glyph: "down",
+      subject: system.name,
+      what: "is down but should be running",
+      why,
+      since,
+      to,
+      remedy: actions.start(system.name),
+    });
   }
   for (const member of members) {
     const { glyph } = memberLook(member);
     if (glyph !== "down" && glyph !== "unknown") continue;
     const since = member.for_ms ? Date.now() - member.for_ms : undefined;
     const what = glyph === "down" ? "is offline" : "does not respond";
-    found.push({ id: member.uid, glyph: glyph === "down" ? "down" : "warn", subject: member.name, what, why: member.judged?.evidence ?? "", since, to: `/nodes/${member.name}` });
+    found.push({
+      id: member.uid,
+      glyph: glyph === "down" ? "down" : "warn",
+      subject: member.name,
+      what,
+      why: member.judged?.evidence ?? "",
+      since,
+      to: `/nodes/${member.name}`,
+    });
   }
   for (const thing of [...pools, ...networks]) {
     for (const place of thing.places) {
       if (["ready", "up"].includes(place.state) || silent.has(place.node)) continue;
       const to = thing.kind === "pool" ? `/storage/${thing.name}` : `/network/${thing.name}`;
-      found.push({ id: thing.uid + place.node, glyph: "warn", subject: thing.name, what: `${thing.kind} is ${place.state} on ${place.node}`, why: place.reason, to });
+      found.push({
+        id: thing.uid + place.node,
+        glyph: "warn",
+        subject: thing.name,
+        what: `${thing.kind} is ${place.state} on ${place.node}`,
+        why: place.reason,
+        to,
+      });
     }
   }
   for (const pool of pools) {
     for (const place of counted(pool).filter(isFull))
-      found.push({ id: `${pool.uid}full${place.node}`, glyph: "warn", subject: pool.name, what: `pool on ${place.node} is ${Math.round(roomOf(place).used * 100)}% full`, why: "", to: `/storage/${pool.name}` });
+      found.push({
+        id: `${pool.uid}full${place.node}`,
+        glyph: "warn",
+        subject: pool.name,
+        what: `pool on ${place.node} is ${Math.round(roomOf(place).used * 100)}% full`,
+        why: "",
+        to: `/storage/${pool.name}`,
+      });
   }
   return found.sort((a, b) => Number(b.glyph === "down") - Number(a.glyph === "down"));
 }
@@ -66,14 +111,20 @@ export const since = (ms: number | undefined): string => (ms ? `for ${span(Date.
 /** Groups items for which `about` answers the same, in the order of the first of each. */
 export function gathered<One>(all: One[], about: (one: One) => unknown): One[][] {
   const found: Record<string, One[]> = {};
-  for (const one of all) (found[JSON.stringify(about(one))] ??= []).push(one);
+  for (const one of all) {
+    const key = JSON.stringify(about(one));
+    found[key] ??= [];
+    found[key].push(one);
+  }
   return Object.values(found);
 }
 
 /** The steps that fix all of them. A command that has to be run on several hosts is one step; none are answered if hosts need different ones. */
 export function remedyOf(all: { remedy?: Step[] }[]): Step[] {
   const steps = all.flatMap((one) => one.remedy ?? []);
-  const hosts = [...new Set(steps.flatMap((step) => step.host ?? []))].sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
+  const hosts = [...new Set(steps.flatMap((step) => step.host ?? []))].sort((a, b) =>
+    a.localeCompare(b, "en", { numeric: true }),
+  );
   const unique = Object.values(Object.fromEntries(steps.map((step) => [step.command, step])));
   if (hosts.length < 2) return unique;
   const isSame = all.every(({ remedy = [] }) => remedy.length === unique.length && remedy.every((step) => step.host));
@@ -88,9 +139,19 @@ export function isActive({ spec }: Thing, score: Score | undefined): boolean {
   if (spec.ended_ms) return false;
   const lines = score?.lines.filter((line) => line.rule === spec.rule && line.kind === spec.of);
   // A line lists 20 problems at most.
-  return !lines || lines.some(({ count, troubles }) => count > troubles.length || troubles.some((one) => one.name === spec.object && (one.node ?? null) === (spec.at ?? null)));
+  return (
+    !lines ||
+    lines.some(
+      ({ count, troubles }) =>
+        count > troubles.length ||
+        troubles.some((one) => one.name === spec.object && (one.node ?? null) === (spec.at ?? null)),
+    )
+  );
 }
 
 /** Active alarms, grouped by problem: one alarm for each node that has it. */
 export const active = (alarms: Thing[], score: Score | undefined): Thing[][] =>
-  gathered(alarms.filter((one) => isActive(one, score)), ({ spec }) => [spec.rule, spec.object, spec.text, spec.acknowledged]);
+  gathered(
+    alarms.filter((one) => isActive(one, score)),
+    ({ spec }) => [spec.rule, spec.object, spec.text, spec.acknowledged],
+  );

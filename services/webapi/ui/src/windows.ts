@@ -5,7 +5,10 @@ export const WEEKDAYS = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 const DAY_MS = 86_400_000;
 
 /** The start of the current opening of a window, or of the next one if it is closed. */
-export function nextOpening({ at, for_s: seconds, days }: { at: string; for_s: number; days?: string[] }, now: number): number {
+export function nextOpening(
+  { at, for_s: seconds, days }: { at: string; for_s: number; days?: string[] },
+  now: number,
+): number {
   const today = Date.parse(`${new Date(now).toISOString().slice(0, 10)}T${at}Z`);
   const starts = Array.from({ length: WEEKDAYS.length + 2 }, (_, day) => today + (day - 1) * DAY_MS);
   const isItsDay = (start: number) => !days?.length || days.includes(WEEKDAYS[(new Date(start).getUTCDay() + 6) % 7]!);

@@ -55,7 +55,13 @@ export function span(ms: number): string {
 const clock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-digit" });
 const weekday = new Intl.DateTimeFormat("en-GB", { weekday: "short" });
 const day = new Intl.DateTimeFormat("en-GB", { day: "numeric", month: "short" });
-const whole = new Intl.DateTimeFormat("en-GB", { weekday: "long", day: "numeric", month: "long", hour: "2-digit", minute: "2-digit" });
+const whole = new Intl.DateTimeFormat("en-GB", {
+  weekday: "long",
+  day: "numeric",
+  month: "long",
+  hour: "2-digit",
+  minute: "2-digit",
+});
 
 /** `14:06` today, `Sat 15:47` in the last days, else `3 Dec`. */
 export function when(ms: number, now = Date.now()): string {
@@ -68,10 +74,13 @@ export const moment = (ms: number): string => whole.format(new Date(ms)).replace
 export const utc = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19).replace("T", " ")} UTC`;
 
 /** What a terminal would show of a text, without colours and without moving about. */
-export const plain = (text: string): string => text.replace(/\x1b(?:\[[\d;?]*[A-Za-z]|\][^\x07]*\x07|.)/g, "").replace(/[^\P{Cc}\n\t]/gu, "");
+export const plain = (text: string): string =>
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: escape sequences consist of them
+  text.replace(/\x1b(?:\[[\d;?]*[A-Za-z]|\][^\x07]*\x07|.)/g, "").replace(/[^\P{Cc}\n\t]/gu, "");
 
 /** A key that `acpctl web` has made for one browser is named by its time: nobody has to read that. */
-export const browserSince = (key: string): number | undefined => Number(/^web-(\d{13})(?:@\S+)?$/.exec(key)?.[1]) || undefined;
+export const browserSince = (key: string): number | undefined =>
+  Number(/^web-(\d{13})(?:@\S+)?$/.exec(key)?.[1]) || undefined;
 
 export const count = (n: number): string => n.toLocaleString("en-GB");
 export function some(n: number, one: string, many = `${one}s`): string {
@@ -79,7 +88,8 @@ export function some(n: number, one: string, many = `${one}s`): string {
 }
 const WORDS = ["No", "One", "Two", "Three", "Four", "Five", "Six", "Seven", "Eight", "Nine", "Ten"];
 /** `Two systems`, at the beginning of a sentence. */
-export const Some = (n: number, one: string, many = `${one}s`): string => `${WORDS[n] ?? count(n)} ${n === 1 ? one : many}`;
+export const Some = (n: number, one: string, many = `${one}s`): string =>
+  `${WORDS[n] ?? count(n)} ${n === 1 ? one : many}`;
 export const listed = (all: string[], most = 4): string => {
   const shown = all.slice(0, most);
   const rest = all.length - shown.length;
@@ -89,13 +99,21 @@ export const listed = (all: string[], most = 4): string => {
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/;
 /** Why a new system cannot have this name. */
 export const nameFault = (name: string, systems: { name: string }[]): string | undefined =>
-  systems.some((one) => one.name === name) ? `System ${name} exists already.` : NAME.test(name) ? undefined : "Use letters, digits, dots and dashes; begin with a letter or digit.";
+  systems.some((one) => one.name === name)
+    ? `System ${name} exists already.`
+    : NAME.test(name)
+      ? undefined
+      : "Use letters, digits, dots and dashes; begin with a letter or digit.";
 /** For the beginning of a sentence. What is no word, like `root@n1` or `n2`, is a name and stays as it is. */
-export const upper = (text: string): string => (/^\S*[\d@]/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1));
+export const upper = (text: string): string =>
+  /^\S*[\d@]/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1);
 
 /** Splits a text at the words that a search has found in it: the pieces at odd places are matches. */
 export function splitAt(text: string, words: string[]): string[] {
-  const escaped = words.filter(Boolean).sort((a, b) => b.length - a.length).map((word) => word.replace(/[.*+?^${}()|[\]\\]/g, "\\$&"));
+  const escaped = words
+    .filter(Boolean)
+    .sort((a, b) => b.length - a.length)
+    .map((word) => word.replace(/[.*+?^${}()|[\]\\]/g, "\\$&"));
   return escaped.length ? text.split(new RegExp(`(${escaped.join("|")})`, "i")) : [text];
 }
 
@@ -110,5 +128,8 @@ export interface TextPart {
 export const partsOf = (text: string): TextPart[] =>
   text.split("`").flatMap((part, at): TextPart[] => {
     if (at % 2) return [part.startsWith("acpctl ") ? { text: part, isCommand: true } : { text: part, isCode: true }];
-    return part.split(/(?<=: )(acpctl [^;]*[^;.\s]|install -d (?:[^;:]|:(?! ))*[^;:.\s])/).map((text, odd) => (odd % 2 ? { text, isCommand: true } : { text })).filter((one) => one.text);
+    return part
+      .split(/(?<=: )(acpctl [^;]*[^;.\s]|install -d (?:[^;:]|:(?! ))*[^;:.\s])/)
+      .map((text, odd) => (odd % 2 ? { text, isCommand: true } : { text }))
+      .filter((one) => one.text);
   });

@@ -4,8 +4,8 @@
 import { forgetSteps } from "../script";
 import { Course, Pulse } from "./course";
 import { PAGE, pageSecret, withPage } from "./page";
+import { type Problem, Refusal, statusOf } from "./problem";
 import type { Json } from "./shapes";
-import { Refusal, statusOf, type Problem } from "./problem";
 
 export type LinkState = "connecting" | "open" | "lost" | "signed-out";
 export interface Answer<T = unknown> {
@@ -116,7 +116,10 @@ export class Link {
   async connect(): Promise<void> {
     this.#retryTimer = undefined;
     try {
-      const answer = await fetch("/session", { headers: { [PAGE]: pageSecret() }, signal: AbortSignal.timeout(10_000) });
+      const answer = await fetch("/session", {
+        headers: { [PAGE]: pageSecret() },
+        signal: AbortSignal.timeout(10_000),
+      });
       if (answer.status === 401) return this.#become("signed-out");
       if (!answer.ok) throw new Error(`session: ${answer.status}`);
       const identity = (await answer.json()) as Identity;
@@ -128,7 +131,9 @@ export class Link {
     }
     // Another attempt has connected in the meantime.
     if (this.#socket) return;
-    const socket = new WebSocket(`${location.protocol === "https:" ? "wss" : "ws"}://${location.host}${withPage("/ws")}`);
+    const socket = new WebSocket(
+      `${location.protocol === "https:" ? "wss" : "ws"}://${location.host}${withPage("/ws")}`,
+    );
     socket.binaryType = "arraybuffer";
     this.#socket = socket;
     const pulse = new Pulse();
@@ -153,7 +158,8 @@ export class Link {
     };
     socket.onclose = () => {
       if (this.state !== "open" && this.#socket === socket && ++this.#blocked >= BLOCKED_AFTER)
-        this.obstacle = "The server answers, but WebSocket connections to it are blocked. If there is a proxy, allow WebSockets in its configuration.";
+        this.obstacle =
+          "The server answers, but WebSocket connections to it are blocked. If there is a proxy, allow WebSockets in its configuration.";
       this.#lose(socket, pulse);
     };
   }
@@ -180,7 +186,11 @@ export class Link {
       if (call.repeatable) continue;
       this.#calls.delete(id);
       clearTimeout(call.timer);
-      call.failed(new Error("The connection was lost before the answer arrived. Check whether the action was completed before you try again."));
+      call.failed(
+        new Error(
+          "The connection was lost before the answer arrived. Check whether the action was completed before you try again.",
+        ),
+      );
     }
     for (const terminal of this.#terminals.values()) terminal.end("Connection lost");
     this.#terminals.clear();
@@ -204,21 +214,48 @@ export class Link {
   }
 
   /** `waitMs`: for a request that asks the server for more time with `timeout_ms`. */
-  call<T>(method: Method, path: string, body?: unknown, headers?: Record<string, string>, waitMs = 0): Promise<Answer<T>> {
+  call<T>(
+    method: Method,
+    path: string,
+    body?: unknown,
+    headers?: Record<string, string>,
+    waitMs = 0,
+  ): Promise<Answer<T>> {
     const id = this.#next++;
     const text = JSON.stringify({ id, method, path, headers, body });
     return new Promise((done, failed) => {
       const repeatable = method === "GET" || !!headers?.[ONCE];
       // The server would end the connection, and everything else with it.
-      if (new Blob([text]).size > CALL_BYTES_MAX) return failed(new Error(`The request is too large: at most ${CALL_BYTES_MAX / 1024} KiB can be sent.`));
-      if (method !== "GET" && this.state !== "open") return failed(new Error("There is no connection to the server. Try again when it is back."));
+      if (new Blob([text]).size > CALL_BYTES_MAX)
+        return failed(new Error(`The request is too large: at most ${CALL_BYTES_MAX / 1024} KiB can be sent.`));
+      if (method !== "GET" && this.state !== "open")
+        return failed(new Error("There is no connection to the server. Try again when it is back."));
       const late = () => {
-        if (Date.now() < call.until && Date.now() - this.#heardAt < MORE_MS / 2 && (call.pieces.length || this.#isBusy(call))) return void (call.timer = window.setTimeout(late, MORE_MS));
+        if (
+          Date.now() < call.until &&
+          Date.now() - this.#heardAt < MORE_MS / 2 &&
+          (call.pieces.length || this.#isBusy(call))
+        ) {
+          call.timer = window.setTimeout(late, MORE_MS);
+          return;
+        }
         this.#calls.delete(id);
         this.#send({ id, cancel: true });
-        failed(new Error(`The server did not answer in time.${repeatable ? "" : " Check whether the action was completed."}`));
+        failed(
+          new Error(
+            `The server did not answer in time.${repeatable ? "" : " Check whether the action was completed."}`,
+          ),
+        );
       };
-      const call: Call = { text, repeatable, done: done as (answer: Answer) => void, failed, timer: window.setTimeout(late, waitMs + ANSWER_MS), until: Date.now() + waitMs + ANSWER_MS_MAX, pieces: [] };
+      const call: Call = {
+        text,
+        repeatable,
+        done: done as (answer: Answer) => void,
+        failed,
+        timer: window.setTimeout(late, waitMs + ANSWER_MS),
+        until: Date.now() + waitMs + ANSWER_MS_MAX,
+        pieces: [],
+      };
       this.#calls.set(id, call);
       if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(text);
     });
@@ -296,24 +333,40 @@ export class Link {
   #take(message: Json): void {
     const { id } = message;
     const call = this.#calls.get(id);
-    if (call && message.body?.type === STILL_RUNNING) return void setTimeout(() => this.#calls.has(id) && this.#socket?.readyState === WebSocket.OPEN && this.#socket.send(call.text), RETRY_MS);
-    if (call) {
-      this.#calls.delete(id);
-      clearTimeout(call.timer);
-      if (message.media_type) message.body = new Blob(call.pieces, { type: message.media_type });
-      else if (message.in_pieces) message.body = JSON.parse(joined(call.pieces));
-      if (message.status < 400) return call.done({ status: message.status, headers: message.headers ?? {}, body: message.body });
-      if (message.status === 401) this.askToSignIn();
-      return call.failed(new Refusal({ title: "The request was refused", ...(message.body ?? message.end), status: message.status ?? message.end?.status ?? 500 }));
-    }
     const watch = this.#watches.get(id);
-    if (watch) return message.end === undefined ? this.#event(watch, message) : this.#ended(id, watch, message.end);
     const terminal = this.#terminals.get(id);
-    if (terminal && message.open) return terminal.open();
-    if (terminal && message.end !== undefined) {
+    if (call) this.#respond(id, call, message);
+    else if (watch && message.end === undefined) this.#event(watch, message);
+    else if (watch) this.#ended(id, watch, message.end);
+    else if (terminal && message.open) terminal.open();
+    else if (terminal && message.end !== undefined) {
       this.#terminals.delete(id);
       terminal.end(message.end?.detail ?? message.end?.title ?? "");
     }
+  }
+
+  #respond(id: number, call: Call, message: Json): void {
+    if (message.body?.type === STILL_RUNNING) {
+      setTimeout(
+        () => this.#calls.has(id) && this.#socket?.readyState === WebSocket.OPEN && this.#socket.send(call.text),
+        RETRY_MS,
+      );
+      return;
+    }
+    this.#calls.delete(id);
+    clearTimeout(call.timer);
+    if (message.media_type) message.body = new Blob(call.pieces, { type: message.media_type });
+    else if (message.in_pieces) message.body = JSON.parse(joined(call.pieces));
+    if (message.status === 401) this.askToSignIn();
+    if (message.status < 400) call.done({ status: message.status, headers: message.headers ?? {}, body: message.body });
+    else
+      call.failed(
+        new Refusal({
+          title: "The request was refused",
+          ...(message.body ?? message.end),
+          status: message.status ?? message.end?.status ?? 500,
+        }),
+      );
   }
 
   #event(watch: Watch, message: { event: string; cursor?: string; data: unknown }): void {
@@ -323,11 +376,17 @@ export class Link {
   }
 
   #ended(id: number, watch: Watch, problem: Problem | null): void {
-    if (problem?.status === 401) return this.askToSignIn();
+    if (problem?.status === 401) {
+      this.askToSignIn();
+      return;
+    }
     if (problem) watch.take("problem", problem);
-    setTimeout(() => {
-      if (this.#watches.get(id) === watch && this.state === "open") this.#begin(id, watch);
-    }, watch.course.ended(problem ?? undefined));
+    setTimeout(
+      () => {
+        if (this.#watches.get(id) === watch && this.state === "open") this.#begin(id, watch);
+      },
+      watch.course.ended(problem ?? undefined),
+    );
   }
 
   /** Shows the sign-in over the page, which stays as it is: the key or the session has ended, or is too old for an action. */

@@ -2,13 +2,26 @@
 
 import { useMediaQuery } from "@mantine/hooks";
 import { useQuery } from "@tanstack/react-query";
-import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
+import { useEffect, useEffectEvent, useMemo, useRef, useState, useSyncExternalStore } from "react";
 import { useAt } from "../at";
 import { heardVoters } from "../states";
 import { Replica } from "./course";
 import { link } from "./link";
-import { inWords, statusOf, type Problem } from "./problem";
-import { paths, toThing, type Cluster, type Declared, type Entry, type Json, type Kind, type List, type Member, type Quorum, type Thing, type Volume } from "./shapes";
+import { inWords, type Problem, statusOf } from "./problem";
+import {
+  type Cluster,
+  type Declared,
+  type Entry,
+  type Json,
+  type Kind,
+  type List,
+  type Member,
+  paths,
+  type Quorum,
+  type Thing,
+  toThing,
+  type Volume,
+} from "./shapes";
 
 /** Changes are drawn at most four times a second. */
 const DRAW_MS = 250;
@@ -39,7 +52,8 @@ const objects = new Store<Objects>({ complete: false, of: {} });
 const replica = new Replica<Thing>();
 
 /** Names in the order of their numbers: `web-2` before `web-10`. Comparing keys takes a tenth of what a collator does, of which 20,000 names are a second. */
-const keyOf = ({ name }: { name: string }): string => name.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(DIGITS_MAX, "0"));
+const keyOf = ({ name }: { name: string }): string =>
+  name.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(DIGITS_MAX, "0"));
 const DIGITS_MAX = 12;
 export function sorted<One extends { name: string }>(all: One[]): One[] {
   const keyed = all.map((one): [string, One] => [keyOf(one), one]);
@@ -76,13 +90,17 @@ const RESTART_MS = 5_000;
 let untoldSince: number | undefined;
 
 function takeProblem({ detail, title }: Problem): void {
-  const since = (untoldSince ??= Date.now());
+  untoldSince ??= Date.now();
+  const since = untoldSince;
   if (Date.now() - since > RESTART_MS) untold.now(() => ({ since, why: detail || title }));
 }
 
 function takeObject(event: string, data: unknown): void {
   const raw = data as Json;
-  if (event === "problem") return takeProblem(raw);
+  if (event === "problem") {
+    takeProblem(raw);
+    return;
+  }
   untoldSince = undefined;
   if (untold.value) untold.now(() => undefined);
   if (event === "put") {
@@ -90,7 +108,10 @@ function takeObject(event: string, data: unknown): void {
     const thing = toThing(raw);
     replica.put(raw.uid, thing);
     changed.set(thing.kind, changed.get(thing.kind) || known?.name !== thing.name);
-    if (thing.kind === "system" && !replica.complete && ++firstSystems === FIRST_SYSTEMS) return objects.now(drawn);
+    if (thing.kind === "system" && !replica.complete && ++firstSystems === FIRST_SYSTEMS) {
+      objects.now(drawn);
+      return;
+    }
   } else if (event === "delete") {
     const known = replica.items.get(raw.uid);
     if (known) changed.set(known.kind, true);
@@ -99,7 +120,8 @@ function takeObject(event: string, data: unknown): void {
     for (const { kind } of replica.items.values()) changed.set(kind, true);
     for (const kind of Object.keys(objects.value.of)) changed.set(kind as Kind, true);
     replica.synced();
-    return objects.now(drawn);
+    objects.now(drawn);
+    return;
   }
   if (!replica.isBeingTold) objects.later(drawn);
 }
@@ -127,7 +149,11 @@ async function followLog(): Promise<void> {
   isLogRead = true;
   takeEntries(items);
   const from = (items.at(-1)?.index ?? 0) + 1;
-  link.watch(`/v1/events/watch?from=${from}`, (event, data) => event === "event" && takeEntries([data as Entry]), () => {});
+  link.watch(
+    `/v1/events/watch?from=${from}`,
+    (event, data) => event === "event" && takeEntries([data as Entry]),
+    () => {},
+  );
 }
 
 /** Asks for a thousand entries before the oldest that is known. */
@@ -224,14 +250,16 @@ export function useLacksAccount(): boolean {
   return useDeclared("users", 30_000, mayLack).items?.length === 0 && mayLack;
 }
 /** The volumes of a node, which only that node knows. */
-export const useVolumes = (node: string): Volume[] => useAsked<List<Volume>>(`/v1/nodes/${encodeURIComponent(node)}/volumes?limit=1000`, 10_000).data?.items ?? [];
+export const useVolumes = (node: string): Volume[] =>
+  useAsked<List<Volume>>(`/v1/nodes/${encodeURIComponent(node)}/volumes?limit=1000`, 10_000).data?.items ?? [];
 
 let lastQuorum: Quorum | undefined;
 /** Only controllers know the quorum. A node that reaches none of them is told so after 30 s, and cannot change the configuration either. */
 async function readQuorum(): Promise<Quorum> {
   try {
     const quorum = await link.get<Quorum>("/v1/quorum");
-    return (lastQuorum = { ...quorum, voters: quorum.voters.filter((one) => one.role !== "learner") });
+    lastQuorum = { ...quorum, voters: quorum.voters.filter((one) => one.role !== "learner") };
+    return lastQuorum;
   } catch (error) {
     if (!lastQuorum || statusOf(error) !== 503) throw error;
     return { ...lastQuorum, node: "", leader: undefined, degraded: inWords(error) };
@@ -248,14 +276,19 @@ export function useMembers(): Member[] {
 }
 
 /** The object of this name. If it is given another one while its page is open, the page goes along. */
-export function useNamed<One extends { name: string; uid: string }>(all: One[], name: string | undefined, go: (name: string) => void): One | undefined {
+export function useNamed<One extends { name: string; uid: string }>(
+  all: One[],
+  name: string | undefined,
+  go: (name: string) => void,
+): One | undefined {
   const seen = useRef<One>(undefined);
   const found = all.find((one) => one.name === name);
   if (found) seen.current = found;
   const moved = !found && seen.current?.name === name ? all.find((one) => one.uid === seen.current?.uid) : undefined;
   const to = moved?.name;
+  const follow = useEffectEvent(go);
   useEffect(() => {
-    if (to) go(to);
+    if (to) follow(to);
   }, [to]);
   return found ?? moved;
 }

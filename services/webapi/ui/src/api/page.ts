@@ -7,7 +7,9 @@ const BYTES = 32;
 export function pageSecret(): string {
   const kept = localStorage.getItem(PLACE);
   if (kept) return kept;
-  const made = [...crypto.getRandomValues(new Uint8Array(BYTES))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
+  const made = [...crypto.getRandomValues(new Uint8Array(BYTES))]
+    .map((byte) => byte.toString(16).padStart(2, "0"))
+    .join("");
   localStorage.setItem(PLACE, made);
   return made;
 }

@@ -1,14 +1,16 @@
 //! Requests to `/session`: signing in, setup links, identity providers, and approving `acpctl login`.
 
-import { link, problemOf, type Method } from "./link";
+import { link, type Method, problemOf } from "./link";
 import { PAGE, pageSecret } from "./page";
 import { inWords, Refusal } from "./problem";
 
 async function request<T>(method: Method, path: string, body?: object, signal?: AbortSignal): Promise<T> {
   const headers = { [PAGE]: pageSecret(), ...(body && { "Content-Type": "application/json" }) };
-  const answer = await fetch(`/session${path}`, { method, headers, body: body && JSON.stringify(body), signal }).catch(() => {
-    throw new Error("The server does not answer. Try again when it is back.");
-  });
+  const answer = await fetch(`/session${path}`, { method, headers, body: body && JSON.stringify(body), signal }).catch(
+    () => {
+      throw new Error("The server does not answer. Try again when it is back.");
+    },
+  );
   if (!answer.ok) throw new Refusal(await problemOf(answer));
   return answer.status === 204 ? ({} as T) : answer.json();
 }
@@ -21,7 +23,8 @@ export interface Password {
   ticket?: string;
   new_password?: string;
 }
-type Credentials = { key: string } | { link: string } | Password | { ticket: string; authorization: string; state: string };
+type Credentials =
+  { key: string } | { link: string } | Password | { ticket: string; authorization: string; state: string };
 export interface Enrolment {
   needs: "enrolment";
   secret: string;
@@ -31,15 +34,24 @@ export interface Enrolment {
 /** Without `needs`, the browser has a new session, which `link.reconnect` starts to use. */
 type Outcome = { needs?: undefined; recovery_codes?: string[] } | { needs: "code" } | Enrolment;
 
-export const signIn = (credentials: Credentials) => request<Outcome>("POST", "", { ...credentials, page: pageSecret() });
-export const setPassword = (setup: string, password: string) => request<{ user: string }>("POST", "/setup", { link: setup, password });
+export const signIn = (credentials: Credentials) =>
+  request<Outcome>("POST", "", { ...credentials, page: pageSecret() });
+export const setPassword = (setup: string, password: string) =>
+  request<{ user: string }>("POST", "/setup", { link: setup, password });
 
 /** Time after which the form offers password and key without knowing the providers. */
 const PROVIDERS_MS = 5_000;
-export const readProviders = () => request<{ providers: string[]; has_users: boolean }>("GET", "/providers", undefined, AbortSignal.timeout(PROVIDERS_MS));
+export const readProviders = () =>
+  request<{ providers: string[]; has_users: boolean }>(
+    "GET",
+    "/providers",
+    undefined,
+    AbortSignal.timeout(PROVIDERS_MS),
+  );
 
 /** Accepts the code of `acpctl login` in lower case and without its dash. */
-export const deviceCode = (typed: string): string | undefined => /^([A-Z0-9]{4})([A-Z0-9]{4})$/.exec(typed.toUpperCase().replace(/[\s-]/g, ""))?.slice(1).join("-");
+export const deviceCode = (typed: string): string | undefined =>
+  /^([A-Z0-9]{4})([A-Z0-9]{4})$/.exec(typed.toUpperCase().replace(/[\s-]/g, ""))?.slice(1).join("-");
 export interface Device {
   program: string;
   from: string;
@@ -63,9 +75,17 @@ async function returnFromProvider(query: URLSearchParams): Promise<void> {
   history.replaceState(null, "", pending?.wanted ?? "/");
   const [authorization, state, error] = [query.get("code"), query.get("state") ?? "", query.get("error")];
   // Anybody can write such an address, so its error is only shown to a tab that went to a provider.
-  if (pending && error) return link.askToSignIn(`${pending.provider} refused the sign-in: ${query.get("error_description") || error}. The redirect URI ${redirectUri()} must be registered there.`);
-  if (pending && authorization) return signIn({ ticket: pending.ticket, authorization, state }).then(() => link.connect(), (error) => link.askToSignIn(inWords(error)));
-  if (authorization || error) link.refused = "This sign-in was started in another tab or at another address. Sign in again here.";
+  if (pending && error)
+    return link.askToSignIn(
+      `${pending.provider} refused the sign-in: ${query.get("error_description") || error}. The redirect URI ${redirectUri()} must be registered there.`,
+    );
+  if (pending && authorization)
+    return signIn({ ticket: pending.ticket, authorization, state }).then(
+      () => link.connect(),
+      (error) => link.askToSignIn(inWords(error)),
+    );
+  if (authorization || error)
+    link.refused = "This sign-in was started in another tab or at another address. Sign in again here.";
   return link.connect();
 }
 

@@ -1,8 +1,38 @@
 //! How REST shapes what it answers; nothing else knows. Pages know `Thing` alone.
 
-/* eslint-disable @typescript-eslint/no-explicit-any */
+// biome-ignore lint/suspicious/noExplicitAny: the API has no generated types yet
 export type Json = any;
-export type Kind = "node" | "firewall" | "network" | "pool" | "image" | "system" | "volume" | "service" | "job" | "pipeline" | "source" | "device" | "zone" | "ingress" | "snapshot" | "alarm" | "mute" | "rule" | "element" | "upgrade" | "window" | "schedule" | "share" | "mapping" | "repository" | "backup" | "replica" | "user" | "grant" | "provider";
+export type Kind =
+  | "node"
+  | "firewall"
+  | "network"
+  | "pool"
+  | "image"
+  | "system"
+  | "volume"
+  | "service"
+  | "job"
+  | "pipeline"
+  | "source"
+  | "device"
+  | "zone"
+  | "ingress"
+  | "snapshot"
+  | "alarm"
+  | "mute"
+  | "rule"
+  | "element"
+  | "upgrade"
+  | "window"
+  | "schedule"
+  | "share"
+  | "mapping"
+  | "repository"
+  | "backup"
+  | "replica"
+  | "user"
+  | "grant"
+  | "provider";
 
 /** An object on one of its nodes. */
 export interface Place {
@@ -39,8 +69,16 @@ export function toThing(raw: Json, now = Date.now()): Thing {
   for (const { reporter, facet, data, age_ms: age } of raw.slots ?? []) {
     const node = String(reporter).split("@")[1] ?? "";
     // Several services may measure an object, like a system's processors and its links.
-    if (facet === "stats") Object.assign((stats[node] ??= {}), data);
-    else places.push({ node, state: data.state ?? (data.present === false ? "missing" : "present"), reason: data.reason || data.trouble || "", status: data, stats: {}, heard: now - age });
+    if (facet === "stats") stats[node] = { ...stats[node], ...data };
+    else
+      places.push({
+        node,
+        state: data.state ?? (data.present === false ? "missing" : "present"),
+        reason: data.reason || data.trouble || "",
+        status: data,
+        stats: {},
+        heard: now - age,
+      });
   }
   for (const place of places) place.stats = stats[place.node] ?? {};
   // What another node says of a system is of the time before it came to its own.
@@ -61,18 +99,23 @@ export function toThing(raw: Json, now = Date.now()): Thing {
   };
 }
 
-const newestStats = (slots: Json[]): Json => slots.filter(({ facet }) => facet === "stats").sort((a, b) => a.age_ms - b.age_ms)[0]?.data;
+const newestStats = (slots: Json[]): Json =>
+  slots.filter(({ facet }) => facet === "stats").sort((a, b) => a.age_ms - b.age_ms)[0]?.data;
 
 export const nodeOf = (thing: Thing): string => thing.node;
 export const statusOf = (thing: Thing): Json => thing.places[0]?.status ?? {};
-export const placeOn = (thing: Thing, node: string): Place | undefined => thing.places.find((place) => place.node === node);
+export const placeOn = (thing: Thing, node: string): Place | undefined =>
+  thing.places.find((place) => place.node === node);
 
 /** The named parts of a spec, like a system's disks, in the order of their places in the machine. */
 export const named = (parts: Json): Json[] =>
-  Object.entries<Json>(parts ?? {}).map(([name, part]) => ({ ...part, name })).sort((a, b) => (a.slot ?? 0) - (b.slot ?? 0));
+  Object.entries<Json>(parts ?? {})
+    .map(([name, part]) => ({ ...part, name }))
+    .sort((a, b) => (a.slot ?? 0) - (b.slot ?? 0));
 
 export const paths = {
-  watch: (stats: boolean) => `/v1/watch?kind=node,firewall,system,network,pool,image,job&here=false${stats ? "&stats=true" : ""}`,
+  watch: (stats: boolean) =>
+    `/v1/watch?kind=node,firewall,system,network,pool,image,job&here=false${stats ? "&stats=true" : ""}`,
   /** By the word of all nodes. */
   all: (kind: Kind) => `/v1/objects/${kind}?limit=1000&here=false`,
   keys: "/v1/keys?limit=1000",
@@ -188,7 +231,14 @@ export interface Score {
   score: number;
   state: "healthy" | "warning" | "error";
   summary: string;
-  lines: { rule: string; kind: string; severity: "warning" | "error"; points: number; count: number; troubles: Trouble[] }[];
+  lines: {
+    rule: string;
+    kind: string;
+    severity: "warning" | "error";
+    points: number;
+    count: number;
+    troubles: Trouble[];
+  }[];
 }
 export interface Trouble {
   name: string;

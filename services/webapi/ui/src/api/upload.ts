@@ -3,7 +3,7 @@
 
 import { link } from "./link";
 import { PAGE, pageSecret } from "./page";
-import { Refusal, statusOf, type Problem } from "./problem";
+import { type Problem, Refusal, statusOf } from "./problem";
 
 export const PART_BYTES = 1 << 20;
 /** Between two attempts to send a part. */
@@ -54,15 +54,23 @@ const post = (path: string, body: Blob, signal: AbortSignal | undefined): Promis
     request.setRequestHeader(PAGE, pageSecret());
     request.responseType = "json";
     request.upload.onprogress = moved;
-    request.onerror = request.onabort = end(() => failed(new Interrupted("The connection was lost during the upload.")));
+    request.onerror = request.onabort = end(() =>
+      failed(new Interrupted("The connection was lost during the upload.")),
+    );
     request.onload = end(() => done({ status: request.status, body: request.response }));
     moved();
     request.send(body);
   });
 
 /** A proxy answers in its own words, and not as JSON. */
-const TOO_LARGE = "A proxy in front of the server refuses requests of this size. Raise its limit for request bodies (client_max_body_size in nginx).";
-const refusal = ({ status, body }: Answer): Refusal => new Refusal({ title: status === 413 ? TOO_LARGE : `The server answered ${status}.`, ...(body as Problem | null), status });
+const TOO_LARGE =
+  "A proxy in front of the server refuses requests of this size. Raise its limit for request bodies (client_max_body_size in nginx).";
+const refusal = ({ status, body }: Answer): Refusal =>
+  new Refusal({
+    title: status === 413 ? TOO_LARGE : `The server answered ${status}.`,
+    ...(body as Problem | null),
+    status,
+  });
 
 /** Waits until the page is connected to its server again; somebody may have to sign in first. */
 function connected(signal: AbortSignal | undefined): Promise<void> {
@@ -80,7 +88,13 @@ function connected(signal: AbortSignal | undefined): Promise<void> {
 }
 
 /** Sends a part until the server answers something that a repetition does not change. `limitedMax`: attempts while a limit is reached. */
-async function insist(path: string, part: Blob, signal: AbortSignal | undefined, waiting: () => void, limitedMax = Infinity): Promise<Answer> {
+async function insist(
+  path: string,
+  part: Blob,
+  signal: AbortSignal | undefined,
+  waiting: () => void,
+  limitedMax = Infinity,
+): Promise<Answer> {
   const begun = Date.now();
   for (let attempt = 0, limited = 0; ; attempt += 1) {
     signal?.throwIfAborted();
@@ -98,19 +112,30 @@ async function insist(path: string, part: Blob, signal: AbortSignal | undefined,
 
 /** Reads a part before it is sent, so that a file that was changed or removed is not taken for a lost connection. */
 const readPart = (file: File, offset: number): Promise<ArrayBuffer> =>
-  file.slice(offset, offset + PART_BYTES).arrayBuffer().catch(() => {
-    throw new Error(`${file.name} was changed or removed during the upload. Choose it again.`);
-  });
+  file
+    .slice(offset, offset + PART_BYTES)
+    .arrayBuffer()
+    .catch(() => {
+      throw new Error(`${file.name} was changed or removed during the upload. Choose it again.`);
+    });
 
 /** Sends a file in parts; answers the job that makes something of it. `target`: an image or a volume of the node. */
 async function send(node: string, target: string, file: File, tell: Tell, signal?: AbortSignal): Promise<Accepted> {
   const path = `/v1/nodes/${encodeURIComponent(node)}/${target}/parts?file_bytes=${file.size}`;
   let job: Accepted | undefined;
   let restarts = 0;
-  signal?.addEventListener("abort", () => job && void link.call("POST", `/v1/nodes/${encodeURIComponent(node)}/jobs/${job.job}/cancel`).catch(() => {}));
+  signal?.addEventListener(
+    "abort",
+    () => job && void link.call("POST", `/v1/nodes/${encodeURIComponent(node)}/jobs/${job.job}/cancel`).catch(() => {}),
+  );
   for (let offset = 0; offset < file.size; ) {
     const bytes = await readPart(file, offset);
-    const answer = await insist(`${path}&offset=${offset}${job ? `&job=${job.job}` : ""}`, new Blob([bytes]), signal, () => tell({ sent: offset, isWaiting: true }));
+    const answer = await insist(
+      `${path}&offset=${offset}${job ? `&job=${job.job}` : ""}`,
+      new Blob([bytes]),
+      signal,
+      () => tell({ sent: offset, isWaiting: true }),
+    );
     if (answer.status === 409 && offset > 0 && restarts < RESTARTS_MAX) {
       restarts += 1;
       [offset, job] = [0, undefined];
@@ -126,17 +151,35 @@ async function send(node: string, target: string, file: File, tell: Tell, signal
 }
 
 /** Sends the file of a new image to a node; answers the job that imports it. */
-export const sendImage = (node: string, name: string, file: File, tell: Tell, signal?: AbortSignal): Promise<Accepted> =>
-  send(node, `images/${encodeURIComponent(name)}`, file, tell, signal);
+export const sendImage = (
+  node: string,
+  name: string,
+  file: File,
+  tell: Tell,
+  signal?: AbortSignal,
+): Promise<Accepted> => send(node, `images/${encodeURIComponent(name)}`, file, tell, signal);
 
 /** Sends the file of a new volume to a node; answers the job that creates it. `name`: with its pool. */
-export const sendVolume = (node: string, name: string, file: File, tell: Tell, signal?: AbortSignal): Promise<Accepted> => send(node, `volumes/${name}`, file, tell, signal);
+export const sendVolume = (
+  node: string,
+  name: string,
+  file: File,
+  tell: Tell,
+  signal?: AbortSignal,
+): Promise<Accepted> => send(node, `volumes/${name}`, file, tell, signal);
 
 /** The status 429 means a busy server, which passes, or a node without room for the file, which the user has to be told. */
 const LIMITED_MAX = 3;
 
 /** Sends a part of a virtual machine's file, and returns the number of bytes that the node has. */
-async function sendImportPart(node: string, upload: string, file: File, offset: number, waiting: () => void, signal?: AbortSignal): Promise<number> {
+async function sendImportPart(
+  node: string,
+  upload: string,
+  file: File,
+  offset: number,
+  waiting: () => void,
+  signal?: AbortSignal,
+): Promise<number> {
   const path = `/v1/nodes/${encodeURIComponent(node)}/imports/${upload}/parts?offset=${offset}&file_bytes=${file.size}`;
   const answer = await insist(path, new Blob([await readPart(file, offset)]), signal, waiting, LIMITED_MAX);
   if (answer.status >= 400) throw refusal(answer);
@@ -146,19 +189,34 @@ async function sendImportPart(node: string, upload: string, file: File, offset: 
 }
 
 /** Sends the first part of a virtual machine's file, which is enough for a plan. Returns the number of bytes that the node has. */
-export const beginImport = (node: string, upload: string, file: File, waiting: () => void, signal?: AbortSignal): Promise<number> => sendImportPart(node, upload, file, 0, waiting, signal);
+export const beginImport = (
+  node: string,
+  upload: string,
+  file: File,
+  waiting: () => void,
+  signal?: AbortSignal,
+): Promise<number> => sendImportPart(node, upload, file, 0, waiting, signal);
 
 /** Sends the parts of a virtual machine's file that the node does not have. The answer to the first part tells where to continue. */
-export async function sendImport(node: string, upload: string, file: File, tell: Tell, signal?: AbortSignal): Promise<void> {
+export async function sendImport(
+  node: string,
+  upload: string,
+  file: File,
+  tell: Tell,
+  signal?: AbortSignal,
+): Promise<void> {
   for (let offset = 0, restarts = 0; offset < file.size; tell({ sent: offset })) {
     const sent = offset;
-    offset = await sendImportPart(node, upload, file, sent, () => tell({ sent, isWaiting: true }), signal).catch((error) => {
-      // The node has lost the upload, or the end of it.
-      if (sent > 0 && [404, 409].includes(statusOf(error)) && ++restarts <= RESTARTS_MAX) return 0;
-      throw error;
-    });
+    offset = await sendImportPart(node, upload, file, sent, () => tell({ sent, isWaiting: true }), signal).catch(
+      (error) => {
+        // The node has lost the upload, or the end of it.
+        if (sent > 0 && [404, 409].includes(statusOf(error)) && ++restarts <= RESTARTS_MAX) return 0;
+        throw error;
+      },
+    );
   }
 }
 
 /** The URL of a volume as a file. `name`: with its pool. */
-export const volumeFile = (node: string, name: string): string => `/v1/nodes/${encodeURIComponent(node)}/volumes/${name}/file`;
+export const volumeFile = (node: string, name: string): string =>
+  `/v1/nodes/${encodeURIComponent(node)}/volumes/${name}/file`;

@@ -5,8 +5,8 @@ import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useState } from "react";
 import { createToken, may, revokeKey, revokeToken, setRole, setVoters } from "../actions";
 import { useAsked, useLink, useMembers, useQuorum } from "../api/live";
-import { paths, type Asked, type Key, type List, type Role, type Token } from "../api/shapes";
-import { ask, AskButton, listOf, type Field, type Question } from "../parts/ask";
+import { type Asked, type Key, type List, paths, type Role, type Token } from "../api/shapes";
+import { AskButton, ask, type Field, listOf, type Question } from "../parts/ask";
 import { Head, Time } from "../parts/bits";
 import { Command, Do } from "../parts/do";
 import { Grants, Providers } from "../parts/grants";
@@ -67,20 +67,32 @@ export function AccessPage() {
                 </li>
               ))}
             </ul>
-            {isAdmin && <Do action={createToken()} look="s" done={({ body }) => (setToken(body.secret), again())} />}
+            {isAdmin && (
+              <Do
+                action={createToken()}
+                look="s"
+                done={({ body }) => {
+                  setToken(body.secret);
+                  again();
+                }}
+              />
+            )}
           </section>
           {browsers.length > 0 && (
             <section className="sec">
               <Head title="Sign-in links" beside="browsers that signed in with one" />
               <ul className="lines">
-                {browsers.slice(-BROWSERS_MAX).reverse().map((key) => (
-                  <li key={key.uid} className="row" style={{ minHeight: 36 }}>
-                    <span className="grow">
-                      Signed in <Time ms={key.created_ms} /> {key.name === identity?.name && <b>· this browser</b>}
-                    </span>
-                    <Do action={revokeKey(key.name)} look="s" done={again} />
-                  </li>
-                ))}
+                {browsers
+                  .slice(-BROWSERS_MAX)
+                  .reverse()
+                  .map((key) => (
+                    <li key={key.uid} className="row" style={{ minHeight: 36 }}>
+                      <span className="grow">
+                        Signed in <Time ms={key.created_ms} /> {key.name === identity?.name && <b>· this browser</b>}
+                      </span>
+                      <Do action={revokeKey(key.name)} look="s" done={again} />
+                    </li>
+                  ))}
               </ul>
             </section>
           )}
@@ -100,13 +112,19 @@ const roleQuestion = (nodes: string[], role?: Role): Question =>
       units: { label: "Services, separated by commas", hint: "webapi", value: role?.units.join(",") },
       on: { label: "Nodes", choices: nodes, many: true, value: role?.nodes.join(",") },
     } as Record<"name" | "units" | "on", Field>,
-    make: ({ name, units, on }) => (!role && !name ? "Enter a name." : !units ? "Enter a service." : setRole(role?.name ?? name, listOf(units), listOf(on))),
+    make: ({ name, units, on }) =>
+      !role && !name
+        ? "Enter a name."
+        : !units
+          ? "Enter a service."
+          : setRole(role?.name ?? name, listOf(units), listOf(on)),
   });
 
 const voterQuestion = (wanted: number): Question =>
   ask({
     title: "Voters",
-    about: "Voters keep the log of the cluster. With three voters, one may fail; with five, two. The cluster selects the nodes.",
+    about:
+      "Voters keep the log of the cluster. With three voters, one may fail; with five, two. The cluster selects the nodes.",
     fields: { count: { label: "Voters", choices: ["1", "3", "5"], value: String(wanted) } },
     make: ({ count }) => (Number(count) === wanted ? "Select another number." : setVoters(Number(count))),
   });
@@ -118,7 +136,11 @@ function Roles({ roles, again }: { roles: Role[]; again: () => void }) {
   if (!roles.length) return null;
   return (
     <section className="sec">
-      <Head title="Node roles" beside="services that run on some nodes only" more={isAdmin && <AskButton question={roleQuestion(members.map((one) => one.name))} look="s" done={again} />} />
+      <Head
+        title="Node roles"
+        beside="services that run on some nodes only"
+        more={isAdmin && <AskButton question={roleQuestion(members.map((one) => one.name))} look="s" done={again} />}
+      />
       <div className="scroll" tabIndex={0}>
         <table className="matrix images">
           <thead>
@@ -140,9 +162,30 @@ function Roles({ roles, again }: { roles: Role[]; again: () => void }) {
                   {[...role.units, role.name === "controller" && "selected by the cluster"].filter(Boolean).join(", ")}
                 </td>
                 {members.map((member) => (
-                  <td key={member.uid}>{role.nodes.includes(member.name) ? <i className="has" role="img" aria-label="yes" /> : <span className="s3">–</span>}</td>
+                  <td key={member.uid}>
+                    {role.nodes.includes(member.name) ? (
+                      <i className="has" role="img" aria-label="yes" />
+                    ) : (
+                      <span className="s3">–</span>
+                    )}
+                  </td>
                 ))}
-                <td>{isAdmin && <AskButton question={role.name === "controller" ? voterQuestion(quorum?.wanted ?? 1) : roleQuestion(members.map((one) => one.name), role)} look="s quiet" done={again} />}</td>
+                <td>
+                  {isAdmin && (
+                    <AskButton
+                      question={
+                        role.name === "controller"
+                          ? voterQuestion(quorum?.wanted ?? 1)
+                          : roleQuestion(
+                              members.map((one) => one.name),
+                              role,
+                            )
+                      }
+                      look="s quiet"
+                      done={again}
+                    />
+                  )}
+                </td>
               </tr>
             ))}
           </tbody>

@@ -4,7 +4,7 @@ import { Modal } from "@mantine/core";
 import { useQueryClient } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
-import { link, type Identity } from "../api/link";
+import { type Identity, link } from "../api/link";
 import { useAsked, useLink } from "../api/live";
 import type { Declared } from "../api/shapes";
 import { Failed, Head, Waiting } from "../parts/bits";
@@ -47,7 +47,10 @@ function Account({ identity: { name, user: uid } }: { identity: Identity }) {
       {TITLES[what]}
     </button>
   );
-  const close = () => (setChange(undefined), again());
+  const close = () => {
+    setChange(undefined);
+    again();
+  };
   return (
     <div className="account">
       <h1 className="say">{user?.spec.display ? `${user.spec.display} (${name})` : name}</h1>
@@ -55,7 +58,11 @@ function Account({ identity: { name, user: uid } }: { identity: Identity }) {
       <section className="sec">
         <Head title="Sign-in" />
         {!user ? (
-          error ? <Failed error={error} retry={() => void refetch()} /> : <Waiting rows={2} />
+          error ? (
+            <Failed error={error} retry={() => void refetch()} />
+          ) : (
+            <Waiting rows={2} />
+          )
         ) : providerOf(user) ? (
           <p className="s2">You sign in with {providerOf(user)}. Change your password and second factor there.</p>
         ) : (
@@ -67,7 +74,11 @@ function Account({ identity: { name, user: uid } }: { identity: Identity }) {
             <li className="row entry">
               <span className="grow">
                 <b>Second factor</b>
-                {hasCode ? <small className="s3 small">Authenticator app. To replace it, ask an admin to reset it.</small> : <small className="warn small">none</small>}
+                {hasCode ? (
+                  <small className="s3 small">Authenticator app. To replace it, ask an admin to reset it.</small>
+                ) : (
+                  <small className="warn small">none</small>
+                )}
               </span>
               {!hasCode && button("second factor")}
             </li>
@@ -78,8 +89,19 @@ function Account({ identity: { name, user: uid } }: { identity: Identity }) {
       <Keys owner={uid} again={again} />
       {change && (
         <Modal opened onClose={close} closeOnClickOutside={false} title={<b>{TITLES[change]}</b>} size={440} centered>
-          <PasswordForm label={change === "password" ? TITLES.password : "Continue"} user={name} change={change} hasCode={hasCode} signedIn={() => void link.reconnect()} done={close}>
-            <p className="s2">{change === "password" ? "Your other sessions end. Your API keys stay valid." : "Confirm that it is you first."}</p>
+          <PasswordForm
+            label={change === "password" ? TITLES.password : "Continue"}
+            user={name}
+            change={change}
+            hasCode={hasCode}
+            signedIn={() => void link.reconnect()}
+            done={close}
+          >
+            <p className="s2">
+              {change === "password"
+                ? "Your other sessions end. Your API keys stay valid."
+                : "Confirm that it is you first."}
+            </p>
           </PasswordForm>
         </Modal>
       )}

@@ -10,7 +10,11 @@ export function ConsolePage() {
   const { name = "" } = useParams({ strict: false });
   const navigate = useNavigate();
   const { things, ready } = useThings("system");
-  const system = useNamed(things, name, (name) => void navigate({ to: "/systems/$name/console", params: { name }, replace: true }));
+  const system = useNamed(
+    things,
+    name,
+    (name) => void navigate({ to: "/systems/$name/console", params: { name }, replace: true }),
+  );
   return (
     <Page title="Console" up={{ to: `/systems/${name}`, title: name }} fixed>
       <h1 className="hidden">Console of {name}</h1>

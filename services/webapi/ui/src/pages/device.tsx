@@ -5,7 +5,7 @@ import { useState } from "react";
 import { link } from "../api/link";
 import { useLink } from "../api/live";
 import { inWords, statusOf } from "../api/problem";
-import { device, deviceCode, type Device } from "../api/session";
+import { type Device, device, deviceCode } from "../api/session";
 import { Page } from "../parts/page";
 import { useAttempt } from "../parts/password";
 
@@ -28,7 +28,13 @@ export function DevicePage() {
     if (!code) throw new Error("A code has 8 letters and digits, like KTRW-8842.");
     await device("GET", code).then((found) => setAsking({ ...found, code }), failed);
   });
-  const answer = (method: "POST" | "DELETE", text: string) => attempt(() => device(method, asking!.code).then(() => (setObstacle(""), setResult(text)), failed));
+  const answer = (method: "POST" | "DELETE", text: string) =>
+    attempt(() =>
+      device(method, asking!.code).then(() => {
+        setObstacle("");
+        setResult(text);
+      }, failed),
+    );
   return (
     <Page title="Device sign-in" isNow>
       <div className="stack form device">
@@ -38,17 +44,29 @@ export function DevicePage() {
         ) : asking ? (
           <>
             <p className="wrapped">
-              <b>{asking.program}</b> at <b>{asking.from}</b> asks to sign in with the code <b className="mono">{asking.code}</b>.
+              <b>{asking.program}</b> at <b>{asking.from}</b> asks to sign in with the code{" "}
+              <b className="mono">{asking.code}</b>.
             </p>
             <p className="s2">
-              Approve only if you started this yourself.{identity?.kind === "user" && ` The device will act as ${identity.name}, with scope ${identity.scope}.`}
+              Approve only if you started this yourself.
+              {identity?.kind === "user" && ` The device will act as ${identity.name}, with scope ${identity.scope}.`}
             </p>
             {alert}
             <div className="row">
-              <button type="button" className="btn pri big" disabled={busy || !!obstacle} onClick={answer("POST", `Approved: ${asking.program} is signed in. You can return to the terminal.`)}>
+              <button
+                type="button"
+                className="btn pri big"
+                disabled={busy || !!obstacle}
+                onClick={answer("POST", `Approved: ${asking.program} is signed in. You can return to the terminal.`)}
+              >
                 Approve
               </button>
-              <button type="button" className="btn big" disabled={busy} onClick={answer("DELETE", `Denied: ${asking.program} is not signed in.`)}>
+              <button
+                type="button"
+                className="btn big"
+                disabled={busy}
+                onClick={answer("DELETE", `Denied: ${asking.program} is not signed in.`)}
+              >
                 Deny
               </button>
             </div>
@@ -56,7 +74,18 @@ export function DevicePage() {
         ) : (
           <form onSubmit={find} className="stack form">
             {/* The field must not take the focus from the sign-in form, and gets it afterwards. */}
-            <TextInput key={state} autoFocus={state === "open"} label="Device code" description="The code that your terminal shows" placeholder="XXXX-XXXX" value={typed} onChange={(event) => setTyped(event.target.value)} autoComplete="off" autoCapitalize="characters" spellCheck={false} />
+            <TextInput
+              key={state}
+              autoFocus={state === "open"}
+              label="Device code"
+              description="The code that your terminal shows"
+              placeholder="XXXX-XXXX"
+              value={typed}
+              onChange={(event) => setTyped(event.target.value)}
+              autoComplete="off"
+              autoCapitalize="characters"
+              spellCheck={false}
+            />
             {alert}
             <button type="submit" className="btn pri big" aria-busy={busy}>
               Continue
@@ -68,7 +97,14 @@ export function DevicePage() {
             <p className="refused" role="alert">
               {obstacle}
             </p>
-            <button type="button" className="btn" onClick={() => (setObstacle(""), link.askToSignIn())}>
+            <button
+              type="button"
+              className="btn"
+              onClick={() => {
+                setObstacle("");
+                link.askToSignIn();
+              }}
+            >
               Sign in again
             </button>
           </>

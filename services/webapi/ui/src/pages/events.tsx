@@ -1,18 +1,18 @@
 //! The log, and with `?at=` the differences between then and now, with Restore.
 
-import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { IconEqual, IconMinus, IconPlus } from "@tabler/icons-react";
-import { Fragment, useEffect, useMemo, useRef, useState } from "react";
+import { Link, useNavigate, useSearch } from "@tanstack/react-router";
+import { Fragment, useCallback, useEffect, useMemo, useRef, useState } from "react";
 import { asCurl, change } from "../actions";
-import { useAt } from "../at";
-import { readOlder, useIsPhone, useLog, useNow, usePast } from "../api/live";
 import { link } from "../api/link";
+import { readOlder, useIsPhone, useLog, useNow, usePast } from "../api/live";
 import { inWords } from "../api/problem";
 import type { Entry, Kind, Thing } from "../api/shapes";
+import { useAt } from "../at";
 import { Time, Waiting } from "../parts/bits";
 import { Do } from "../parts/do";
 import { Page } from "../parts/page";
-import { Undo, useStory, who, type Line } from "../parts/story";
+import { type Line, Undo, useStory, who } from "../parts/story";
 import { Timeline } from "../parts/timeline";
 import type { Search } from "../router";
 import { patchBack } from "../spec";
@@ -39,20 +39,29 @@ export function EventsPage() {
   const { complete, entries } = useLog();
   const isFiltered = !!(search.of || search.by);
   const [most, setMost] = useState(DRAWN);
-  const wanted = useStory((line) => chosen(search, line) && (isFiltered || !line.told.internal), at === undefined ? most : Infinity);
+  const wanted = useStory(
+    (line) => chosen(search, line) && (isFiltered || !line.told.internal),
+    at === undefined ? most : Infinity,
+  );
   const all = at === undefined ? wanted : wanted.slice(0, wanted.findIndex((line) => line.entry.index <= at) + most);
   const newest = all[0]?.entry.index ?? 0;
   // The list stands still while it is read: what comes meanwhile is counted above it.
   const [top, setTop] = useState(0);
   const box = useRef<HTMLOListElement>(null);
-  const isRead = () => (box.current?.closest(".page")?.scrollTop ?? 0) > 40;
+  const isRead = useCallback(() => (box.current?.closest(".page")?.scrollTop ?? 0) > 40, []);
   useEffect(() => {
     if (newest > top && !isRead()) setTop(newest);
-  }, [newest, top]);
+  }, [newest, top, isRead]);
   const fresh = all.filter((line) => line.entry.index > top).length;
   // In the past, the list begins a little after the moment that is shown.
   const [later, setLater] = useState(LATER);
-  const moment = at === undefined ? 0 : Math.max(0, all.findIndex((line) => line.entry.index <= at));
+  const moment =
+    at === undefined
+      ? 0
+      : Math.max(
+          0,
+          all.findIndex((line) => line.entry.index <= at),
+        );
   const begins = at === undefined ? (isRead() ? fresh : 0) : Math.max(0, moment - later);
   const lines = all.slice(begins);
   const oldest = entries.at(-1);
@@ -60,12 +69,21 @@ export function EventsPage() {
     <Page title="Events">
       <div className={at === undefined ? "columns events alone" : "columns events"}>
         <section>
-          {at === undefined && <h1 className="say">{complete && !lines.length && !isFiltered ? "No events yet" : "Events"}</h1>}
+          {at === undefined && (
+            <h1 className="say">{complete && !lines.length && !isFiltered ? "No events yet" : "Events"}</h1>
+          )}
           {useIsPhone() && <Timeline />}
           <Filter search={search} />
           {!complete && <Waiting rows={10} />}
           {isRead() && fresh > 0 && (
-            <button type="button" className="btn s fresh" onClick={() => (setTop(newest), box.current?.closest(".page")?.scrollTo({ top: 0 }))}>
+            <button
+              type="button"
+              className="btn s fresh"
+              onClick={() => {
+                setTop(newest);
+                box.current?.closest(".page")?.scrollTo({ top: 0 });
+              }}
+            >
               {fresh} new
             </button>
           )}
@@ -77,18 +95,30 @@ export function EventsPage() {
           <ol className="story long" ref={box}>
             {lines.map((line, index) => (
               <Fragment key={line.entry.index}>
-                {at !== undefined && line.entry.index <= at && (lines[index - 1]?.entry.index ?? Infinity) > at && <Moment entry={line.entry} />}
+                {at !== undefined && line.entry.index <= at && (lines[index - 1]?.entry.index ?? Infinity) > at && (
+                  <Moment entry={line.entry} />
+                )}
                 <Row line={line} at={at} />
               </Fragment>
             ))}
           </ol>
-          {complete && !lines.length && isFiltered && <p className="nothing">No matches in the {count(entries.length)} entries that were loaded.</p>}
+          {complete && !lines.length && isFiltered && (
+            <p className="nothing">No matches in the {count(entries.length)} entries that were loaded.</p>
+          )}
           {oldest && oldest.index > 1 ? (
-            <button type="button" className="btn" onClick={() => (setMost(most + DRAWN), void readOlder())}>
+            <button
+              type="button"
+              className="btn"
+              onClick={() => {
+                setMost(most + DRAWN);
+                void readOlder();
+              }}
+            >
               Older
             </button>
           ) : (
-            complete && most <= lines.length && (
+            complete &&
+            most <= lines.length && (
               <button type="button" className="btn" onClick={() => setMost(most + DRAWN)}>
                 Older
               </button>
@@ -103,14 +133,27 @@ export function EventsPage() {
 
 function Filter({ search }: { search: Search }) {
   const navigate = useNavigate();
-  const set = (change: Partial<Search>) => void navigate({ to: ".", search: (now: Search) => ({ ...now, ...change }), replace: true });
+  const set = (change: Partial<Search>) =>
+    void navigate({ to: ".", search: (now: Search) => ({ ...now, ...change }), replace: true });
   return (
     <div className="row pickers">
       <label className="s3 small">
-        Object <input value={search.of ?? ""} onChange={(event) => set({ of: event.target.value || undefined })} placeholder="system/web" spellCheck={false} />
+        Object{" "}
+        <input
+          value={search.of ?? ""}
+          onChange={(event) => set({ of: event.target.value || undefined })}
+          placeholder="system/web"
+          spellCheck={false}
+        />
       </label>
       <label className="s3 small">
-        User <input value={search.by ?? ""} onChange={(event) => set({ by: event.target.value || undefined })} placeholder="root" spellCheck={false} />
+        User{" "}
+        <input
+          value={search.by ?? ""}
+          onChange={(event) => set({ by: event.target.value || undefined })}
+          placeholder="root"
+          spellCheck={false}
+        />
       </label>
       <Verify />
     </div>
@@ -122,9 +165,16 @@ function Verify() {
   const [said, setSaid] = useState("");
   const verify = async () => {
     setSaid("Verifying");
-    const found = await link.get<{ first: number; last: number; broken_at?: number | null }>("/v1/events/verification").catch(inWords);
+    const found = await link
+      .get<{ first: number; last: number; broken_at?: number | null }>("/v1/events/verification")
+      .catch(inWords);
     if (typeof found === "string") setSaid(found);
-    else setSaid(found.broken_at ? `Entry ${found.broken_at} was changed after it was written.` : `Entries ${count(found.first)} to ${count(found.last)} are unchanged.`);
+    else
+      setSaid(
+        found.broken_at
+          ? `Entry ${found.broken_at} was changed after it was written.`
+          : `Entries ${count(found.first)} to ${count(found.last)} are unchanged.`,
+      );
   };
   return said ? (
     <span className="s2 small" role="status">
@@ -151,7 +201,12 @@ function Row({ line, at }: { line: Line; at: number | undefined }) {
     <li data-now={entry.index === at || undefined}>
       <span className="s3 small">{entry.time_ms ? <Time ms={entry.time_ms} /> : ""}</span>
       <div className="grow">
-        <Link to="/events" search={(now: Search) => ({ ...now, at: entry.index })} className="ell" style={{ display: "block" }}>
+        <Link
+          to="/events"
+          search={(now: Search) => ({ ...now, at: entry.index })}
+          className="ell"
+          style={{ display: "block" }}
+        >
           {entry.refused && <span className="warn">Refused: </span>}
           <b>{told.subject}</b> {told.what}
         </Link>
@@ -168,12 +223,20 @@ function Row({ line, at }: { line: Line; at: number | undefined }) {
 
 function Differences({ at }: { at: number }) {
   const now = useNow().of;
+  // biome-ignore lint/correctness/useHookAtTopLevel: the list of kinds is constant
   const past = DECLARED.map((kind) => usePast(kind, at));
   const { entries } = useLog();
   const isReady = past.every((one) => one.data);
   const error = past.find((one) => one.error)?.error;
-  const found = useMemo(() => (isReady ? DECLARED.flatMap((kind, index) => compare(past[index]!.data!, now[kind] ?? [])) : []), [isReady, now, at]);
-  if (error) return <p className="nothing">The configuration of that time is not available: {String((error as Error).message)}</p>;
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `past` is a new list in each render, and its data only changes with `at`
+  const found = useMemo(
+    () => (isReady ? DECLARED.flatMap((kind, index) => compare(past[index]!.data!, now[kind] ?? [])) : []),
+    [isReady, now, at],
+  );
+  if (error)
+    return (
+      <p className="nothing">The configuration of that time is not available: {String((error as Error).message)}</p>
+    );
   if (!isReady)
     return (
       <section>
@@ -184,13 +247,23 @@ function Differences({ at }: { at: number }) {
   const last = (uid: string) => entries.find((entry) => entry.action?.uid === uid && entry.index > at);
   return (
     <section>
-      <h1 className="say">{found.length ? `${Some(found.length, "object has", "objects have")} changed since then` : "Nothing has changed since then"}</h1>
+      <h1 className="say">
+        {found.length
+          ? `${Some(found.length, "object has", "objects have")} changed since then`
+          : "Nothing has changed since then"}
+      </h1>
       <p className="s2 small">
         <span className="tag past">Violet</span> values are from that time, the others are current.
       </p>
       <ul className="lines differences">
         {found.map((one) => (
-          <Different key={one.uid} one={one} entry={last(one.uid)} thing={now[one.kind as Kind]?.find((thing) => thing.uid === one.uid)} was={past[DECLARED.indexOf(one.kind as Kind)]?.data?.find((thing) => thing.uid === one.uid)} />
+          <Different
+            key={one.uid}
+            one={one}
+            entry={last(one.uid)}
+            thing={now[one.kind as Kind]?.find((thing) => thing.uid === one.uid)}
+            was={past[DECLARED.indexOf(one.kind as Kind)]?.data?.find((thing) => thing.uid === one.uid)}
+          />
         ))}
       </ul>
       <code className="cmd" style={{ marginTop: 16 }}>
@@ -200,16 +273,38 @@ function Differences({ at }: { at: number }) {
   );
 }
 
-function Different({ one, entry, thing, was }: { one: Difference; entry: Entry | undefined; thing: Thing | undefined; was: Thing | undefined }) {
+function Different({
+  one,
+  entry,
+  thing,
+  was,
+}: {
+  one: Difference;
+  entry: Entry | undefined;
+  thing: Thing | undefined;
+  was: Thing | undefined;
+}) {
   const Icon = { changed: IconEqual, new: IconPlus, gone: IconMinus }[one.how];
   return (
     <li>
       <div className="row">
-        <Icon size={16} stroke={1.75} className={`icon sign ${one.how === "new" ? "busy" : one.how === "gone" ? "warn" : "s2"}`} />
+        <Icon
+          size={16}
+          stroke={1.75}
+          className={`icon sign ${one.how === "new" ? "busy" : one.how === "gone" ? "warn" : "s2"}`}
+        />
         <b className="ell">{one.name}</b>
         <span className="s3">{one.kind}</span>
-        <span className="s2 ell grow">{one.how === "new" ? "created since then" : one.how === "gone" ? "deleted since then" : ""}</span>
-        <span className="s3 small end optional">{entry && <>{who(entry)}, {entry.time_ms ? <Time ms={entry.time_ms} /> : ""}</>}</span>
+        <span className="s2 ell grow">
+          {one.how === "new" ? "created since then" : one.how === "gone" ? "deleted since then" : ""}
+        </span>
+        <span className="s3 small end optional">
+          {entry && (
+            <>
+              {who(entry)}, {entry.time_ms ? <Time ms={entry.time_ms} /> : ""}
+            </>
+          )}
+        </span>
         {one.how === "changed" && thing && was && <PutBack thing={thing} was={was} />}
       </div>
       {one.changes.map((field) => (

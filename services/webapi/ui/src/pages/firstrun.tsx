@@ -1,7 +1,8 @@
 //! The overview of an empty node: how to create the first system, and how to add a node.
 
-import { Link } from "@tanstack/react-router";
 import { IconDatabase, IconDisc, IconServer2, IconWorld } from "@tabler/icons-react";
+import { Link } from "@tanstack/react-router";
+import { useState } from "react";
 import { createToken } from "../actions";
 import { useCluster, useLacksAccount, useMembers, useNow } from "../api/live";
 import { statusOf } from "../api/shapes";
@@ -9,7 +10,6 @@ import { Do } from "../parts/do";
 import { Ring } from "../parts/glyph";
 import { ImportImage } from "../parts/import";
 import { size, some } from "../words";
-import { useState } from "react";
 
 export function FirstRun() {
   const { of } = useNow();
@@ -36,12 +36,54 @@ export function FirstRun() {
           <br />
           Create your first system.
         </h1>
-        <p className="s2 lead">A system needs an image. A pool and a network exist already. Everything can be changed later.</p>
+        <p className="s2 lead">
+          A system needs an image. A pool and a network exist already. Everything can be changed later.
+        </p>
         <ul className="lines" style={{ borderBottom: "1px solid var(--line)" }}>
-          {row(IconDisc, "Image", image ? <><b>{image.name}</b>, {size(image.spec.virtual_size_bytes)}</> : "none yet", image ? "" : "import one below")}
-          {row(IconDatabase, "Pool", pool ? <><b>{pool.name}</b>, {size(pool.stats.free_bytes)} free</> : "none yet", <Link to="/storage">storage</Link>)}
-          {row(IconWorld, "Network", network ? <><b>{network.name}</b>, {network.spec.address}{network.spec.nat ? ", source NAT" : ""}</> : "none yet", <Link to="/network">network</Link>)}
-          {host && row(IconServer2, "Host", `${some(host.cpus, "CPU")}, ${size(host.memory_bytes)}, ${host.accelerator === "kvm" ? "KVM" : "no KVM"}`, "")}
+          {row(
+            IconDisc,
+            "Image",
+            image ? (
+              <>
+                <b>{image.name}</b>, {size(image.spec.virtual_size_bytes)}
+              </>
+            ) : (
+              "none yet"
+            ),
+            image ? "" : "import one below",
+          )}
+          {row(
+            IconDatabase,
+            "Pool",
+            pool ? (
+              <>
+                <b>{pool.name}</b>, {size(pool.stats.free_bytes)} free
+              </>
+            ) : (
+              "none yet"
+            ),
+            <Link to="/storage">storage</Link>,
+          )}
+          {row(
+            IconWorld,
+            "Network",
+            network ? (
+              <>
+                <b>{network.name}</b>, {network.spec.address}
+                {network.spec.nat ? ", source NAT" : ""}
+              </>
+            ) : (
+              "none yet"
+            ),
+            <Link to="/network">network</Link>,
+          )}
+          {host &&
+            row(
+              IconServer2,
+              "Host",
+              `${some(host.cpus, "CPU")}, ${size(host.memory_bytes)}, ${host.accelerator === "kvm" ? "KVM" : "no KVM"}`,
+              "",
+            )}
         </ul>
         <div style={{ marginTop: 20 }}>
           {image ? (
@@ -52,7 +94,11 @@ export function FirstRun() {
             <ImportImage />
           )}
         </div>
-        {host?.accelerator_reason && <p className="warn small" style={{ marginTop: 14 }}>Guests are slow: {host.accelerator_reason}</p>}
+        {host?.accelerator_reason && (
+          <p className="warn small" style={{ marginTop: 14 }}>
+            Guests are slow: {host.accelerator_reason}
+          </p>
+        )}
       </div>
       <div className="stack">
         <div className="row" style={{ gap: 16 }}>
@@ -67,8 +113,14 @@ export function FirstRun() {
           {cluster?.cluster ? (
             <>
               <p className="s2">On the other machine, as root:</p>
-              <code className="cmd">{token ? `acpctl node join ${me.address} --token ${token}` : `acpctl node join ${me.address}`}</code>
-              <p className="s2">{token ? "Anyone with this token can join a node. It is shown only once." : "The request appears under Access and waits for your approval. Guests on that node keep running."}</p>
+              <code className="cmd">
+                {token ? `acpctl node join ${me.address} --token ${token}` : `acpctl node join ${me.address}`}
+              </code>
+              <p className="s2">
+                {token
+                  ? "Anyone with this token can join a node. It is shown only once."
+                  : "The request appears under Access and waits for your approval. Guests on that node keep running."}
+              </p>
               {!token && <Do action={createToken()} done={({ body }) => setToken(body.secret)} />}
             </>
           ) : (

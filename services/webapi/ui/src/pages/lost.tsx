@@ -1,9 +1,9 @@
 //! The overview without a quorum: what still works, what does not, and which voters are missing.
 
-import { Link } from "@tanstack/react-router";
 import { IconCheck, IconClock } from "@tabler/icons-react";
+import { Link } from "@tanstack/react-router";
 import { useHeard } from "../api/live";
-import { nodeOf, type Member, type Quorum, type Thing } from "../api/shapes";
+import { type Member, nodeOf, type Quorum, type Thing } from "../api/shapes";
 import { Head } from "../parts/bits";
 import { Glyph, Ring } from "../parts/glyph";
 import { SystemMap } from "../parts/map";
@@ -27,7 +27,10 @@ export function LostBanner({ quorum }: { quorum: Quorum }) {
       <div className="grow">
         <h1>No quorum. Systems keep running.</h1>
         <p className="s2">
-          {here.length ? `${listed(here)} cannot reach the other voters` : "This node cannot reach any voter"}{longest ? ` for ${span(longest)}` : ""}. The configuration cannot be changed until {needed(quorum) - here.length === 1 ? "one more voter is" : `${needed(quorum) - here.length} more voters are`} back.
+          {here.length ? `${listed(here)} cannot reach the other voters` : "This node cannot reach any voter"}
+          {longest ? ` for ${span(longest)}` : ""}. The configuration cannot be changed until{" "}
+          {needed(quorum) - here.length === 1 ? "one more voter is" : `${needed(quorum) - here.length} more voters are`}{" "}
+          back.
         </p>
       </div>
     </div>
@@ -56,7 +59,12 @@ export function Lost({ quorum, systems, members }: { quorum: Quorum; systems: Th
     <div className="columns">
       <div>
         <div className="columns even">
-          {list(`Available on ${listed(quorum.voters.filter((_, at) => heard[at]).map((voter) => voter.name)) || "this node"}`, WORKS, IconCheck, "ok")}
+          {list(
+            `Available on ${listed(quorum.voters.filter((_, at) => heard[at]).map((voter) => voter.name)) || "this node"}`,
+            WORKS,
+            IconCheck,
+            "ok",
+          )}
           {list("Not available without a quorum", WAITS, IconClock, "s3")}
         </div>
         <Replicas replicas={replicas} systems={systems} />
@@ -71,9 +79,15 @@ export function Lost({ quorum, systems, members }: { quorum: Quorum; systems: Th
                   <Link to="/nodes/$name" params={{ name: member.name }} className="row map-head">
                     <Glyph shape={glyph} title={word} />
                     <b>{member.name}</b>
-                    <span className="s3 small end">{glyph === "runs" ? "now" : `${word.toLowerCase()} ${member.for_ms ? span(member.for_ms) : ""}`}</span>
+                    <span className="s3 small end">
+                      {glyph === "runs" ? "now" : `${word.toLowerCase()} ${member.for_ms ? span(member.for_ms) : ""}`}
+                    </span>
                   </Link>
-                  {glyph === "runs" ? <SystemMap systems={here} silent={silent} total={systems.length} /> : <div className="hatched">{some(here.length, "system")}</div>}
+                  {glyph === "runs" ? (
+                    <SystemMap systems={here} silent={silent} total={systems.length} />
+                  ) : (
+                    <div className="hatched">{some(here.length, "system")}</div>
+                  )}
                 </div>
               );
             })}
@@ -87,8 +101,16 @@ export function Lost({ quorum, systems, members }: { quorum: Quorum; systems: Th
             <li key={voter.uid} className="row" style={{ height: 34 }}>
               <Glyph shape={heard[at] ? "runs" : "unknown"} />
               <b style={{ width: 60 }}>{voter.name}</b>
-              <span className="s2">{voter.name === quorum.node ? "this node" : heard[at] ? "connected" : "not responding"}</span>
-              <span className="s3 small end">{voter.name === quorum.node ? `entry ${quorum.applied}` : voter.heard_ms != null ? `${span(voter.heard_ms)} ago` : ""}</span>
+              <span className="s2">
+                {voter.name === quorum.node ? "this node" : heard[at] ? "connected" : "not responding"}
+              </span>
+              <span className="s3 small end">
+                {voter.name === quorum.node
+                  ? `entry ${quorum.applied}`
+                  : voter.heard_ms != null
+                    ? `${span(voter.heard_ms)} ago`
+                    : ""}
+              </span>
             </li>
           ))}
         </ul>
@@ -98,7 +120,8 @@ export function Lost({ quorum, systems, members }: { quorum: Quorum; systems: Th
         <div className="card stack" style={{ marginTop: 20 }}>
           <h2 className="box-title">Check the connections</h2>
           <p className="s2">
-            Check the links between the nodes first. <Link to="/network">Network</Link> shows every pair of nodes, and so does this command:
+            Check the links between the nodes first. <Link to="/network">Network</Link> shows every pair of nodes, and
+            so does this command:
           </p>
           <code className="cmd">acpctl network doctor</code>
         </div>

@@ -4,13 +4,13 @@ import { IconPlus, IconShield } from "@tabler/icons-react";
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback } from "react";
 import { useMembers, useNamed, useThings } from "../api/live";
-import { placeOn, type Member, type Thing } from "../api/shapes";
+import { type Member, placeOn, type Thing } from "../api/shapes";
 import { summary } from "../firewall";
 import { AskButton } from "../parts/ask";
 import { Head, Waiting } from "../parts/bits";
 import { FirewallPanel, newFirewall } from "../parts/firewall";
 import { Ingresses, Zones } from "../parts/names";
-import { guests, NetworkPanel, sortOf, useNetworkQuestion, type Sort } from "../parts/network";
+import { guests, NetworkPanel, type Sort, sortOf, useNetworkQuestion } from "../parts/network";
 import { Page } from "../parts/page";
 import { WaysMatrix } from "../parts/ways";
 import type { Search } from "../router";
@@ -29,8 +29,16 @@ export function NetworkPage() {
   const close = useCallback(() => void navigate({ to: "/network" }), [navigate]);
   const question = useNetworkQuestion();
   const troubled = networks.filter((one) => one.reason).length;
-  const chosen = useNamed(networks, name, (name) => void navigate({ to: "/network/$name", params: { name }, replace: true }));
-  const firewall = useNamed(firewalls, show, (show) => void navigate({ to: "/network", search: { show }, replace: true }));
+  const chosen = useNamed(
+    networks,
+    name,
+    (name) => void navigate({ to: "/network/$name", params: { name }, replace: true }),
+  );
+  const firewall = useNamed(
+    firewalls,
+    show,
+    (show) => void navigate({ to: "/network", search: { show }, replace: true }),
+  );
   if (!ready)
     return (
       <Page title="Network">
@@ -39,13 +47,32 @@ export function NetworkPage() {
       </Page>
     );
   return (
-    <Page title="Network" panel={chosen ? <NetworkPanel network={chosen} close={close} key={chosen.uid} /> : firewall && <FirewallPanel firewall={firewall} close={close} key={firewall.uid} />}>
+    <Page
+      title="Network"
+      panel={
+        chosen ? (
+          <NetworkPanel network={chosen} close={close} key={chosen.uid} />
+        ) : (
+          firewall && <FirewallPanel firewall={firewall} close={close} key={firewall.uid} />
+        )
+      }
+    >
       <div className={members.length > 1 ? "columns network" : ""}>
         <div>
-          <h1 className="say">{troubled ? `${Some(troubled, "network has", "networks have")} a problem.` : `${some(networks.length, "network")} on ${some(members.length, "node")}`}</h1>
-          <p className="s2 small">{members.length > 1 && "Lines connect nodes whose guests reach each other directly. "}Circles show the number of systems.</p>
+          <h1 className="say">
+            {troubled
+              ? `${Some(troubled, "network has", "networks have")} a problem.`
+              : `${some(networks.length, "network")} on ${some(members.length, "node")}`}
+          </h1>
+          <p className="s2 small">
+            {members.length > 1 && "Lines connect nodes whose guests reach each other directly. "}Circles show the
+            number of systems.
+          </p>
           <Topology networks={networks} members={members} />
-          <AskButton question={question} done={({ body }) => void navigate({ to: "/network/$name", params: { name: body.name } })}>
+          <AskButton
+            question={question}
+            done={({ body }) => void navigate({ to: "/network/$name", params: { name: body.name } })}
+          >
             <IconPlus size={15} stroke={1.75} /> New network
           </AskButton>
         </div>
@@ -66,7 +93,10 @@ export function NetworkPage() {
           ))}
         </ul>
         <div style={{ marginTop: 8 }}>
-          <AskButton question={newFirewall} done={({ body }) => void navigate({ to: "/network", search: { show: body.name } })}>
+          <AskButton
+            question={newFirewall}
+            done={({ body }) => void navigate({ to: "/network", search: { show: body.name } })}
+          >
             <IconPlus size={15} stroke={1.75} /> New firewall
           </AskButton>
         </div>
@@ -79,7 +109,12 @@ export function NetworkPage() {
 
 /** Where it leads to, in a few words. */
 function about({ spec }: Thing, areMany: boolean): string {
-  const words = { own: areMany && "separate on each node", overlay: spec.encrypt === false ? "overlay" : "overlay, encrypted", wire: `${spec.vlan ? `VLAN ${spec.vlan}` : "bridge"} on ${spec.uplink}`, vlan: `VLAN ${spec.vlan} of ${spec.trunk}` };
+  const words = {
+    own: areMany && "separate on each node",
+    overlay: spec.encrypt === false ? "overlay" : "overlay, encrypted",
+    wire: `${spec.vlan ? `VLAN ${spec.vlan}` : "bridge"} on ${spec.uplink}`,
+    vlan: `VLAN ${spec.vlan} of ${spec.trunk}`,
+  };
   return [words[sortOf(spec)], spec.nat && "NAT"].filter(Boolean).join(", ");
 }
 /** How it joins its nodes: not at all, by a line, or by one that is dotted because it has no wire of its own. */
@@ -132,7 +167,14 @@ function Row({ network, members }: { network: Thing; members: Member[] }) {
         return (
           <td key={member.uid} className={at > first && at <= last ? JOINTS[sortOf(spec)] : ""}>
             {on[at] && (
-              <Link to="/network/$name" params={{ name }} className="circle" data-none={!number || undefined} data-wrong={!!placeOn(network, member.name)?.reason || undefined} aria-label={`${name} on ${member.name}: ${some(number, "system")}`}>
+              <Link
+                to="/network/$name"
+                params={{ name }}
+                className="circle"
+                data-none={!number || undefined}
+                data-wrong={!!placeOn(network, member.name)?.reason || undefined}
+                aria-label={`${name} on ${member.name}: ${some(number, "system")}`}
+              >
                 {number || ""}
               </Link>
             )}

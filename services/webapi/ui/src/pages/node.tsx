@@ -5,7 +5,7 @@ import { useCallback, useState } from "react";
 import * as actions from "../actions";
 import { unpark } from "../actions";
 import { useAsked, useMembers, useNamed, useNow, useOthers, useQuorum } from "../api/live";
-import { nodeOf, placeOn, statusOf, type List, type Member, type Thing, type Unit } from "../api/shapes";
+import { type List, type Member, nodeOf, placeOn, statusOf, type Thing, type Unit } from "../api/shapes";
 import { ask, More, type Question } from "../parts/ask";
 import { Age, Failed, Head, Meter, SystemLink, Waiting } from "../parts/bits";
 import { Chart, useSeries, valuesOf } from "../parts/chart";
@@ -16,7 +16,7 @@ import { SystemMap } from "../parts/map";
 import { Page, Panel } from "../parts/page";
 import { Drained, Park } from "../parts/park";
 import { Passthrough } from "../parts/passthrough";
-import { askToGoDown, MaintenanceFailure, maintenanceWord, Progress, type Maintenance } from "../parts/reboot";
+import { askToGoDown, type Maintenance, MaintenanceFailure, maintenanceWord, Progress } from "../parts/reboot";
 import { isOfNode, Notes, useMemberLook } from "../parts/score";
 import { Tags } from "../parts/tags";
 import { memberLook, partGlyph, silentNodes } from "../states";
@@ -27,12 +27,26 @@ export function NodePage() {
   const isParking = useLocation().pathname.endsWith("/park");
   const members = useMembers();
   const navigate = useNavigate();
-  const member = useNamed(members, name, (name) => void navigate({ to: "/nodes/$name", params: { name }, replace: true }));
+  const member = useNamed(
+    members,
+    name,
+    (name) => void navigate({ to: "/nodes/$name", params: { name }, replace: true }),
+  );
   const close = useCallback(() => void navigate({ to: "/nodes/$name", params: { name } }), [navigate, name]);
-  const panel = unit ? <Log node={name} unit={unit} close={close} key={`${name} ${unit}`} /> : isParking && member ? <Park member={member} close={close} key={member.uid} /> : undefined;
+  const panel = unit ? (
+    <Log node={name} unit={unit} close={close} key={`${name} ${unit}`} />
+  ) : isParking && member ? (
+    <Park member={member} close={close} key={member.uid} />
+  ) : undefined;
   return (
     <Page title={name} isNow up={{ to: "/nodes", title: "Nodes" }} panel={panel}>
-      {member ? <Node member={member} members={members} key={member.uid} /> : members.length ? <h1 className="say">There is no node {name}.</h1> : <Waiting rows={10} />}
+      {member ? (
+        <Node member={member} members={members} key={member.uid} />
+      ) : members.length ? (
+        <h1 className="say">There is no node {name}.</h1>
+      ) : (
+        <Waiting rows={10} />
+      )}
     </Page>
   );
 }
@@ -48,10 +62,11 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
   const isOn = memberLook(member).glyph === "runs";
   const series = useSeries("node", member.name);
   const [cpu, free] = [valuesOf(series, "cpu_percent"), valuesOf(series, "memory_available_bytes")];
-  const on = (kind: "pool" | "network") => (of[kind] ?? []).flatMap((thing) => {
-    const place = placeOn(thing, member.name);
-    return place ? [{ thing, place }] : [];
-  });
+  const on = (kind: "pool" | "network") =>
+    (of[kind] ?? []).flatMap((thing) => {
+      const place = placeOn(thing, member.name);
+      return place ? [{ thing, place }] : [];
+    });
   return (
     <>
       <div className="row wrap" style={{ marginBottom: 14 }}>
@@ -84,8 +99,15 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
         <More questions={useQuestions(member, members)} />
       </div>
       {node && <Tags thing={node} hasKey />}
-      {maintenance && (maintenanceWord(maintenance) === "drained" ? <Drained name={member.name} /> : <Progress name={member.name} maintenance={maintenance} />)}
-      {!maintenance && node?.spec.maintenance_failure && <MaintenanceFailure name={member.name} why={node.spec.maintenance_failure} />}
+      {maintenance &&
+        (maintenanceWord(maintenance) === "drained" ? (
+          <Drained name={member.name} />
+        ) : (
+          <Progress name={member.name} maintenance={maintenance} />
+        ))}
+      {!maintenance && node?.spec.maintenance_failure && (
+        <MaintenanceFailure name={member.name} why={node.spec.maintenance_failure} />
+      )}
       {!isOn && member.judged && (
         <p className="s2" style={{ marginBottom: 12 }}>
           {member.judged.evidence}
@@ -95,20 +117,55 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
       {isOn && host.cpus && (
         <div className="measures">
           {cpu ? (
-            <Chart small title="CPU usage" series={series!} lines={[{ values: cpu, colour: "var(--ok)" }]} top={100} say={(value) => `${Math.round(value)}% of ${host.cpus}`} />
+            <Chart
+              small
+              title="CPU usage"
+              series={series!}
+              lines={[{ values: cpu, colour: "var(--ok)" }]}
+              top={100}
+              say={(value) => `${Math.round(value)}% of ${host.cpus}`}
+            />
           ) : (
-            <Meter name="CPU usage" value={`${Math.round(stats.cpu_percent ?? 0)}% of ${host.cpus}`} part={(stats.cpu_percent ?? 0) / 100} />
+            <Meter
+              name="CPU usage"
+              value={`${Math.round(stats.cpu_percent ?? 0)}% of ${host.cpus}`}
+              part={(stats.cpu_percent ?? 0) / 100}
+            />
           )}
           {free ? (
-            <Chart small title="Memory used" series={series!} lines={[{ values: free.map((one) => one && host.memory_bytes - one), colour: "var(--ok)" }]} top={host.memory_bytes} say={(value) => sizeOf(value, host.memory_bytes)} />
+            <Chart
+              small
+              title="Memory used"
+              series={series!}
+              lines={[{ values: free.map((one) => one && host.memory_bytes - one), colour: "var(--ok)" }]}
+              top={host.memory_bytes}
+              say={(value) => sizeOf(value, host.memory_bytes)}
+            />
           ) : (
-            <Meter name="Memory used" value={sizeOf(host.memory_bytes - stats.memory_available_bytes, host.memory_bytes)} part={1 - stats.memory_available_bytes / host.memory_bytes} />
+            <Meter
+              name="Memory used"
+              value={sizeOf(host.memory_bytes - stats.memory_available_bytes, host.memory_bytes)}
+              part={1 - stats.memory_available_bytes / host.memory_bytes}
+            />
           )}
-          <Meter name="Memory allocated" value={sizeOf(stats.memory_committed_bytes ?? 0, host.memory_bytes)} part={(stats.memory_committed_bytes ?? 0) / host.memory_bytes} />
+          <Meter
+            name="Memory allocated"
+            value={sizeOf(stats.memory_committed_bytes ?? 0, host.memory_bytes)}
+            part={(stats.memory_committed_bytes ?? 0) / host.memory_bytes}
+          />
         </div>
       )}
-      {isOn && stats.hugepages_bytes && <p className="s2 small" style={{ marginTop: 12 }}>Huge pages: {sizeOf(stats.hugepages_bytes - stats.hugepages_available_bytes, stats.hugepages_bytes)} allocated. All of them count as used memory.</p>}
-      {host.accelerator_reason && <p className="warn small" style={{ marginTop: 12 }}>Guests are slow: {host.accelerator_reason}</p>}
+      {isOn && stats.hugepages_bytes && (
+        <p className="s2 small" style={{ marginTop: 12 }}>
+          Huge pages: {sizeOf(stats.hugepages_bytes - stats.hugepages_available_bytes, stats.hugepages_bytes)}{" "}
+          allocated. All of them count as used memory.
+        </p>
+      )}
+      {host.accelerator_reason && (
+        <p className="warn small" style={{ marginTop: 12 }}>
+          Guests are slow: {host.accelerator_reason}
+        </p>
+      )}
       <div className="columns even sec">
         <Units node={member.name} isOn={isOn} />
         <div>
@@ -116,8 +173,28 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
             <Head title="Pools" more={<Link to="/storage">all pools</Link>} />
             {on("pool").map(({ thing: pool, place }) => {
               const { capacity_bytes: whole, free_bytes: free } = place.stats;
-              if (!whole) return <p key={pool.uid} className="row small meter"><Link to="/storage/$name" params={{ name: pool.name }} search={{ show: member.name }}><b>{pool.name}</b></Link> <span className={place.state === "failed" ? "bad end" : "s3 end"}>{place.state}</span></p>;
-              return <Meter key={pool.uid} name={<><b>{pool.name}</b> <span className="s3">{pool.spec.driver}</span></>} value={sizeOf(whole - free, whole)} part={1 - free / whole} look={free / whole < 0.1 ? "warn" : ""} />;
+              if (!whole)
+                return (
+                  <p key={pool.uid} className="row small meter">
+                    <Link to="/storage/$name" params={{ name: pool.name }} search={{ show: member.name }}>
+                      <b>{pool.name}</b>
+                    </Link>{" "}
+                    <span className={place.state === "failed" ? "bad end" : "s3 end"}>{place.state}</span>
+                  </p>
+                );
+              return (
+                <Meter
+                  key={pool.uid}
+                  name={
+                    <>
+                      <b>{pool.name}</b> <span className="s3">{pool.spec.driver}</span>
+                    </>
+                  }
+                  value={sizeOf(whole - free, whole)}
+                  part={1 - free / whole}
+                  look={free / whole < 0.1 ? "warn" : ""}
+                />
+              );
             })}
             {!on("pool").length && <p className="s2">No pools</p>}
           </section>
@@ -126,7 +203,9 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
             {on("network").map(({ thing: network, place }) => (
               <div key={network.uid} className="row" style={{ height: 30 }}>
                 <Glyph shape={partGlyph(place.state)} title={place.state} />
-                <Link to="/network/$name" params={{ name: network.name }}><b>{network.name}</b></Link>
+                <Link to="/network/$name" params={{ name: network.name }}>
+                  <b>{network.name}</b>
+                </Link>
                 <span className="s2">{network.spec.address}</span>
                 <span className="s3 small end">{some(place.status.taps?.length ?? 0, "active interface")}</span>
               </div>
@@ -149,9 +228,17 @@ function Pipelines({ node }: { node: string }) {
   const failed = here.filter((one) => placeOn(one, node)!.state === "failed").length;
   return (
     <section className="sec">
-      <Head title="Pipelines" more={<Link to="/nodes/$name/pipelines" params={{ name: node }}>all pipelines</Link>} />
+      <Head
+        title="Pipelines"
+        more={
+          <Link to="/nodes/$name/pipelines" params={{ name: node }}>
+            all pipelines
+          </Link>
+        }
+      />
       <p className="s2">
-        {here.length ? `${some(here.length, "pipeline")}: ${listed(here.map((one) => one.name))}` : "No pipelines yet."} {failed > 0 && <span className="bad">{failed} failed</span>}
+        {here.length ? `${some(here.length, "pipeline")}: ${listed(here.map((one) => one.name))}` : "No pipelines yet."}{" "}
+        {failed > 0 && <span className="bad">{failed} failed</span>}
       </p>
     </section>
   );
@@ -182,19 +269,40 @@ function useQuestions(member: Member, members: Member[]): (Question | false)[] {
         title: "Change domain",
         about: "Nodes of a domain are connected by one link and reach each other by multicast.",
         fields: { domain: { label: "Domain", value: member.domain ?? "" } },
-        make: ({ domain }) => (domain && domain !== member.domain ? actions.assignDomain(name, domain) : "Enter another domain."),
+        make: ({ domain }) =>
+          domain && domain !== member.domain ? actions.assignDomain(name, domain) : "Enter another domain.",
       }),
-    isVoter && quorum?.leader !== name && isOn && { title: "Make leader", about: "This node leads the cluster's log. Nothing is interrupted.", make: () => actions.transfer(name) },
+    isVoter &&
+      quorum?.leader !== name &&
+      isOn && {
+        title: "Make leader",
+        about: "This node leads the cluster's log. Nothing is interrupted.",
+        make: () => actions.transfer(name),
+      },
     isOn && askToGoDown(name, "reboot", members.length < 2),
     isOn && askToGoDown(name, "shutdown", members.length < 2),
-    members.length > 1 && isOn && { title: "Remove from cluster", about: <Removal node={name} />, make: () => actions.leave(name), danger: true },
-    members.length > 1 && !isOn && { title: "Remove node", about: <Removal node={name} />, make: () => actions.removeNode(name), danger: true },
+    members.length > 1 &&
+      isOn && {
+        title: "Remove from cluster",
+        about: <Removal node={name} />,
+        make: () => actions.leave(name),
+        danger: true,
+      },
+    members.length > 1 &&
+      !isOn && {
+        title: "Remove node",
+        about: <Removal node={name} />,
+        make: () => actions.removeNode(name),
+        danger: true,
+      },
   ];
 }
 
 /** The effects of removing a node, and what prevents it. */
 function Removal({ node }: { node: string }) {
-  const { data, error } = useAsked<{ effects: string[]; clashes: string[] }>(`/v1/nodes/${encodeURIComponent(node)}/removal`);
+  const { data, error } = useAsked<{ effects: string[]; clashes: string[] }>(
+    `/v1/nodes/${encodeURIComponent(node)}/removal`,
+  );
   if (error) return <Failed error={error} />;
   if (!data) return <Waiting rows={3} />;
   return (
@@ -217,8 +325,27 @@ function Systems({ systems, members }: { systems: Thing[]; members: Member[] }) 
   const busiest = [...systems].sort((a, b) => (b.stats.cpu_percent ?? 0) - (a.stats.cpu_percent ?? 0)).slice(0, 3);
   return (
     <section className="sec">
-      <Head title={some(systems.length, "system")} more={systems.length > 3 && <>highest load: {busiest.map((one, at) => <span key={one.uid}>{at ? ", " : ""}<SystemLink name={one.name} /></span>)}</>} />
-      {systems.length ? <SystemMap systems={systems} silent={silentNodes(members)} total={systems.length} /> : <p className="s2">No systems</p>}
+      <Head
+        title={some(systems.length, "system")}
+        more={
+          systems.length > 3 && (
+            <>
+              highest load:{" "}
+              {busiest.map((one, at) => (
+                <span key={one.uid}>
+                  {at ? ", " : ""}
+                  <SystemLink name={one.name} />
+                </span>
+              ))}
+            </>
+          )
+        }
+      />
+      {systems.length ? (
+        <SystemMap systems={systems} silent={silentNodes(members)} total={systems.length} />
+      ) : (
+        <p className="s2">No systems</p>
+      )}
     </section>
   );
 }
@@ -227,7 +354,11 @@ function Systems({ systems, members }: { systems: Thing[]; members: Member[] }) 
 const WORKERS = 4;
 
 function Units({ node, isOn }: { node: string; isOn: boolean }) {
-  const { data, error, refetch } = useAsked<List<Unit>>(`/v1/nodes/${encodeURIComponent(node)}/services?limit=1000`, 5_000, isOn);
+  const { data, error, refetch } = useAsked<List<Unit>>(
+    `/v1/nodes/${encodeURIComponent(node)}/services?limit=1000`,
+    5_000,
+    isOn,
+  );
   const units = data?.items ?? [];
   const isOwn = (unit: Unit) => !unit.name.includes("@");
   const [isOpen, setOpen] = useState(false);
@@ -238,7 +369,14 @@ function Units({ node, isOn }: { node: string; isOn: boolean }) {
   const isFolded = well.length > WORKERS && !isOpen;
   return (
     <section>
-      <Head title="Services" more={units.length ? `${size(units.filter((unit) => unit.status.template !== "qemu").reduce((sum, unit) => sum + unit.stats.memory_bytes, 0))} without guests` : ""} />
+      <Head
+        title="Services"
+        more={
+          units.length
+            ? `${size(units.filter((unit) => unit.status.template !== "qemu").reduce((sum, unit) => sum + unit.stats.memory_bytes, 0))} without guests`
+            : ""
+        }
+      />
       {!isOn ? (
         <p className="s2">Not available while the node is offline.</p>
       ) : error && !data ? (
@@ -264,7 +402,9 @@ function Units({ node, isOn }: { node: string; isOn: boolean }) {
                     <Link to="/nodes/$name/services/$unit" params={{ name: node, unit: unit.name }} className="row">
                       <Glyph shape={partGlyph(unit.status.state)} title={unit.status.state} />
                       <UnitName name={unit.name} names={names} />
-                      {unit.status.state !== "ready" && <span className="s3 small">{unit.status.reason || unit.status.state}</span>}
+                      {unit.status.state !== "ready" && (
+                        <span className="s3 small">{unit.status.reason || unit.status.state}</span>
+                      )}
                     </Link>
                   </td>
                   <td className="optional process s2 num">{unit.status.pid}</td>
@@ -312,13 +452,20 @@ function UnitName({ name, names }: { name: string; names: Map<string, string> })
 const LOG_LINES = 500;
 
 function Log({ node, unit, close }: { node: string; unit: string; close: () => void }) {
-  const { data, error, refetch } = useAsked<{ lines: string[] }>(`/v1/nodes/${encodeURIComponent(node)}/services/${encodeURIComponent(unit)}/log?lines=${LOG_LINES}`, 2_000);
+  const { data, error, refetch } = useAsked<{ lines: string[] }>(
+    `/v1/nodes/${encodeURIComponent(node)}/services/${encodeURIComponent(unit)}/log?lines=${LOG_LINES}`,
+    2_000,
+  );
   const units = useAsked<List<Unit>>(`/v1/nodes/${encodeURIComponent(node)}/services?limit=1000`).data?.items;
   const isOff = ["stopped", "failed"].includes(units?.find((one) => one.name === unit)?.status.state ?? "");
   return (
     <Panel title={unit} close={close} wide>
       <div className="row">
-        {isOff ? <Do action={actions.unit(node, unit, "start")} look="pri s" /> : <Do action={actions.unit(node, unit, "restart")} look="s" />}
+        {isOff ? (
+          <Do action={actions.unit(node, unit, "start")} look="pri s" />
+        ) : (
+          <Do action={actions.unit(node, unit, "restart")} look="s" />
+        )}
         {!isOff && <Do action={actions.unit(node, unit, "stop")} look="s" />}
         <span className="s3 small end">the last {LOG_LINES} lines, live</span>
       </div>

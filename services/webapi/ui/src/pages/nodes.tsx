@@ -10,11 +10,11 @@ import { FailoverPart } from "../parts/failover";
 import { Glyph } from "../parts/glyph";
 import { Page } from "../parts/page";
 import { WhatIf } from "../parts/places";
+import { maintenanceWord } from "../parts/reboot";
 import { useMemberLook } from "../parts/score";
 import { Upgrades } from "../parts/upgrade";
 import { Windows } from "../parts/windows";
 import type { Search } from "../router";
-import { maintenanceWord } from "../parts/reboot";
 import { memberLook } from "../states";
 import { listed, size, some, span } from "../words";
 
@@ -37,10 +37,18 @@ export function NodesPage() {
     );
   return (
     <Page title="Nodes" isNow>
-      <h1 className="say">{away.length ? `${listed(away)} ${away.length === 1 ? "does" : "do"} not respond.` : members.length === 1 ? "The node is online." : "All nodes are online."}</h1>
+      <h1 className="say">
+        {away.length
+          ? `${listed(away)} ${away.length === 1 ? "does" : "do"} not respond.`
+          : members.length === 1
+            ? "The node is online."
+            : "All nodes are online."}
+      </h1>
       <p className="s2 small" style={{ marginBottom: 10 }}>
         {some(members.length, "node")}
-        {parked ? `, ${parked} parked` : ""}. {quorum && `${quorum.leader ? `Leader: ${quorum.leader}` : "No leader"}; ${some(quorum.voters.length, "voter")}.`}
+        {parked ? `, ${parked} parked` : ""}.{" "}
+        {quorum &&
+          `${quorum.leader ? `Leader: ${quorum.leader}` : "No leader"}; ${some(quorum.voters.length, "voter")}.`}
       </p>
       <div className="scroll" tabIndex={0}>
         <table className="nodes">
@@ -75,7 +83,8 @@ export function NodesPage() {
                   <td>
                     {word}
                     {node?.spec.maintenance && `, ${maintenanceWord(node.spec.maintenance)}`}
-                    {isOn && node.stats.reboot_needed && <span title={node.stats.reboot_needed}>, reboot needed</span>} <span className="s3">{member.for_ms && glyph !== "runs" ? span(member.for_ms) : ""}</span>
+                    {isOn && node.stats.reboot_needed && <span title={node.stats.reboot_needed}>, reboot needed</span>}{" "}
+                    <span className="s3">{member.for_ms && glyph !== "runs" ? span(member.for_ms) : ""}</span>
                   </td>
                   <td className="r num">{on.get(member.name)?.length ?? 0}</td>
                   <td className="optional">
@@ -105,7 +114,13 @@ export function NodesPage() {
         </table>
       </div>
       {members.length > 1 && <FailoverPart />}
-      {members.length > 1 && <WhatIf key={show} change={show} set={(change) => void navigate({ to: ".", search: { show: change || undefined } })} />}
+      {members.length > 1 && (
+        <WhatIf
+          key={show}
+          change={show}
+          set={(change) => void navigate({ to: ".", search: { show: change || undefined } })}
+        />
+      )}
       {members.length > 1 && <Balance />}
       <Upgrades />
       <Windows />

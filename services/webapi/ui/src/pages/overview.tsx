@@ -2,18 +2,18 @@
 
 import { Link } from "@tanstack/react-router";
 import { cancelJob, unpark } from "../actions";
-import { useAt } from "../at";
 import { useLink, useMembers, useNow, useQuorum, useThings } from "../api/live";
-import { nodeOf, type Member, type Thing } from "../api/shapes";
+import { type Member, nodeOf, type Thing } from "../api/shapes";
+import { useAt } from "../at";
 import { fates, type Going } from "../failure";
 import { jobTitle } from "../jobs";
 import { Bar, Head, Meter, Waiting } from "../parts/bits";
 import { Do } from "../parts/do";
-import { FailureList, FailureReport, useFailure, type Failure } from "../parts/failure";
+import { type Failure, FailureList, FailureReport, useFailure } from "../parts/failure";
 import { Glyph } from "../parts/glyph";
 import { Guard } from "../parts/guard";
-import { Legend, NAMED_MAX, SystemMap } from "../parts/map";
 import { JobProgress } from "../parts/jobs";
+import { Legend, NAMED_MAX, SystemMap } from "../parts/map";
 import { Page } from "../parts/page";
 import { ScoreBill, useMemberLook, useScore } from "../parts/score";
 import { Lines, useStory } from "../parts/story";
@@ -62,7 +62,9 @@ export function OverviewPage() {
           </Guard>
         </div>
         <div>
-          <Guard part="Capacity">{at === undefined && <Capacity members={members} lost={failure.lost} goes={failure.outcome?.goes} />}</Guard>
+          <Guard part="Capacity">
+            {at === undefined && <Capacity members={members} lost={failure.lost} goes={failure.outcome?.goes} />}
+          </Guard>
           <Guard part="The simulation">{at === undefined && <FailureList failure={failure} />}</Guard>
           <Guard part="The list of jobs">{at === undefined && <Running />}</Guard>
           <Guard part="Recent activity">
@@ -103,7 +105,15 @@ function Health({ systems, members }: { systems: Thing[]; members: Member[] }) {
   );
 }
 
-function SystemsByNode({ systems, members, failure: { lost, outcome, point } }: { systems: Thing[]; members: Member[]; failure: Failure }) {
+function SystemsByNode({
+  systems,
+  members,
+  failure: { lost, outcome, point },
+}: {
+  systems: Thing[];
+  members: Member[];
+  failure: Failure;
+}) {
   const fate = lost && outcome ? fates(outcome, lost) : undefined;
   const nodes = useThings("node").things;
   const quorum = useQuorum();
@@ -113,21 +123,50 @@ function SystemsByNode({ systems, members, failure: { lost, outcome, point } }: 
   const at = useAt();
   return (
     <section className="sec">
-      <Head title={lost ? `Systems by node, if ${lost} fails` : "Systems by node"} beside={`${count(systems.length)} on ${some(on.size, "node")}`} more={at === undefined && <Legend isNamed={systems.length <= NAMED_MAX} />} />
+      <Head
+        title={lost ? `Systems by node, if ${lost} fails` : "Systems by node"}
+        beside={`${count(systems.length)} on ${some(on.size, "node")}`}
+        more={at === undefined && <Legend isNamed={systems.length <= NAMED_MAX} />}
+      />
       <div className={systems.length > NAMED_MAX ? "maps" : "maps few"}>
         {members.map((member) => {
           const { glyph, word } = lookOf(member);
           const isOn = glyph === "runs" || glyph === "warn";
           const cpu = nodes.find((node) => node.uid === member.uid)?.stats.cpu_percent;
           const comes = fate?.comes(member.name);
-          const here = [...(on.get(member.name) ?? []), ...(comes?.size ? systems.filter((one) => comes.has(one.name)) : [])];
+          const here = [
+            ...(on.get(member.name) ?? []),
+            ...(comes?.size ? systems.filter((one) => comes.has(one.name)) : []),
+          ];
           return (
-            <div key={member.uid} className={lost === member.name ? "lost" : ""} onPointerEnter={() => point(member.name)} onPointerLeave={() => point(undefined)}>
+            <div
+              key={member.uid}
+              className={lost === member.name ? "lost" : ""}
+              onPointerEnter={() => point(member.name)}
+              onPointerLeave={() => point(undefined)}
+            >
               <Link to="/nodes/$name" params={{ name: member.name }} className="row map-head">
-                {at === undefined && (lost === member.name ? <Glyph shape="down" /> : <Glyph shape={glyph} title={word} />)}
+                {at === undefined &&
+                  (lost === member.name ? <Glyph shape="down" /> : <Glyph shape={glyph} title={word} />)}
                 <b className="ell">{member.name}</b>
-                {at === undefined && quorum?.leader === member.name && members.length > 1 && <span className="s3 small">leader</span>}
-                <span className="s3 small end num">{at !== undefined ? "" : lost === member.name ? <span className="bad">fails</span> : comes?.size ? <span className="busy">+{comes.size}</span> : isOn ? cpu !== undefined && `${Math.round(cpu)}% CPU` : glyph !== "parked" && member.for_ms ? `${word.toLowerCase()} ${span(member.for_ms)}` : ""}</span>
+                {at === undefined && quorum?.leader === member.name && members.length > 1 && (
+                  <span className="s3 small">leader</span>
+                )}
+                <span className="s3 small end num">
+                  {at !== undefined ? (
+                    ""
+                  ) : lost === member.name ? (
+                    <span className="bad">fails</span>
+                  ) : comes?.size ? (
+                    <span className="busy">+{comes.size}</span>
+                  ) : isOn ? (
+                    cpu !== undefined && `${Math.round(cpu)}% CPU`
+                  ) : glyph !== "parked" && member.for_ms ? (
+                    `${word.toLowerCase()} ${span(member.for_ms)}`
+                  ) : (
+                    ""
+                  )}
+                </span>
               </Link>
               {glyph === "parked" && !here.length ? (
                 <div className="vacant">
@@ -135,7 +174,12 @@ function SystemsByNode({ systems, members, failure: { lost, outcome, point } }: 
                   <Do action={unpark(member.name)} look="s" />
                 </div>
               ) : here.length ? (
-                <SystemMap systems={here} silent={silent} total={systems.length} glyphOf={fate && ((system) => fate.glyphOn(member.name, system.name))} />
+                <SystemMap
+                  systems={here}
+                  silent={silent}
+                  total={systems.length}
+                  glyphOf={fate && ((system) => fate.glyphOn(member.name, system.name))}
+                />
               ) : (
                 <div className="vacant s3">No systems</div>
               )}
@@ -164,12 +208,47 @@ function Capacity({ members, lost, goes }: { members: Member[]; lost?: string; g
   const written = rooms.reduce((sum, { whole, free }) => sum + whole - free, 0);
   return (
     <section>
-      <Head title="Capacity" more={nodes.length > 1 && (promised < left ? "memory is sufficient if one node fails" : <span className="warn">memory is insufficient if one node fails</span>)} />
+      <Head
+        title="Capacity"
+        more={
+          nodes.length > 1 &&
+          (promised < left ? (
+            "memory is sufficient if one node fails"
+          ) : (
+            <span className="warn">memory is insufficient if one node fails</span>
+          ))
+        }
+      />
       {lost && <CapacityWithout lost={lost} nodes={nodes.filter((node) => node.name !== lost)} goes={goes} />}
-      {!lost && !!memory && <Meter name="Memory allocated" value={sizeOf(promised, memory)} part={promised / memory} mark={nodes.length > 1 ? left / memory : undefined} />}
-      {!!cpus && <Meter name={lost ? "CPU usage now" : "CPU usage"} value={`${Math.round((busy / cpus) * 100)}% of ${cpus}`} part={busy / cpus} />}
-      {!!capacity && <Meter name={lost ? "Storage used now" : "Storage used"} value={sizeOf(written, capacity)} part={written / capacity} />}
-      {nodes.length > 1 && <p className="s3 small">{lost ? "The memory includes the systems that would restart on other nodes." : "The mark shows the memory that is left if the largest node fails."}</p>}
+      {!lost && !!memory && (
+        <Meter
+          name="Memory allocated"
+          value={sizeOf(promised, memory)}
+          part={promised / memory}
+          mark={nodes.length > 1 ? left / memory : undefined}
+        />
+      )}
+      {!!cpus && (
+        <Meter
+          name={lost ? "CPU usage now" : "CPU usage"}
+          value={`${Math.round((busy / cpus) * 100)}% of ${cpus}`}
+          part={busy / cpus}
+        />
+      )}
+      {!!capacity && (
+        <Meter
+          name={lost ? "Storage used now" : "Storage used"}
+          value={sizeOf(written, capacity)}
+          part={written / capacity}
+        />
+      )}
+      {nodes.length > 1 && (
+        <p className="s3 small">
+          {lost
+            ? "The memory includes the systems that would restart on other nodes."
+            : "The mark shows the memory that is left if the largest node fails."}
+        </p>
+      )}
     </section>
   );
 }
@@ -177,10 +256,20 @@ function Capacity({ members, lost, goes }: { members: Member[]; lost?: string; g
 /** The memory of the remaining nodes, including the systems that would restart on them. */
 function CapacityWithout({ lost, nodes, goes = [] }: { lost: string; nodes: Thing[]; goes?: Going[] }) {
   const restarted = new Set(goes.map(({ system }) => system));
-  const added = (useNow().of.system ?? []).reduce((sum, { name, spec }) => sum + (restarted.has(name) ? spec.memory_bytes : 0), 0);
+  const added = (useNow().of.system ?? []).reduce(
+    (sum, { name, spec }) => sum + (restarted.has(name) ? spec.memory_bytes : 0),
+    0,
+  );
   const memory = nodes.reduce((sum, node) => sum + (node.places[0]!.status.memory_bytes ?? 0), 0);
   const allocated = nodes.reduce((sum, node) => sum + (node.stats.memory_committed_bytes ?? 0), added);
-  return <Meter name={`Memory allocated without ${lost}`} value={sizeOf(allocated, memory)} part={memory ? allocated / memory : 1} look="busy" />;
+  return (
+    <Meter
+      name={`Memory allocated without ${lost}`}
+      value={sizeOf(allocated, memory)}
+      part={memory ? allocated / memory : 1}
+      look="busy"
+    />
+  );
 }
 
 function Running() {

@@ -5,10 +5,20 @@ import { IconFilter, IconShieldCheck } from "@tabler/icons-react";
 import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useState } from "react";
 import { useIsPhone, useOthers, useThings } from "../api/live";
-import { causesOf, DAYS, destinationsOf, failureOf, namedBy, newest, otherLines, protectedSystems, type Protected } from "../backups";
+import {
+  causesOf,
+  DAYS,
+  destinationsOf,
+  failureOf,
+  namedBy,
+  newest,
+  otherLines,
+  type Protected,
+  protectedSystems,
+} from "../backups";
 import { matches, parse } from "../filter";
-import { BackUpNow, Days, useCopies } from "../parts/backups";
 import { AskButton } from "../parts/ask";
+import { BackUpNow, Days, useCopies } from "../parts/backups";
 import { Marked, Time, Waiting } from "../parts/bits";
 import { CauseHead } from "../parts/causes";
 import { Glyph } from "../parts/glyph";
@@ -33,13 +43,18 @@ const NO_NODES: ReadonlySet<string> = new Set();
 function sentence(rows: Protected[]): string {
   const exposed = rows.filter((one) => one.isExposed).length;
   const safe = rows.filter((one) => !one.isExposed && one.copies.some((copy) => copy.count && !copy.from)).length;
-  const words = [exposed && `${some(exposed, "system needs", "systems need")} attention.`, safe && `${exposed ? some(safe, "other has", "others have") : some(safe, "system has", "systems have")} backups.`];
+  const words = [
+    exposed && `${some(exposed, "system needs", "systems need")} attention.`,
+    safe && `${exposed ? some(safe, "other has", "others have") : some(safe, "system has", "systems have")} backups.`,
+  ];
   return words.filter(Boolean).join(" ") || "No backups yet.";
 }
 
 /** The backups of the last day. */
 function lately(rows: Protected[]): string {
-  const recent = rows.flatMap((row) => newest(row.copies) ?? []).filter((one) => !one.from && (one.taken ?? 0) > Date.now() - DAY_MS);
+  const recent = rows
+    .flatMap((row) => newest(row.copies) ?? [])
+    .filter((one) => !one.from && (one.taken ?? 0) > Date.now() - DAY_MS);
   if (!recent.length) return "No system was backed up in the last 24 hours.";
   return `${some(recent.length, "system was", "systems were")} backed up in the last 24 hours. The newest backups added ${size(recent.reduce((sum, one) => sum + one.stored, 0))}.`;
 }
@@ -55,7 +70,11 @@ export function ProtectionPage() {
   const [part, setPart] = useState("all");
   const { show, of, restore, where = "" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
-  const set = useCallback((next: Partial<Search>) => void navigate({ to: ".", search: (now: Search) => ({ ...now, ...next }), replace: true }), [navigate]);
+  const set = useCallback(
+    (next: Partial<Search>) =>
+      void navigate({ to: ".", search: (now: Search) => ({ ...now, ...next }), replace: true }),
+    [navigate],
+  );
   const close = useCallback(() => set({ show: undefined, of: undefined, restore: undefined }), [set]);
   if (!ready || !repositories || !copies)
     return (
@@ -77,7 +96,10 @@ export function ProtectionPage() {
   const conditions = parse(where);
   const words = conditions.flatMap((one) => one.parts ?? []);
   const exposed = rows.filter((one) => one.isExposed);
-  const shown = (part === "all" ? rows : exposed).filter((one) => !conditions.length || matches(conditions, one.system ? fieldsOf(one.system, NO_NODES) : { name: one.name }));
+  const shown = (part === "all" ? rows : exposed).filter(
+    (one) =>
+      !conditions.length || matches(conditions, one.system ? fieldsOf(one.system, NO_NODES) : { name: one.name }),
+  );
   const lines = otherLines(score);
   const listed = new Set(shown.slice(0, LISTED));
   const causes = causesOf(shown, score).filter((cause) => cause.rows.some((row) => listed.has(row)));
@@ -87,20 +109,55 @@ export function ProtectionPage() {
     const own = row.system ? replicasOf(replicas, row.system) : [];
     const [schedule] = row.system ? schedulesOf(row.system) : [];
     return (
-      <tr key={row.name} data-shown={row === chosen || undefined} onClick={() => set({ show: row === chosen ? undefined : row.name, of: undefined, restore: undefined })}>
+      <tr
+        key={row.name}
+        data-shown={row === chosen || undefined}
+        onClick={() => set({ show: row === chosen ? undefined : row.name, of: undefined, restore: undefined })}
+      >
         <td>
           <button type="button" className="row">
-            {row.isExposed ? <Glyph shape="warn" title="needs attention" /> : last?.count ? <IconShieldCheck size={14} stroke={2} className="icon ok" role="img" aria-label="has backups" /> : <Glyph shape="stopped" title="no backups" />}
-            <b><Marked text={row.name} words={words} /></b>
-            {!row.system && <span className="tag">{last?.from ? "other cluster" : "deleted"}{last?.formerName && `: ${last.formerName}`}</span>}
+            {row.isExposed ? (
+              <Glyph shape="warn" title="needs attention" />
+            ) : last?.count ? (
+              <IconShieldCheck size={14} stroke={2} className="icon ok" role="img" aria-label="has backups" />
+            ) : (
+              <Glyph shape="stopped" title="no backups" />
+            )}
+            <b>
+              <Marked text={row.name} words={words} />
+            </b>
+            {!row.system && (
+              <span className="tag">
+                {last?.from ? "other cluster" : "deleted"}
+                {last?.formerName && `: ${last.formerName}`}
+              </span>
+            )}
           </button>
         </td>
         <td className="optional">{last?.taken && <Days days={last.days} />}</td>
-        <td className={last?.taken ? "" : row.isExposed ? "warn" : "s3"}>{last?.taken ? <Time ms={last.taken} /> : "none"}</td>
+        <td className={last?.taken ? "" : row.isExposed ? "warn" : "s3"}>
+          {last?.taken ? <Time ms={last.taken} /> : "none"}
+        </td>
         <td className="optional spare s2">{last?.taken && last.repository}</td>
         <td className="r optional spare num s2">{last?.taken && size(last.stored)}</td>
-        {replicas.length > 0 && <td className={own.some((one) => one.error) || late.includes(row.name) ? "optional warn" : "optional s2"}>{own[0] && <ReplicaAge replica={own[0]} />}</td>}
-        <td className={row.failure ? "r warn" : "r s3"} title={schedule && `Schedule ${schedule.name}, to ${schedule.spec.backup}`}>{schedule && row.failure ? "failing" : schedule ? <Time ms={nextRun(schedule.spec, Date.now())} /> : row.system && "no schedule"}</td>
+        {replicas.length > 0 && (
+          <td className={own.some((one) => one.error) || late.includes(row.name) ? "optional warn" : "optional s2"}>
+            {own[0] && <ReplicaAge replica={own[0]} />}
+          </td>
+        )}
+        <td
+          className={row.failure ? "r warn" : "r s3"}
+          title={schedule && `Schedule ${schedule.name}, to ${schedule.spec.backup}`}
+        >
+          {schedule && row.failure ? (
+            "failing"
+          ) : schedule ? (
+            <Time ms={nextRun(schedule.spec, Date.now())} />
+          ) : (
+            row.system && "no schedule"
+          )}
+        </td>
+        {/* biome-ignore lint/a11y/useKeyWithClickEvents: only keeps clicks from the row */}
         <td className="r optional" onClick={(event) => event.stopPropagation()}>
           <span className="row-action">{row.system && <BackUpNow name={row.name} repositories={repositories} />}</span>
         </td>
@@ -108,9 +165,29 @@ export function ProtectionPage() {
     );
   };
   return (
-    <Page title="Protection" isNow panel={chosen && <RestorePanel row={chosen} repository={of} id={restore} choose={(of, restore) => set({ of, restore })} repositories={repositories} close={close} key={chosen.name} />}>
+    <Page
+      title="Protection"
+      isNow
+      panel={
+        chosen && (
+          <RestorePanel
+            row={chosen}
+            repository={of}
+            id={restore}
+            choose={(of, restore) => set({ of, restore })}
+            repositories={repositories}
+            close={close}
+            key={chosen.name}
+          />
+        )
+      }
+    >
       <h1 className="say">{sentence(rows)}</h1>
-      {!repositories.length && lines.length > 0 && <div className="unscored"><Bill lines={lines} /></div>}
+      {!repositories.length && lines.length > 0 && (
+        <div className="unscored">
+          <Bill lines={lines} />
+        </div>
+      )}
       {!repositories.length ? (
         <div className="nothing">
           <p>Backups are stored in a repository: a directory outside of the pools, for example on a mounted share.</p>
@@ -119,16 +196,45 @@ export function ProtectionPage() {
       ) : (
         <>
           <p className="s2">{lately(rows)}</p>
-          {lines.length > 0 && <div className="unscored"><Bill lines={lines} /></div>}
+          {lines.length > 0 && (
+            <div className="unscored">
+              <Bill lines={lines} />
+            </div>
+          )}
           <div className="row wrap protection-tools">
             <div className="filter">
               <IconFilter size={15} stroke={1.75} className="icon s3" />
-              <input aria-label="Filter" placeholder="Name, or tag=prod" value={where} onChange={(event) => set({ where: event.target.value || undefined })} spellCheck={false} autoComplete="off" />
+              <input
+                aria-label="Filter"
+                placeholder="Name, or tag=prod"
+                value={where}
+                onChange={(event) => set({ where: event.target.value || undefined })}
+                spellCheck={false}
+                autoComplete="off"
+              />
             </div>
-            <SegmentedControl aria-label="Systems that are shown" value={part} onChange={setPart} data={[{ value: "all", label: `All ${count(rows.length)}` }, { value: "exposed", label: `Attention ${count(exposed.length)}` }]} />
+            <SegmentedControl
+              aria-label="Systems that are shown"
+              value={part}
+              onChange={setPart}
+              data={[
+                { value: "all", label: `All ${count(rows.length)}` },
+                { value: "exposed", label: `Attention ${count(exposed.length)}` },
+              ]}
+            />
             <span className="row legend s3 small optional" aria-hidden>
-              <span className="row"><span className="days sample"><i data-has /></span> restore point</span>
-              <span className="row"><span className="days sample"><i /></span> none</span>
+              <span className="row">
+                <span className="days sample">
+                  <i data-has />
+                </span>{" "}
+                restore point
+              </span>
+              <span className="row">
+                <span className="days sample">
+                  <i />
+                </span>{" "}
+                none
+              </span>
             </span>
           </div>
           <div className="scroll">
@@ -172,7 +278,9 @@ export function ProtectionPage() {
             </table>
           </div>
           {rows.length > 0 && !shown.length && <p className="nothing">No matches.</p>}
-          {shown.length > LISTED && <p className="s3 small">and {count(shown.length - LISTED)} more: filter by name to see them</p>}
+          {shown.length > LISTED && (
+            <p className="s3 small">and {count(shown.length - LISTED)} more: filter by name to see them</p>
+          )}
           {!rows.length && <p className="s2">No systems with disks yet.</p>}
         </>
       )}

@@ -5,7 +5,7 @@ import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router"
 import { useCallback, useState } from "react";
 import { change, deleteImage, may } from "../actions";
 import { useLink, useMembers, useNow, useOthers, useThings } from "../api/live";
-import { named, nodeOf, placeOn, type Member, type Thing } from "../api/shapes";
+import { type Member, named, nodeOf, placeOn, type Thing } from "../api/shapes";
 import { useAt } from "../at";
 import { AskButton, type Question } from "../parts/ask";
 import { Head, Waiting } from "../parts/bits";
@@ -14,18 +14,21 @@ import { Do } from "../parts/do";
 import { Glyph } from "../parts/glyph";
 import { ImportImage } from "../parts/import";
 import { Page } from "../parts/page";
-import { poolQuestion, PoolPanel } from "../parts/pool";
+import { PoolPanel, poolQuestion } from "../parts/pool";
 import { Bill, useScore } from "../parts/score";
 import { Shares } from "../parts/shares";
-import { counted, isFull, isShared, PARTS, roomOf, type Part } from "../room";
+import { counted, isFull, isShared, PARTS, type Part, roomOf } from "../room";
 import type { Search } from "../router";
 import { partGlyph, silentNodes } from "../states";
-import { listed, size, sizeOf, Some, some } from "../words";
+import { listed, Some, size, sizeOf, some } from "../words";
 
 function sentence(pools: Thing[]): string {
   const failed = pools.filter((pool) => pool.places.some((place) => place.state === "failed")).length;
   const full = pools.filter((pool) => pool.places.some(isFull)).length;
-  const words = [full && `${Some(full, "pool is", "pools are")} nearly full.`, failed && `${Some(failed, "pool has", "pools have")} failed on some nodes.`];
+  const words = [
+    full && `${Some(full, "pool is", "pools are")} nearly full.`,
+    failed && `${Some(failed, "pool has", "pools have")} failed on some nodes.`,
+  ];
   return words.filter(Boolean).join(" ") || (pools.length ? "All pools have free space." : "No pools yet.");
 }
 
@@ -48,7 +51,10 @@ export function StoragePage() {
       </Page>
     );
   return (
-    <Page title="Storage" panel={chosen && <PoolPanel pool={chosen} node={show} nodes={nodes} close={close} key={chosen.uid} />}>
+    <Page
+      title="Storage"
+      panel={chosen && <PoolPanel pool={chosen} node={show} nodes={nodes} close={close} key={chosen.uid} />}
+    >
       <div className="row">
         <h1 className="say grow">{sentence(pools)}</h1>
         <AskButton question={poolQuestion(nodes, undefined, emptyDevices(devices ?? []))} look="s" />
@@ -78,7 +84,12 @@ export function StoragePage() {
           <Nodes members={members} />
           <tbody>
             {pools.map((pool) => (
-              <PoolRow key={pool.uid} pool={pool} members={members} chosen={pool === chosen ? (show ?? "") : undefined} />
+              <PoolRow
+                key={pool.uid}
+                pool={pool}
+                members={members}
+                chosen={pool === chosen ? (show ?? "") : undefined}
+              />
             ))}
           </tbody>
         </table>
@@ -121,7 +132,12 @@ function PoolRow({ pool, members, chosen }: { pool: Thing; members: Member[]; ch
           <b>{pool.name}</b>
         </Link>
         <small>{[pool.spec.driver ?? "directory", isShared(pool) && "shared"].filter(Boolean).join(", ")}</small>
-        {whole > 0 && <small>{sizeOf(whole - total((room) => room.free), whole)}{promised > whole && <span className="warn">, {size(promised)} allocated</span>}</small>}
+        {whole > 0 && (
+          <small>
+            {sizeOf(whole - total((room) => room.free), whole)}
+            {promised > whole && <span className="warn">, {size(promised)} allocated</span>}
+          </small>
+        )}
       </th>
       {members.map(({ uid, name }) => (
         <td key={uid}>
@@ -141,13 +157,27 @@ function Tank({ pool, node, isSilent, isChosen }: { pool: Thing; node: string; i
   const failed = place.state === "failed";
   const percent = `${Math.round(room.used * 100)}%`;
   return (
-    <Link to="/storage/$name" params={{ name: pool.name }} search={{ show: node }} className="tank" data-silent={isSilent || failed || undefined} data-full={full || undefined} data-chosen={isChosen || undefined} title={place.reason || undefined}>
+    <Link
+      to="/storage/$name"
+      params={{ name: pool.name }}
+      search={{ show: node }}
+      className="tank"
+      data-silent={isSilent || failed || undefined}
+      data-full={full || undefined}
+      data-chosen={isChosen || undefined}
+      title={place.reason || undefined}
+    >
       <b className="hidden">
         {pool.name} on {node}: {failed && place.reason}
       </b>
       <span>
-        {room.whole > 0 && (Object.keys(PARTS) as Part[]).map((part) => <i key={part} className={part} style={{ height: `${(room.bytes[part] / room.whole) * 100}%` }} />)}
-        {room.promised > 0 && room.promised < room.whole && <u style={{ bottom: `${(room.promised / room.whole) * 100}%` }} />}
+        {room.whole > 0 &&
+          (Object.keys(PARTS) as Part[]).map((part) => (
+            <i key={part} className={part} style={{ height: `${(room.bytes[part] / room.whole) * 100}%` }} />
+          ))}
+        {room.promised > 0 && room.promised < room.whole && (
+          <u style={{ bottom: `${(room.promised / room.whole) * 100}%` }} />
+        )}
       </span>
       <small className="row">
         <b className={failed ? "bad" : full ? "warn" : ""}>{failed ? "failed" : room.whole ? percent : ""}</b>
@@ -162,12 +192,22 @@ function Images({ members }: { members: Member[] }) {
   const mayWrite = may(useLink().identity?.scope, "write");
   const [isImporting, setImporting] = useState(false);
   const silent = silentNodes(members);
-  const jobs = (useNow().of.job ?? []).filter((job) => job.state === "running" && job.places[0]?.status.verb === "image-import").map((job) => job.places[0]!.status);
+  const jobs = (useNow().of.job ?? [])
+    .filter((job) => job.state === "running" && job.places[0]?.status.verb === "image-import")
+    .map((job) => job.places[0]!.status);
   return (
     <section className="sec">
       <Head
         title="Images"
-        beside={jobs.length > 0 && <span className="busy">{listed(jobs.map((job) => `${job.object_name} is being imported${job.percent ? `, ${job.percent}%` : ""}`))}</span>}
+        beside={
+          jobs.length > 0 && (
+            <span className="busy">
+              {listed(
+                jobs.map((job) => `${job.object_name} is being imported${job.percent ? `, ${job.percent}%` : ""}`),
+              )}
+            </span>
+          )
+        }
         more={
           mayWrite && (
             <button type="button" className="btn s" aria-haspopup="dialog" onClick={() => setImporting(true)}>
@@ -183,10 +223,24 @@ function Images({ members }: { members: Member[] }) {
               {images.map((image) => (
                 <tr key={image.uid}>
                   <th scope="row">
-                    <b>{image.name}</b> <span className="s3">{[KINDS[image.spec.format], size(image.spec.size_bytes)].filter(Boolean).join(", ")}</span>
+                    <b>{image.name}</b>{" "}
+                    <span className="s3">
+                      {[KINDS[image.spec.format], size(image.spec.size_bytes)].filter(Boolean).join(", ")}
+                    </span>
                   </th>
                   {members.map(({ uid, name }) => (
-                    <td key={uid}>{placeOn(image, name) ? <ImageMenu image={image} node={name} /> : silent.has(name) ? <span className="s3">–</span> : <AskButton question={fetching(image, name)} look="quiet s"><span aria-label={`Copy ${image.name} to ${name}`}>–</span></AskButton>}</td>
+                    <td key={uid}>
+                      {placeOn(image, name) ? (
+                        <ImageMenu image={image} node={name} />
+                      ) : silent.has(name) ? (
+                        <span className="s3">–</span>
+                      ) : (
+                        <AskButton question={fetching(image, name)} look="quiet s">
+                          {/* biome-ignore lint/a11y/useAriaPropsSupportedByRole: gives the button around it its name */}
+                          <span aria-label={`Copy ${image.name} to ${name}`}>–</span>
+                        </AskButton>
+                      )}
+                    </td>
                   ))}
                 </tr>
               ))}
@@ -218,21 +272,46 @@ const KINDS: Record<string, string> = { oci: "container", iso: "ISO" };
 function ImageMenu({ image, node }: { image: Thing; node: string }) {
   const [isOpen, setOpen] = useState(false);
   const { things: systems } = useThings("system");
-  const users = systems.filter((one) => nodeOf(one) === node && named(one.spec.disks).some((disk) => disk.image === image.name));
+  const users = systems.filter(
+    (one) => nodeOf(one) === node && named(one.spec.disks).some((disk) => disk.image === image.name),
+  );
   const { state } = placeOn(image, node)!;
   return (
     <>
-      <button type="button" className="dot" aria-haspopup="dialog" onClick={() => setOpen(true)} aria-label={`${image.name} on ${node}: ${state}`}>
+      <button
+        type="button"
+        className="dot"
+        aria-haspopup="dialog"
+        onClick={() => setOpen(true)}
+        aria-label={`${image.name} on ${node}: ${state}`}
+      >
         <Glyph shape={partGlyph(state)} />
       </button>
       {isOpen && (
-        <Modal opened onClose={() => setOpen(false)} title={<b>{image.name} on {node}</b>} size={460}>
+        <Modal
+          opened
+          onClose={() => setOpen(false)}
+          title={
+            <b>
+              {image.name} on {node}
+            </b>
+          }
+          size={460}
+        >
           <div className="stack">
             <p className="s2">
-              {size(image.spec.size_bytes)} in {image.spec.pool}, {image.spec.format === "oci" ? "container" : `${image.spec.format}, disk size ${size(image.spec.virtual_size_bytes)}`}
+              {size(image.spec.size_bytes)} in {image.spec.pool},{" "}
+              {image.spec.format === "oci"
+                ? "container"
+                : `${image.spec.format}, disk size ${size(image.spec.virtual_size_bytes)}`}
             </p>
             <p className="s3 small wrapped">Source: {image.spec.source}</p>
-            <Do action={deleteImage(image.name, node)} look="danger" not={users.length ? `Used by ${some(users.length, "system")}.` : undefined} done={() => setOpen(false)} />
+            <Do
+              action={deleteImage(image.name, node)}
+              look="danger"
+              not={users.length ? `Used by ${some(users.length, "system")}.` : undefined}
+              done={() => setOpen(false)}
+            />
             {users.length > 0 && <p className="s2 small">Used by {some(users.length, "system")}.</p>}
           </div>
         </Modal>

@@ -3,9 +3,9 @@
 import { IconHelpCircle } from "@tabler/icons-react";
 import { Link, useLocation, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef } from "react";
-import { useAt } from "../at";
 import { useMembers, useNamed, useThings } from "../api/live";
 import { nodeOf, statusOf, type Thing } from "../api/shapes";
+import { useAt } from "../at";
 import { Age, Head, NodeLink, Said, Waiting } from "../parts/bits";
 import { Console } from "../parts/console";
 import { ContainerLog } from "../parts/container";
@@ -13,10 +13,10 @@ import { isTyping } from "../parts/do";
 import { Glyph } from "../parts/glyph";
 import { Guard } from "../parts/guard";
 import { Hardware, Parts } from "../parts/hardware";
+import { LoadHistory } from "../parts/load";
 import { Moved, MovePlan, useMove } from "../parts/move";
 import { Moving } from "../parts/moving";
 import { Page } from "../parts/page";
-import { LoadHistory } from "../parts/load";
 import { WhyHere } from "../parts/places";
 import { Ports, Program, Restarts } from "../parts/program";
 import { Protection } from "../parts/protection";
@@ -33,7 +33,11 @@ export function SystemPage() {
   const { name = "" } = useParams({ strict: false });
   const { things, ready } = useThings("system");
   const navigate = useNavigate();
-  const system = useNamed(things, name, (name) => void navigate({ to: "/systems/$name", params: { name }, replace: true }));
+  const system = useNamed(
+    things,
+    name,
+    (name) => void navigate({ to: "/systems/$name", params: { name }, replace: true }),
+  );
   const at = useAt();
   const seen = useRef("");
   if (system) seen.current = name;
@@ -41,12 +45,22 @@ export function SystemPage() {
   const { show } = useSearch({ strict: false }) as Search;
   const close = useCallback(() => void navigate({ to: "/systems/$name", params: { name } }), [navigate, name]);
   return (
-    <Page title={name} up={{ to: "/systems", title: "Systems" }} panel={isPlanned && system && <MovePlan system={system} to={show} close={close} />}>
+    <Page
+      title={name}
+      up={{ to: "/systems", title: "Systems" }}
+      panel={isPlanned && system && <MovePlan system={system} to={show} close={close} />}
+    >
       {system ? (
         <System system={system} key={system.uid} />
       ) : ready ? (
         <div className="nothing">
-          <h1 className="say">{at !== undefined ? `There was no system ${name} at that time.` : seen.current === name ? `${name} was deleted.` : `There is no system ${name}.`}</h1>
+          <h1 className="say">
+            {at !== undefined
+              ? `There was no system ${name} at that time.`
+              : seen.current === name
+                ? `${name} was deleted.`
+                : `There is no system ${name}.`}
+          </h1>
           <div className="row">
             <Link to="/systems" className="btn">
               All systems
@@ -74,7 +88,9 @@ function System({ system }: { system: Thing }) {
   const move = useMove(system);
   const isContainer = system.spec.type === "container";
   const isWhy = !!(useSearch({ strict: false }) as Search).why;
-  const troubles = (useScore(at === undefined)?.lines ?? []).flatMap((line) => line.troubles).filter((one) => one.uid === system.uid);
+  const troubles = (useScore(at === undefined)?.lines ?? [])
+    .flatMap((line) => line.troubles)
+    .filter((one) => one.uid === system.uid);
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
       if (event.key !== "t" || event.ctrlKey || event.metaKey || event.altKey || isTyping(event)) return;
@@ -92,11 +108,28 @@ function System({ system }: { system: Thing }) {
         {at === undefined && <Glyph shape={move ? "moving" : look.glyph} size={14} title={look.word} />}
         <h1 className="state">{at !== undefined ? "Configuration at that time" : move ? "Migrating" : look.word}</h1>
         <span className="s2">
-          {move && at === undefined ? "from" : "on"} <NodeLink name={nodeOf(move && at === undefined ? move : system)} /> {since && !move && !silent.has(nodeOf(system)) && <>for <Age since={since} /></>}
+          {move && at === undefined ? "from" : "on"}{" "}
+          <NodeLink name={nodeOf(move && at === undefined ? move : system)} />{" "}
+          {since && !move && !silent.has(nodeOf(system)) && (
+            <>
+              for <Age since={since} />
+            </>
+          )}
         </span>
         {isContainer && <span className="tag">container</span>}
         {at === undefined && members.length > 1 && (
-          <button type="button" className="btn quiet s" aria-expanded={isWhy} onClick={() => void navigate({ to: ".", search: (now: Search) => ({ ...now, why: isWhy ? undefined : "yes" }), replace: true })}>
+          <button
+            type="button"
+            className="btn quiet s"
+            aria-expanded={isWhy}
+            onClick={() =>
+              void navigate({
+                to: ".",
+                search: (now: Search) => ({ ...now, why: isWhy ? undefined : "yes" }),
+                replace: true,
+              })
+            }
+          >
             <IconHelpCircle size={15} stroke={1.75} /> Why {nodeOf(system)}?
           </button>
         )}
@@ -109,7 +142,12 @@ function System({ system }: { system: Thing }) {
         <span className="grow" />
         {at === undefined && (
           <div className="row top-aligned main-actions">
-            <SystemActions system={system} silent={silent} isMended={troubles.some((one) => one.remedy?.length)} hasSnapshot={hasVolumes(system)} />
+            <SystemActions
+              system={system}
+              silent={silent}
+              isMended={troubles.some((one) => one.remedy?.length)}
+              hasSnapshot={hasVolumes(system)}
+            />
           </div>
         )}
       </div>
@@ -123,7 +161,9 @@ function System({ system }: { system: Thing }) {
         <ul className="notes">
           <li className="row">
             <Glyph shape="warn" />
-            <span><Said text={upper(system.reason)} /></span>
+            <span>
+              <Said text={upper(system.reason)} />
+            </span>
           </li>
         </ul>
       )}
@@ -167,7 +207,14 @@ function System({ system }: { system: Thing }) {
           <Guard part="The restart policy">{at === undefined && isContainer && <Restarts system={system} />}</Guard>
           <Guard part="The protection">{at === undefined && <Protection system={system} />}</Guard>
           <section className="sec">
-            <Head title="History" more={<Link to="/events" search={{ of: `system/${name}` }}>all</Link>} />
+            <Head
+              title="History"
+              more={
+                <Link to="/events" search={{ of: `system/${name}` }}>
+                  all
+                </Link>
+              }
+            />
             <Guard part="The history">
               <Asked uid={system.uid} />
             </Guard>

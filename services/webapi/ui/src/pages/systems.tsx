@@ -8,8 +8,8 @@ import { may } from "../actions";
 import { useLink, useMembers, useThings } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { matches, parse, wrong } from "../filter";
-import { Bulk } from "../parts/bulk";
 import { Waiting } from "../parts/bits";
+import { Bulk } from "../parts/bulk";
 import { Create } from "../parts/create";
 import { FileDrop } from "../parts/drop";
 import { FilterField } from "../parts/filter";
@@ -39,11 +39,20 @@ export function SystemsPage() {
   const isNew = useLocation().pathname === "/systems/new";
   const [selected, setSelected] = useState<ReadonlySet<string>>(new Set());
   const silent = useMemo(() => silentNodes(members), [members]);
-  const set = useCallback((change: Partial<Search>) => void navigate({ to: ".", search: (now: Search) => ({ ...now, ...change }), replace: true }), [navigate]);
+  const set = useCallback(
+    (change: Partial<Search>) =>
+      void navigate({ to: ".", search: (now: Search) => ({ ...now, ...change }), replace: true }),
+    [navigate],
+  );
 
   const { where = "", show, group = "node", sort, view, wall } = search;
   const isWall = view === "screens";
-  const look = (next: string) => set({ view: next === "screens" ? "screens" : undefined, group: next === "flat" || next === "tag" ? next : undefined, show: undefined });
+  const look = (next: string) =>
+    set({
+      view: next === "screens" ? "screens" : undefined,
+      group: next === "flat" || next === "tag" ? next : undefined,
+      show: undefined,
+    });
   const conditions = useMemo(() => parse(where), [where]);
   const fields = useCallback(() => systems.map((system) => fieldsOf(system, silent)), [systems, silent]);
   const fault = wrong(conditions, fieldNames(systems, conditions));
@@ -56,6 +65,7 @@ export function SystemsPage() {
   const chosen = useMemo(() => shown.filter((one) => selected.has(one.uid)), [shown, selected]);
   const visible = useRef(chosen);
   visible.current = chosen;
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the timer starts again with each change of the filter
   useEffect(() => {
     const timer = setTimeout(() => setSelected(new Set(visible.current.map((one) => one.uid))), SETTLED_MS);
     return () => clearTimeout(timer);
@@ -87,33 +97,54 @@ export function SystemsPage() {
       }
     >
       <h1 className="hidden">Systems</h1>
-      {!wall && <div className="row" style={{ gap: 12, marginBottom: isWall ? 12 : 4 }}>
-        <FilterField value={where} change={(next) => set({ where: next || undefined })} fields={fields} all={systems.length} fault={fault} shown={shown.length} />
-        {isWall && <span className="s2 optional">Problems first, updated every 5 s</span>}
-        {isWall && <TileSize />}
-        <span className="optional">
-          <SegmentedControl
-            aria-label="View"
-            value={view ?? group}
-            onChange={look}
-            data={[
-              { value: "flat", label: "List" },
-              { value: "node", label: "By node" },
-              { value: "tag", label: "By tag" },
-              { value: "screens", label: "Screens" },
-            ]}
+      {!wall && (
+        <div className="row" style={{ gap: 12, marginBottom: isWall ? 12 : 4 }}>
+          <FilterField
+            value={where}
+            change={(next) => set({ where: next || undefined })}
+            fields={fields}
+            all={systems.length}
+            fault={fault}
+            shown={shown.length}
           />
-        </span>
-        <button type="button" className="btn phone" aria-label={isWall ? "Show the list" : "Show the screens"} onClick={() => look(isWall ? "node" : "screens")}>
-          {isWall ? <IconList size={18} stroke={1.75} /> : <IconLayoutGrid size={18} stroke={1.75} />}
-        </button>
-        {mayImport && (
-          <button type="button" className="btn" aria-label="Import" aria-haspopup="dialog" title="Import a virtual machine" onClick={() => set({ import: "yes" })}>
-            <IconUpload size={15} stroke={1.75} className="icon" />
-            <span className="optional">Import</span>
+          {isWall && <span className="s2 optional">Problems first, updated every 5 s</span>}
+          {isWall && <TileSize />}
+          <span className="optional">
+            <SegmentedControl
+              aria-label="View"
+              value={view ?? group}
+              onChange={look}
+              data={[
+                { value: "flat", label: "List" },
+                { value: "node", label: "By node" },
+                { value: "tag", label: "By tag" },
+                { value: "screens", label: "Screens" },
+              ]}
+            />
+          </span>
+          <button
+            type="button"
+            className="btn phone"
+            aria-label={isWall ? "Show the list" : "Show the screens"}
+            onClick={() => look(isWall ? "node" : "screens")}
+          >
+            {isWall ? <IconList size={18} stroke={1.75} /> : <IconLayoutGrid size={18} stroke={1.75} />}
           </button>
-        )}
-      </div>}
+          {mayImport && (
+            <button
+              type="button"
+              className="btn"
+              aria-label="Import"
+              aria-haspopup="dialog"
+              title="Import a virtual machine"
+              onClick={() => set({ import: "yes" })}
+            >
+              <IconUpload size={15} stroke={1.75} className="icon" />
+              <span className="optional">Import</span>
+            </button>
+          )}
+        </div>
+      )}
       {!ready && !shown.length ? (
         <Waiting rows={10} />
       ) : !systems.length ? (

@@ -3,7 +3,7 @@
 import { Input as Base, Menu, Modal, NativeSelect, TextInput } from "@mantine/core";
 import { IconDots } from "@tabler/icons-react";
 import { useId, useRef, useState } from "react";
-import { may, type Action } from "../actions";
+import { type Action, may } from "../actions";
 import type { Answer } from "../api/link";
 import { useLink, useNoQuorum } from "../api/live";
 import type { Json } from "../api/shapes";
@@ -66,7 +66,11 @@ function useHindrance(): (question: Question) => string | undefined {
 /** Buttons that change something are left out for keys that can only read. */
 const useIsReader = (): boolean => !may(useLink().identity?.scope, "operate");
 export const YES_NO = ["yes", "no"] as const;
-export const listOf = (text: string): string[] => text.split(",").map((one) => one.trim()).filter(Boolean);
+export const listOf = (text: string): string[] =>
+  text
+    .split(",")
+    .map((one) => one.trim())
+    .filter(Boolean);
 
 interface Props {
   question: Question;
@@ -80,13 +84,17 @@ export function Form({ question, close, done, isInline }: Props) {
   const [typed, setTyped] = useState<Record<string, Typed>>({});
   const fields = Object.entries(question.fields ?? {});
   const values = Object.fromEntries(fields.map(([name, field]) => [name, typed[name]?.text ?? field.value ?? ""]));
-  const run = useRun((answer) => (done?.(answer), close()));
+  const run = useRun((answer) => {
+    done?.(answer);
+    close();
+  });
   const begun = useRef<Action>(undefined);
   // As soon as the object has changed, there would be nothing to do any more; the button stays until the answer is there.
   const next = question.make(values);
   const made = (run.busy && begun.current) || next;
   if (typeof made !== "string") begun.current = made;
-  const set = (name: string, text: string) => setTyped((now) => ({ ...now, [name]: { text, over: now[name]?.over ?? question.fields?.[name]?.value ?? "" } }));
+  const set = (name: string, text: string) =>
+    setTyped((now) => ({ ...now, [name]: { text, over: now[name]?.over ?? question.fields?.[name]?.value ?? "" } }));
   const obstacle = useObstacle();
   const [other, theirs] = overtaken(fields, typed) ?? [];
   const cancel = isInline && (
@@ -95,20 +103,32 @@ export function Form({ question, close, done, isInline }: Props) {
     </button>
   );
   const onKey = (event: React.KeyboardEvent<HTMLElement>) => {
-    if (event.key !== "Enter" || !(event.target instanceof HTMLInputElement) || !["text", "password"].includes(event.target.type)) return;
+    if (
+      event.key !== "Enter" ||
+      !(event.target instanceof HTMLInputElement) ||
+      !["text", "password"].includes(event.target.type)
+    )
+      return;
     event.currentTarget.querySelector<HTMLElement>(".btn.pri")?.click();
   };
   return (
+    // biome-ignore lint/a11y/noStaticElementInteractions: handles the keys of the fields inside
     <div className="stack" onKeyDown={onKey}>
       {question.about && <div className="s2">{question.about}</div>}
-      {fields.filter(([, { only }]) => !only || only(values)).map(([name, field], at) => (
-        <Input key={name} field={field} value={values[name]!} set={(value) => set(name, value)} isFirst={!at} />
-      ))}
+      {fields
+        .filter(([, { only }]) => !only || only(values))
+        .map(([name, field], at) => (
+          <Input key={name} field={field} value={values[name]!} set={(value) => set(name, value)} isFirst={!at} />
+        ))}
       {question.preview?.(values)}
       {other && (
         <p className="warn small wrapped">
           Somebody else changed “{theirs?.label}” to: {theirs?.value || "nothing"}.{" "}
-          <button type="button" className="btn s" onClick={() => setTyped((now) => ({ ...now, [other]: { ...now[other]!, over: theirs?.value ?? "" } }))}>
+          <button
+            type="button"
+            className="btn s"
+            onClick={() => setTyped((now) => ({ ...now, [other]: { ...now[other]!, over: theirs?.value ?? "" } }))}
+          >
             Keep my value
           </button>
         </p>
@@ -128,7 +148,13 @@ export function Form({ question, close, done, isInline }: Props) {
         <>
           <Cmd text={made.command} />
           <div className="row top-aligned">
-            <Do action={made} look={question.danger ? "danger" : "pri"} isConfirmed not={run.busy ? undefined : other && "Somebody else changed this object."} shared={run} />
+            <Do
+              action={made}
+              look={question.danger ? "danger" : "pri"}
+              isConfirmed
+              not={run.busy ? undefined : other && "Somebody else changed this object."}
+              shared={run}
+            />
             {cancel}
           </div>
           {!run.busy && obstacle(made) && <p className="s2 small">{obstacle(made)}</p>}
@@ -139,16 +165,46 @@ export function Form({ question, close, done, isInline }: Props) {
 }
 
 /** A text of several lines. */
-export function Lines({ label, hint, value, set }: { label: string; hint?: string; value: string; set: (value: string) => void }) {
+export function Lines({
+  label,
+  hint,
+  value,
+  set,
+}: {
+  label: string;
+  hint?: string;
+  value: string;
+  set: (value: string) => void;
+}) {
   const id = useId();
   return (
     <Base.Wrapper id={id} label={label}>
-      <Base component="textarea" id={id} className="many-lines" rows={4} placeholder={hint} value={value} onChange={(event) => set(event.currentTarget.value)} autoComplete="off" spellCheck={false} />
+      <Base
+        component="textarea"
+        id={id}
+        className="many-lines"
+        rows={4}
+        placeholder={hint}
+        value={value}
+        onChange={(event) => set(event.currentTarget.value)}
+        autoComplete="off"
+        spellCheck={false}
+      />
     </Base.Wrapper>
   );
 }
 
-function Input({ field: { label, hint, choices, many, lines, isSecret }, value, set, isFirst }: { field: Field; value: string; set: (value: string) => void; isFirst: boolean }) {
+function Input({
+  field: { label, hint, choices, many, lines, isSecret },
+  value,
+  set,
+  isFirst,
+}: {
+  field: Field;
+  value: string;
+  set: (value: string) => void;
+  isFirst: boolean;
+}) {
   if (choices === YES_NO)
     return (
       <label className="row">
@@ -163,7 +219,11 @@ function Input({ field: { label, hint, choices, many, lines, isSecret }, value, 
         <legend>{label}</legend>
         {all.map((one) => (
           <label key={one} className="row">
-            <Tick checked={chosen.includes(one)} change={() => set(all.filter((other) => (other === one) !== chosen.includes(other)).join(","))} /> {one}
+            <Tick
+              checked={chosen.includes(one)}
+              change={() => set(all.filter((other) => (other === one) !== chosen.includes(other)).join(","))}
+            />{" "}
+            {one}
           </label>
         ))}
         {hint && <small className="s3 small">{hint}</small>}
@@ -171,8 +231,22 @@ function Input({ field: { label, hint, choices, many, lines, isSecret }, value, 
     );
   }
   if (lines) return <Lines label={label} hint={hint} value={value} set={set} />;
-  if (choices) return <NativeSelect label={label} value={value} onChange={(event) => set(event.target.value)} data={[...choices]} />;
-  return <TextInput type={isSecret ? "password" : "text"} data-autofocus={isFirst || undefined} label={label} placeholder={hint} value={value} onChange={(event) => set(event.target.value)} autoComplete={isSecret ? "new-password" : "off"} spellCheck={false} />;
+  if (choices)
+    return (
+      <NativeSelect label={label} value={value} onChange={(event) => set(event.target.value)} data={[...choices]} />
+    );
+  return (
+    <TextInput
+      type={isSecret ? "password" : "text"}
+      data-autofocus={isFirst || undefined}
+      label={label}
+      placeholder={hint}
+      value={value}
+      onChange={(event) => set(event.target.value)}
+      autoComplete={isSecret ? "new-password" : "off"}
+      spellCheck={false}
+    />
+  );
 }
 
 export function Ask({ question, close, done }: Props) {
@@ -186,7 +260,17 @@ export function Ask({ question, close, done }: Props) {
 }
 
 /** The three dots: all that is done more seldom. */
-export function More({ questions, look = "", opensUp, done }: { questions: (Question | Download | false | undefined)[]; look?: string; opensUp?: boolean; done?: (answer: Answer<Json>) => void }) {
+export function More({
+  questions,
+  look = "",
+  opensUp,
+  done,
+}: {
+  questions: (Question | Download | false | undefined)[];
+  look?: string;
+  opensUp?: boolean;
+  done?: (answer: Answer<Json>) => void;
+}) {
   const [title, setTitle] = useState<string>();
   const isReader = useIsReader();
   const all = questions.filter((one) => !!one).filter((one) => !isReader || "href" in one);
@@ -208,7 +292,14 @@ export function More({ questions, look = "", opensUp, done }: { questions: (Ques
                 {one.title}
               </Menu.Item>
             ) : (
-              <Menu.Item key={one.title} className={one.danger ? "danger" : undefined} aria-haspopup="dialog" onClick={() => setTitle(one.title)} disabled={!!hindrance(one)} title={hindrance(one)}>
+              <Menu.Item
+                key={one.title}
+                className={one.danger ? "danger" : undefined}
+                aria-haspopup="dialog"
+                onClick={() => setTitle(one.title)}
+                disabled={!!hindrance(one)}
+                title={hindrance(one)}
+              >
                 {one.title}
               </Menu.Item>
             ),
@@ -221,13 +312,30 @@ export function More({ questions, look = "", opensUp, done }: { questions: (Ques
 }
 
 /** A button that asks first. */
-export function AskButton({ question, look = "", children, done }: { question: Question; look?: string; children?: React.ReactNode; done?: (answer: Answer<Json>) => void }) {
+export function AskButton({
+  question,
+  look = "",
+  children,
+  done,
+}: {
+  question: Question;
+  look?: string;
+  children?: React.ReactNode;
+  done?: (answer: Answer<Json>) => void;
+}) {
   const [isOpen, setOpen] = useState(false);
   const why = useHindrance()(question);
   if (useIsReader()) return children;
   return (
     <>
-      <button type="button" className={`btn ${look}`} aria-haspopup="dialog" onClick={() => setOpen(true)} disabled={!!why} title={why}>
+      <button
+        type="button"
+        className={`btn ${look}`}
+        aria-haspopup="dialog"
+        onClick={() => setOpen(true)}
+        disabled={!!why}
+        title={why}
+      >
         {children ?? question.title}
       </button>
       {isOpen && <Ask question={question} close={() => setOpen(false)} done={done} />}

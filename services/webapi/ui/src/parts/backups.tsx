@@ -5,8 +5,8 @@ import * as actions from "../actions";
 import { link } from "../api/link";
 import { useOthers } from "../api/live";
 import type { List, Thing } from "../api/shapes";
-import { copiesOf, DAYS, type Copies } from "../backups";
-import { ask, AskButton } from "./ask";
+import { type Copies, copiesOf, DAYS } from "../backups";
+import { AskButton, ask } from "./ask";
 import { Do } from "./do";
 
 /** A bar for each of the last days; filled: there is a backup. `chosen`: a day, counted from the first. */
@@ -28,7 +28,8 @@ export function BackUpNow({ name, repositories, look = "s" }: { name: string; re
   if (!others.length) return <Do action={actions.backUp(first, name)} look={look} />;
   const question = ask({
     title: "Back up now",
-    about: "A virtual machine keeps running; a container is paused while its disks are copied. The backup is kept until you delete it.",
+    about:
+      "A virtual machine keeps running; a container is paused while its disks are copied. The backup is kept until you delete it.",
     fields: { to: { label: "Repository", choices: [first, ...others], value: first } },
     make: ({ to }) => actions.backUp(to, name),
   });
@@ -54,12 +55,20 @@ export function useBackups(copies: Copies[]): { all: Backup[]; isPending: boolea
   const answers = useQueries({
     queries: copies.map(({ repository, system, from, count, taken }) => {
       const path = `/v1/backups/${encodeURIComponent(repository)}/${encodeURIComponent(system)}?limit=1000${from ? `&from=${from}` : ""}`;
-      return { queryKey: [path, count, taken], queryFn: async () => (await link.get<List<Backup>>(path)).items.map((one) => ({ ...one, repository })), refetchInterval: 30_000 };
+      return {
+        queryKey: [path, count, taken],
+        queryFn: async () => (await link.get<List<Backup>>(path)).items.map((one) => ({ ...one, repository })),
+        refetchInterval: 30_000,
+      };
     }),
   });
   return {
     // Sequence numbers need no clock, but can be compared only within a repository.
-    all: answers.flatMap((one) => one.data ?? []).sort((a, b) => (copies.length === 1 && b.state.sequence - a.state.sequence) || b.state.taken_ms - a.state.taken_ms),
+    all: answers
+      .flatMap((one) => one.data ?? [])
+      .sort(
+        (a, b) => (copies.length === 1 && b.state.sequence - a.state.sequence) || b.state.taken_ms - a.state.taken_ms,
+      ),
     isPending: answers.some((one) => one.isPending),
     error: answers.find((one) => one.error && !one.data)?.error,
     retry: () => answers.forEach((one) => void one.refetch()),

@@ -33,7 +33,12 @@ export function Balance() {
   const [round, setRound] = useState(0);
   const { of } = useNow();
   const { data, error, isFetching } = useQuery({
-    queryKey: ["balance", disks, round], queryFn: async () => (await link.call<Plan>("POST", "/v1/balance/plan", { disks })).body, enabled: round > 0, retry: false, staleTime: Infinity, gcTime: 0,
+    queryKey: ["balance", disks, round],
+    queryFn: async () => (await link.call<Plan>("POST", "/v1/balance/plan", { disks })).body,
+    enabled: round > 0,
+    retry: false,
+    staleTime: Infinity,
+    gcTime: 0,
   });
   const hasLeft = (move: Move) => of.system?.find((one) => one.name === move.system)?.spec.node !== move.from;
   const moves = data?.moves.filter((move) => !hasLeft(move)) ?? [];
@@ -54,14 +59,21 @@ export function Balance() {
         {moves.map((move, at) => (
           <li key={move.system} className="row plan-line">
             <span className="grow wrapped">
-              <b>{move.system}</b> from {move.from} to {move.to}, {copies(move)}. <span className="s2">{move.why.replace(/^rebalancing/, "Reason")}.</span>
+              <b>{move.system}</b> from {move.from} to {move.to}, {copies(move)}.{" "}
+              <span className="s2">{move.why.replace(/^rebalancing/, "Reason")}.</span>
             </span>
             {!at && <Do action={rebalance(move.system, move.to, move.why)} look="s" />}
           </li>
         ))}
-        {data?.remaining.map((text) => <li key={text} className="plan-line s2">{upper(`not solved: ${text}.`)}</li>)}
+        {data?.remaining.map((text) => (
+          <li key={text} className="plan-line s2">
+            {upper(`not solved: ${text}.`)}
+          </li>
+        ))}
       </ul>
-      {data && !moves.length && !data.remaining.length && <p className="s2">{data.moves.length ? "All migrations are done." : "No migration is needed."}</p>}
+      {data && !moves.length && !data.remaining.length && (
+        <p className="s2">{data.moves.length ? "All migrations are done." : "No migration is needed."}</p>
+      )}
     </section>
   );
 }

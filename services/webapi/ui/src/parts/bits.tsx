@@ -16,7 +16,19 @@ export function Bar({ part, look = "", mark }: { part: number; look?: string; ma
   );
 }
 
-export function Meter({ name, value, part, look, mark }: { name: React.ReactNode; value: React.ReactNode; part: number; look?: string; mark?: number }) {
+export function Meter({
+  name,
+  value,
+  part,
+  look,
+  mark,
+}: {
+  name: React.ReactNode;
+  value: React.ReactNode;
+  part: number;
+  look?: string;
+  mark?: number;
+}) {
   return (
     <div className="meter">
       <div className="row small">
@@ -53,7 +65,8 @@ export const Said = ({ text }: { text: string }) =>
   );
 
 /** A text in which the words of a search are highlighted. */
-export const Marked = ({ text, words }: { text: string; words: string[] }) => splitAt(text, words).map((piece, at) => (at % 2 ? <mark key={at}>{piece}</mark> : piece));
+export const Marked = ({ text, words }: { text: string; words: string[] }) =>
+  splitAt(text, words).map((piece, at) => (at % 2 ? <mark key={at}>{piece}</mark> : piece));
 
 function CopyButton({ text }: { text: string }) {
   const [isCopied, setCopied] = useState(false);
@@ -133,6 +146,27 @@ export function SystemLink({ name }: { name: string }) {
 }
 
 /** A box to tick. `partly`: some of what it stands for is chosen. */
-export function Tick({ checked, partly = false, change, label }: { checked: boolean; partly?: boolean; change: () => void; label?: string }) {
-  return <input type="checkbox" className="tick" aria-label={label} checked={checked} onChange={change} ref={(box) => void (box && (box.indeterminate = partly))} />;
+export function Tick({
+  checked,
+  partly = false,
+  change,
+  label,
+}: {
+  checked: boolean;
+  partly?: boolean;
+  change: () => void;
+  label?: string;
+}) {
+  return (
+    <input
+      type="checkbox"
+      className="tick"
+      aria-label={label}
+      checked={checked}
+      onChange={change}
+      ref={(box) => {
+        if (box) box.indeterminate = partly;
+      }}
+    />
+  );
 }

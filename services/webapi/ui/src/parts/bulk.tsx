@@ -69,7 +69,9 @@ const tasks = (nodes: string[]): Task[] => [
   simple(actions.pause, isRunning),
   simple(actions.resume, ({ state }) => state === "paused"),
   {
-    label: "Move", scope: "write", atOnce: MOVES_AT_ONCE,
+    label: "Move",
+    scope: "write",
+    atOnce: MOVES_AT_ONCE,
     fits: (system) => system.spec.type !== "container" && nodes.some((node) => node !== nodeOf(system)),
     make: ({ name }, to) => actions.moveTo(name, to),
     isDone: (system, to) => nodeOf(system) === to,
@@ -77,19 +79,28 @@ const tasks = (nodes: string[]): Task[] => [
     question: { label: "To node", value: "", choices: nodes },
   },
   {
-    label: "Take snapshot", verb: "Take snapshots of", scope: "write", fits: hasVolumes,
+    label: "Take snapshot",
+    verb: "Take snapshots of",
+    scope: "write",
+    fits: hasVolumes,
     make: ({ name }, as) => actions.snapshot(name, as),
-    about: () => "Keeps the current contents of the disks of each system, also while it runs. Containers are paused while their disks are copied.",
+    about: () =>
+      "Keeps the current contents of the disks of each system, also while it runs. Containers are paused while their disks are copied.",
     question: { label: "Name of the snapshots", value: nextName() },
   },
   {
-    label: "Tag", scope: "write", fits: () => true,
+    label: "Tag",
+    scope: "write",
+    fits: () => true,
     make: (system, text) => actions.change(system, tagPatch(text)),
     about: () => "Tags are names, with or without a value. Filters and groups use them.",
     question: { label: "Tags, separated by spaces", value: "" },
   },
   {
-    label: "Delete", scope: "write", fits: () => true, make: (system) => (isOff(system) ? actions.remove("system", system.name) : actions.removeRunning(system.name)),
+    label: "Delete",
+    scope: "write",
+    fits: () => true,
+    make: (system) => (isOff(system) ? actions.remove("system", system.name) : actions.removeRunning(system.name)),
     about: deletionOf,
     question: { label: "Type delete to confirm", value: "", wanted: "delete" },
   },
@@ -100,7 +111,9 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
   const [plan, setPlan] = useState<Plan>();
   const [outcome, setOutcome] = useState<Outcome>();
   const { identity } = useLink();
-  const nodes = useMembers().filter((one) => memberLook(one).glyph === "runs").map((one) => one.name);
+  const nodes = useMembers()
+    .filter((one) => memberLook(one).glyph === "runs")
+    .map((one) => one.name);
   const allowed = tasks(nodes).filter((task) => actions.may(identity?.scope, task.scope));
   const obstacle = useObstacle();
   const isBusy = !!outcome && outcome.done < outcome.all;
@@ -109,7 +122,10 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
   const run = async (plan: Plan, value: string) => {
     const on = left(plan, value);
     let now: Outcome = { ...plan, value, done: 0, all: on.length, failed: [] };
-    const tell = (change: Partial<Outcome>) => setOutcome((now = { ...now, ...change }));
+    const tell = (change: Partial<Outcome>) => {
+      now = { ...now, ...change };
+      setOutcome(now);
+    };
     tell({});
     const queue = [...on];
     const worker = async () => {
@@ -122,6 +138,7 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
   };
   const label = outcome?.task.label;
   return (
+    // biome-ignore lint/a11y/useSemanticElements: the styles of sections do not apply to this bar
     <div className="bulk" role="region" aria-label="Selected systems">
       <div className="row wrap">
         {systems.length > 0 && (
@@ -143,13 +160,26 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
               const why = on[0] && obstacle(task.make(on[0], ""));
               return (
                 on.length > 0 && (
-                  <button key={task.label} type="button" aria-haspopup="dialog" disabled={!!why} title={why} onClick={() => setPlan({ task, on })}>
+                  <button
+                    key={task.label}
+                    type="button"
+                    aria-haspopup="dialog"
+                    disabled={!!why}
+                    title={why}
+                    onClick={() => setPlan({ task, on })}
+                  >
                     {task.label} {on.length === systems.length ? "" : on.length}
                   </button>
                 )
               );
             })}
-            <button type="button" onClick={() => (setOutcome(undefined), clear())}>
+            <button
+              type="button"
+              onClick={() => {
+                setOutcome(undefined);
+                clear();
+              }}
+            >
               {systems.length ? "Clear selection" : "Close"}
             </button>
           </>
@@ -157,7 +187,8 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
       </div>
       {!isBusy && outcome && (
         <div className="small" role="status">
-          {label}: {some(outcome.all - outcome.failed.length, "system")} done{outcome.failed.length ? `, ${outcome.failed.length} failed` : ""}.
+          {label}: {some(outcome.all - outcome.failed.length, "system")} done
+          {outcome.failed.length ? `, ${outcome.failed.length} failed` : ""}.
           <ul>
             {outcome.failed.slice(0, LISTED).map(({ system, why }) => (
               <li key={system.uid}>
@@ -166,7 +197,12 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
             ))}
           </ul>
           {outcome.failed.length > 0 && (
-            <button type="button" onClick={() => setPlan({ task: outcome.task, value: outcome.value, on: outcome.failed.map((one) => one.system) })}>
+            <button
+              type="button"
+              onClick={() =>
+                setPlan({ task: outcome.task, value: outcome.value, on: outcome.failed.map((one) => one.system) })
+              }
+            >
               Retry {outcome.failed.length}
             </button>
           )}
@@ -179,12 +215,21 @@ export function Bulk({ systems, clear }: { systems: Thing[]; clear: () => void }
 
 function Sure({ plan, run, close }: { plan: Plan; run: (value: string) => void; close: () => void }) {
   const { label, verb = label, about, question } = plan.task;
-  const [value, setValue] = useState(plan.value ?? question?.choices?.find((one) => left(plan, one).length) ?? question?.value ?? "");
+  const [value, setValue] = useState(
+    plan.value ?? question?.choices?.find((one) => left(plan, one).length) ?? question?.value ?? "",
+  );
   const on = left(plan, value);
   const count = some(on.length, "system");
   const isReady = !question || (on.length > 0 && (question.wanted ? value === question.wanted : !!value));
   return (
-    <Confirm title={`${verb} ${count}?`} about={about?.(on) ?? ""} label={`${verb} ${count}`} yes={() => run(value)} close={close} isReady={isReady}>
+    <Confirm
+      title={`${verb} ${count}?`}
+      about={about?.(on) ?? ""}
+      label={`${verb} ${count}`}
+      yes={() => run(value)}
+      close={close}
+      isReady={isReady}
+    >
       <ul className="names">
         {on.map((system) => (
           <li key={system.uid}>
@@ -193,9 +238,23 @@ function Sure({ plan, run, close }: { plan: Plan; run: (value: string) => void; 
         ))}
       </ul>
       {question?.choices ? (
-        <NativeSelect label={question.label} value={value} onChange={(event) => setValue(event.target.value)} data={question.choices} />
+        <NativeSelect
+          label={question.label}
+          value={value}
+          onChange={(event) => setValue(event.target.value)}
+          data={question.choices}
+        />
       ) : (
-        question && <TextInput data-autofocus label={question.label} value={value} onChange={(event) => setValue(event.target.value)} autoComplete="off" spellCheck={false} />
+        question && (
+          <TextInput
+            data-autofocus
+            label={question.label}
+            value={value}
+            onChange={(event) => setValue(event.target.value)}
+            autoComplete="off"
+            spellCheck={false}
+          />
+        )
       )}
     </Confirm>
   );

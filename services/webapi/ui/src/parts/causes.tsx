@@ -4,13 +4,13 @@ import { IconPlus } from "@tabler/icons-react";
 import { declare } from "../actions";
 import { useThings } from "../api/live";
 import type { Thing } from "../api/shapes";
-import { widened, type Cause } from "../backups";
+import { type Cause, widened } from "../backups";
 import { free } from "../choices";
 import { rhythm, selectionChange } from "../schedule";
 import { hasVolumes } from "../states";
 import { remedyOf } from "../troubles";
 import { listed, some } from "../words";
-import { ask, AskButton, type Question } from "./ask";
+import { AskButton, ask, type Question } from "./ask";
 import { Said } from "./bits";
 import { Effect } from "./effects";
 import { Remedy } from "./score";
@@ -30,7 +30,13 @@ export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Thing
       ) : (
         <>
           <span className="grow">
-            {cause.reason ? <>Backups fail: <Said text={cause.reason} /></> : `${some(count, "system has", "systems have")} missed two or more scheduled backups.`}
+            {cause.reason ? (
+              <>
+                Backups fail: <Said text={cause.reason} />
+              </>
+            ) : (
+              `${some(count, "system has", "systems have")} missed two or more scheduled backups.`
+            )}
           </span>
           {remedyOf(cause.troubles).length > 0 && <Remedy steps={remedyOf(cause.troubles)} />}
         </>
@@ -44,9 +50,24 @@ function secondSchedule({ name, spec }: Thing, names: string[], schedules: Thing
   const { backup, every_s, at, keep } = spec;
   return ask({
     title: "Schedule backups",
-    about: <>Names cannot be added to the filter <code className="mono">{spec.systems}</code> of the schedule {name}. A second schedule also runs {rhythm(spec)}, and stores its backups in {backup}.</>,
-    fields: { as: { label: "Name", value: free(name, schedules.map((one) => one.name)) }, filter: { label: "Systems", value: names.join(",") } },
-    make: ({ as, filter }) => (filter.trim() ? declare("schedule", as, { systems: filter, backup, every_s, at, keep }) : "Enter systems."),
+    about: (
+      <>
+        Names cannot be added to the filter <code className="mono">{spec.systems}</code> of the schedule {name}. A
+        second schedule also runs {rhythm(spec)}, and stores its backups in {backup}.
+      </>
+    ),
+    fields: {
+      as: {
+        label: "Name",
+        value: free(
+          name,
+          schedules.map((one) => one.name),
+        ),
+      },
+      filter: { label: "Systems", value: names.join(",") },
+    },
+    make: ({ as, filter }) =>
+      filter.trim() ? declare("schedule", as, { systems: filter, backup, every_s, at, keep }) : "Enter systems.",
   });
 }
 
@@ -66,7 +87,12 @@ function AddToSchedule({ names, schedules }: { names: string[]; schedules: Thing
   const isExtended = (filter: string) => !/[ =<>]/.test(filter) && filter.startsWith(`${before},`);
   const question = ask({
     title: `Add to ${schedule.name}`,
-    about: <>The schedule {schedule.name} runs {rhythm(schedule.spec)} and stores its backups in {schedule.spec.backup}. Its filter is <code className="mono">{before}</code>.</>,
+    about: (
+      <>
+        The schedule {schedule.name} runs {rhythm(schedule.spec)} and stores its backups in {schedule.spec.backup}. Its
+        filter is <code className="mono">{before}</code>.
+      </>
+    ),
     fields: { filter: { label: "New filter", value: after } },
     preview: ({ filter }) => {
       if (!filter.trim() || filter === before) return null;
@@ -78,16 +104,28 @@ function AddToSchedule({ names, schedules }: { names: string[]; schedules: Thing
           {removed.length > 0 && <Effect title={`Stops backing up ${listed(removed, NAMES_MAX)}`} />}
           {missing.length > 0 && <Effect title={`Does not add ${listed(missing, NAMES_MAX)}`} />}
           {!isExtended(filter) && (
-            <Effect title={<>Replaces the filter <code className="mono">{before}</code></>}>
-              {filter === "*" ? "All systems are backed up, including future ones." : "Future systems that match only the old filter are not backed up. To keep it, create a second schedule instead."}
+            <Effect
+              title={
+                <>
+                  Replaces the filter <code className="mono">{before}</code>
+                </>
+              }
+            >
+              {filter === "*"
+                ? "All systems are backed up, including future ones."
+                : "Future systems that match only the old filter are not backed up. To keep it, create a second schedule instead."}
             </Effect>
           )}
         </ul>
       );
     },
     make: ({ filter }) => {
-      const made = filter.trim() ? declare("schedule", undefined, { systems: filter }, schedule) : "Enter systems; * selects all.";
-      return typeof made === "string" ? made : { ...made, label: isExtended(filter) ? "Add systems" : "Replace filter" };
+      const made = filter.trim()
+        ? declare("schedule", undefined, { systems: filter }, schedule)
+        : "Enter systems; * selects all.";
+      return typeof made === "string"
+        ? made
+        : { ...made, label: isExtended(filter) ? "Add systems" : "Replace filter" };
     },
   });
   return <AskButton question={question} look="s" />;

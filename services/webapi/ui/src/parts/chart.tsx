@@ -16,21 +16,35 @@ const DAY_MS = 86_400_000;
 
 /** What was measured of an object; nothing while nobody keeps it. `last`: a key of `SPANS`. */
 export function useSeries(kind: Kind, name: string, last = "1h"): Series | undefined {
-  const { data } = useAsked<Series>(`/v1/series/${kind}/${encodeURIComponent(name)}?from=-${last}&points=${POINTS}`, last === "1h" ? 10_000 : 60_000);
+  const { data } = useAsked<Series>(
+    `/v1/series/${kind}/${encodeURIComponent(name)}?from=-${last}&points=${POINTS}`,
+    last === "1h" ? 10_000 : 60_000,
+  );
   return useMemo(() => data && sinceItIs(data), [data]);
 }
 
 /** Of what is younger than the time that was asked for, a chart begins with it. */
 function sinceItIs(series: Series): Series {
   const count = series.fields[0]?.average.length ?? 0;
-  const first = Math.min(...series.fields.map(({ average }) => average.findIndex((one) => one !== null)).filter((at) => at >= 0));
+  const first = Math.min(
+    ...series.fields.map(({ average }) => average.findIndex((one) => one !== null)).filter((at) => at >= 0),
+  );
   const skip = Math.min(first, count - POINTS_MIN);
   if (!(skip > 0)) return series;
-  return { ...series, from_ms: series.from_ms + skip * series.step_s * 1000, fields: series.fields.map((field) => ({ ...field, average: field.average.slice(skip), largest: field.largest.slice(skip) })) };
+  return {
+    ...series,
+    from_ms: series.from_ms + skip * series.step_s * 1000,
+    fields: series.fields.map((field) => ({
+      ...field,
+      average: field.average.slice(skip),
+      largest: field.largest.slice(skip),
+    })),
+  };
 }
 
 export type Values = (number | null)[];
-export const valuesOf = (series: Series | undefined, field: string): Values | undefined => series?.fields.find((one) => one.name === field)?.average;
+export const valuesOf = (series: Series | undefined, field: string): Values | undefined =>
+  series?.fields.find((one) => one.name === field)?.average;
 
 let pointed: number | undefined;
 const listeners = new Set<() => void>();
@@ -86,7 +100,10 @@ export function Chart({ title, series, lines, top, level, small, say, sayAxis = 
   const place = (ms: number) => (ms - from) / (step * 1000);
   const chosen = time === undefined ? undefined : Math.round(place(time));
   const last = (values: Values) => values.findLast((one) => one !== null);
-  const shown = lines.map((line) => ({ ...line, value: chosen === undefined ? last(line.values) : line.values[chosen] }));
+  const shown = lines.map((line) => ({
+    ...line,
+    value: chosen === undefined ? last(line.values) : line.values[chosen],
+  }));
   const isSeen = marks.filter((mark) => place(mark.time) >= 0 && place(mark.time) < count);
   return (
     <figure className="chart" ref={box}>
@@ -113,12 +130,16 @@ export function Chart({ title, series, lines, top, level, small, say, sayAxis = 
           }}
           onPointerLeave={() => point(undefined)}
         >
-          {!small && <Axes {...{ left, width, height, whole, from }} say={sayAxis} until={from + (count - 1) * step * 1000} />}
+          {!small && (
+            <Axes {...{ left, width, height, whole, from }} say={sayAxis} until={from + (count - 1) * step * 1000} />
+          )}
           {small && <path d={`M0 ${height - 0.5}H${width}`} stroke="var(--line)" />}
           {lines.map((line, at) => (
             <Line key={at} {...line} {...{ x, y, height }} isFilled={lines.length === 1} />
           ))}
-          {level !== undefined && <path d={`M${left} ${y(level)}H${width}`} stroke="var(--ink2)" strokeDasharray="3 3" />}
+          {level !== undefined && (
+            <path d={`M${left} ${y(level)}H${width}`} stroke="var(--ink2)" strokeDasharray="3 3" />
+          )}
           {isSeen.map((mark) => (
             <g key={mark.time}>
               <title>{mark.what}</title>
@@ -126,14 +147,30 @@ export function Chart({ title, series, lines, top, level, small, say, sayAxis = 
               <circle cx={x(place(mark.time))} cy="3" r="3" fill="var(--ink3)" />
             </g>
           ))}
-          {chosen !== undefined && chosen >= 0 && chosen < count && <path d={`M${x(chosen)} 0V${height}`} stroke="var(--ink)" />}
+          {chosen !== undefined && chosen >= 0 && chosen < count && (
+            <path d={`M${x(chosen)} 0V${height}`} stroke="var(--ink)" />
+          )}
         </svg>
       )}
     </figure>
   );
 }
 
-function Line({ values, colour, x, y, height, isFilled }: { values: Values; colour: string; x: (at: number) => number; y: (value: number) => number; height: number; isFilled: boolean }) {
+function Line({
+  values,
+  colour,
+  x,
+  y,
+  height,
+  isFilled,
+}: {
+  values: Values;
+  colour: string;
+  x: (at: number) => number;
+  y: (value: number) => number;
+  height: number;
+  isFilled: boolean;
+}) {
   const pieces: string[][] = [[]];
   values.forEach((value, at) => {
     if (value === null) pieces.push([]);
@@ -143,14 +180,44 @@ function Line({ values, colour, x, y, height, isFilled }: { values: Values; colo
   const end = (text: string) => text.split(" ")[0];
   return (
     <>
-      {isFilled && <path d={drawn.map((piece) => `M${end(piece[0]!)} ${height}L${piece.join("L")}L${end(piece.at(-1)!)} ${height}Z`).join("")} fill={colour} opacity="0.16" />}
+      {isFilled && (
+        <path
+          d={drawn
+            .map((piece) => `M${end(piece[0]!)} ${height}L${piece.join("L")}L${end(piece.at(-1)!)} ${height}Z`)
+            .join("")}
+          fill={colour}
+          opacity="0.16"
+        />
+      )}
       {/* A single point has a length, too, or it would not be seen. */}
-      <path d={drawn.map((piece) => `M${piece.join("L")}${piece.length < 2 ? "h1" : ""}`).join("")} fill="none" stroke={colour} strokeWidth="1.5" strokeLinejoin="round" />
+      <path
+        d={drawn.map((piece) => `M${piece.join("L")}${piece.length < 2 ? "h1" : ""}`).join("")}
+        fill="none"
+        stroke={colour}
+        strokeWidth="1.5"
+        strokeLinejoin="round"
+      />
     </>
   );
 }
 
-function Axes({ left, width, height, whole, say, from, until }: { left: number; width: number; height: number; whole: number; say: (value: number) => string; from: number; until: number }) {
+function Axes({
+  left,
+  width,
+  height,
+  whole,
+  say,
+  from,
+  until,
+}: {
+  left: number;
+  width: number;
+  height: number;
+  whole: number;
+  say: (value: number) => string;
+  from: number;
+  until: number;
+}) {
   return (
     <>
       {[0, 0.5, 1].map((part) => (

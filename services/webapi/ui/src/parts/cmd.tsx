@@ -10,7 +10,11 @@ export const Cmd = ({ text }: { text: string }) => (
     {text.split(" ").map((word, at) => (
       <Fragment key={at}>
         {at > 0 && " "}
-        {word.includes("-") && word.length <= WORD_MAX && !word.includes("\n") ? <span className="taken">{word}</span> : word}
+        {word.includes("-") && word.length <= WORD_MAX && !word.includes("\n") ? (
+          <span className="taken">{word}</span>
+        ) : (
+          word
+        )}
       </Fragment>
     ))}
   </code>

@@ -26,8 +26,13 @@ export function Console({ system, isAlone, leave }: { system: Thing; isAlone?: b
   const isScreen = !isContainer && shown === "screen";
   const [isLeft, setLeft] = useState(isShell && !isAlone);
   const isOn = ["running", "paused", "stopping"].includes(system.state);
-  const moved = useLog().entries.find(({ action, refused }) => !refused && action?.type === "move" && action.system === system.uid && action.from !== action.to)?.time_ms;
-  const blank = moved ? `No output since ${system.name} was moved to ${nodeOf(system)} (${when(moved)}). Earlier output is not migrated.` : `${system.name} has not written anything to this console yet.`;
+  const moved = useLog().entries.find(
+    ({ action, refused }) =>
+      !refused && action?.type === "move" && action.system === system.uid && action.from !== action.to,
+  )?.time_ms;
+  const blank = moved
+    ? `No output since ${system.name} was moved to ${nodeOf(system)} (${when(moved)}). Earlier output is not migrated.`
+    : `${system.name} has not written anything to this console yet.`;
   const show = (console?: Search["console"]) => {
     setLeft(false);
     void navigate({ to: ".", search: (now: Search) => ({ ...now, console }), replace: true });
@@ -40,7 +45,12 @@ export function Console({ system, isAlone, leave }: { system: Thing; isAlone?: b
             Shell
           </button>
         )}
-        <button type="button" className="btn s quiet" aria-pressed={!isShell && !isScreen} onClick={() => show(isContainer ? "program" : undefined)}>
+        <button
+          type="button"
+          className="btn s quiet"
+          aria-pressed={!isShell && !isScreen}
+          onClick={() => show(isContainer ? "program" : undefined)}
+        >
           {isContainer ? "Attach to program" : "Serial"}
         </button>
         {!isContainer && (
@@ -48,12 +58,26 @@ export function Console({ system, isAlone, leave }: { system: Thing; isAlone?: b
             Screen
           </button>
         )}
-        <span className="s3 end optional">{isOn && !isScreen && !isLeft ? `Ctrl ] ${isShell ? "ends the shell" : "leaves the console"}` : ""}</span>
-        <button type="button" className="btn s quiet" aria-label="Full screen" title="Full screen" onClick={() => void toggleFull(box.current!)}>
+        <span className="s3 end optional">
+          {isOn && !isScreen && !isLeft ? `Ctrl ] ${isShell ? "ends the shell" : "leaves the console"}` : ""}
+        </span>
+        <button
+          type="button"
+          className="btn s quiet"
+          aria-label="Full screen"
+          title="Full screen"
+          onClick={() => void toggleFull(box.current!)}
+        >
           <IconArrowsMaximize size={16} stroke={1.75} />
         </button>
         {!isAlone && (
-          <Link to="/systems/$name/console" params={{ name: system.name }} search={{ console: shown }} aria-label="Open in a page of its own" title="Open in a page of its own">
+          <Link
+            to="/systems/$name/console"
+            params={{ name: system.name }}
+            search={{ console: shown }}
+            aria-label="Open in a page of its own"
+            title="Open in a page of its own"
+          >
             <IconExternalLink size={16} stroke={1.75} />
           </Link>
         )}
@@ -70,7 +94,15 @@ export function Console({ system, isAlone, leave }: { system: Thing; isAlone?: b
             </button>
           </div>
         ) : (
-          <Terminal key={isShell ? "shell" : "console"} system={system.name} isShell={isShell} node={nodeOf(system)} blank={blank} leave={leave ?? (() => setLeft(true))} fallback={<div className="tty" />} />
+          <Terminal
+            key={isShell ? "shell" : "console"}
+            system={system.name}
+            isShell={isShell}
+            node={nodeOf(system)}
+            blank={blank}
+            leave={leave ?? (() => setLeft(true))}
+            fallback={<div className="tty" />}
+          />
         )}
       </Guard>
     </div>

@@ -28,15 +28,44 @@ export function ContainerLog({ system }: { system: Thing }) {
     <section className="output">
       <Head
         title="Log"
-        beside={system.state === "running" && !error ? <span className="ok"><Glyph shape="runs" size={10} /> live</span> : ""}
+        beside={
+          system.state === "running" && !error ? (
+            <span className="ok">
+              <Glyph shape="runs" size={10} /> live
+            </span>
+          ) : (
+            ""
+          )
+        }
         more={
           <span className="row">
             <span className="filter optional">
               <IconFilter size={14} stroke={1.75} className="icon s3" />
-              <input aria-label="Search in the log" placeholder="Search" value={text} onChange={(event) => setText(event.target.value)} spellCheck={false} autoComplete="off" />
-              <span className="s3 small num taken">{found.length < lines.length ? `${found.length} of ${lines.length}` : lines.length < LINES ? some(lines.length, "line") : `last ${LINES} lines`}</span>
+              <input
+                aria-label="Search in the log"
+                placeholder="Search"
+                value={text}
+                onChange={(event) => setText(event.target.value)}
+                spellCheck={false}
+                autoComplete="off"
+              />
+              <span className="s3 small num taken">
+                {found.length < lines.length
+                  ? `${found.length} of ${lines.length}`
+                  : lines.length < LINES
+                    ? some(lines.length, "line")
+                    : `last ${LINES} lines`}
+              </span>
             </span>
-            <SegmentedControl aria-label="Lines that are shown" value={shown} onChange={setShown} data={[{ value: "all", label: "All" }, { value: "problems", label: `Warnings ${problems.length || ""}` }]} />
+            <SegmentedControl
+              aria-label="Lines that are shown"
+              value={shown}
+              onChange={setShown}
+              data={[
+                { value: "all", label: "All" },
+                { value: "problems", label: `Warnings ${problems.length || ""}` },
+              ]}
+            />
           </span>
         }
       />

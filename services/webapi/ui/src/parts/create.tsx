@@ -1,13 +1,21 @@
 //! The dialog that creates a system: the form at the left, a summary and the equivalent command at the right.
 
 import { Modal, NativeSelect, SegmentedControl, TextInput } from "@mantine/core";
-import { IconDatabase, IconDisc, IconFileOff, IconPackage, IconServer2, IconShield, IconWorld } from "@tabler/icons-react";
+import {
+  IconDatabase,
+  IconDisc,
+  IconFileOff,
+  IconPackage,
+  IconServer2,
+  IconShield,
+  IconWorld,
+} from "@tabler/icons-react";
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect, useLayoutEffect, useRef, useState } from "react";
 import * as actions from "../actions";
 import { useIsPhone, useMembers, useNow } from "../api/live";
 import type { Thing } from "../api/shapes";
-import { offered, OPERATING_SYSTEMS, preferred } from "../choices";
+import { OPERATING_SYSTEMS, offered, preferred } from "../choices";
 import { flagsOf, readVariables, word } from "../spec";
 import { memberLook } from "../states";
 import { flagSize, nameFault, readSize, size, some } from "../words";
@@ -66,9 +74,13 @@ interface Choice {
 
 export function createAction(choice: Choice): actions.Action {
   const { name, node, image, cd, cpus, memory, network, firewall, isContainer, env } = choice;
-  const { disk, pool, floating, firmware, key } = isContainer ? { disk: "", pool: "", floating: false, firmware: "", key: "" } : choice;
+  const { disk, pool, floating, firmware, key } = isContainer
+    ? { disk: "", pool: "", floating: false, firmware: "", key: "" }
+    : choice;
   const bytes = disk ? readSize(disk) : undefined;
-  const root = ["root", image && `image=${image}`, bytes && `size=${flagSize(bytes)}`, pool && `pool=${pool}`].filter(Boolean);
+  const root = ["root", image && `image=${image}`, bytes && `size=${flagSize(bytes)}`, pool && `pool=${pool}`].filter(
+    Boolean,
+  );
   const flags = [
     node && `--on ${word(node)}`,
     cd && `--cd ${word(cd)}`,
@@ -99,17 +111,41 @@ export function createAction(choice: Choice): actions.Action {
     env: isContainer && Object.keys(env).length ? env : undefined,
   };
   const command = ["acpctl system create", word(name || "NAME"), ...flags].filter(Boolean).join(" ");
-  const then = { ...actions.start(name), after: { system: name }, onFailure: `${name} was created, but could not be started` };
-  return { ...actions.create("system", name, spec), command, label: "Create and start", then };
+  const next = {
+    ...actions.start(name),
+    after: { system: name },
+    onFailure: `${name} was created, but could not be started`,
+  };
+  return { ...actions.create("system", name, spec), command, label: "Create and start", next };
 }
 
-function Cards<T extends string>({ label, value, change, cards }: { label: string; value: T; change: (value: T) => void; cards: { value: T; title: string; lines: string[]; icon?: React.ReactNode }[] }) {
+function Cards<T extends string>({
+  label,
+  value,
+  change,
+  cards,
+}: {
+  label: string;
+  value: T;
+  change: (value: T) => void;
+  cards: { value: T; title: string; lines: string[]; icon?: React.ReactNode }[];
+}) {
   return (
-    <fieldset className={cards.length === 6 ? "cards six" : cards.length > IMAGES_WITHOUT_SEARCH + 1 ? "cards scrolls" : "cards"}>
+    <fieldset
+      className={
+        cards.length === 6 ? "cards six" : cards.length > IMAGES_WITHOUT_SEARCH + 1 ? "cards scrolls" : "cards"
+      }
+    >
       <legend>{label}</legend>
       {cards.map((card) => (
         <label key={card.value} data-chosen={card.value === value || undefined} title={card.title}>
-          <input type="radio" className="hidden" name={label} checked={card.value === value} onChange={() => change(card.value)} />
+          <input
+            type="radio"
+            className="hidden"
+            name={label}
+            checked={card.value === value}
+            onChange={() => change(card.value)}
+          />
           {card.icon}
           <b className="ell">{card.title}</b>
           {card.lines.map((line) => (
@@ -135,6 +171,7 @@ export function Create({ close }: { close: () => void }) {
   const name = own ?? nextName(systems);
   const nameField = useRef<HTMLInputElement>(null);
   // The suggestion changes when systems arrive, which clears the selection: the next keystroke would be appended to it.
+  // biome-ignore lint/correctness/useExhaustiveDependencies: each new suggested name is selected, so that typing replaces it
   useLayoutEffect(() => {
     if (own === undefined && document.activeElement === nameField.current) nameField.current?.select();
   }, [own, name]);
@@ -162,11 +199,16 @@ export function Create({ close }: { close: () => void }) {
 
   const specOf = (name: string) => of.image?.find((one) => one.name === name)?.spec;
   const isDisc = (name: string) => specOf(name)?.format === "iso";
-  const chosenImage = image ?? images.find((one) => !isDisc(one) && specOf(one)?.format !== "oci") ?? images.find((one) => !isDisc(one)) ?? "";
+  const chosenImage =
+    image ??
+    images.find((one) => !isDisc(one) && specOf(one)?.format !== "oci") ??
+    images.find((one) => !isDisc(one)) ??
+    "";
   const cd = isDisc(chosenImage) ? chosenImage : "";
   const from = cd ? "" : chosenImage;
   const template = specOf(from)?.template;
-  const chosen = picked === "image" && !template ? "S" : (picked ?? (template ? "image" : os === "windows" ? "M" : "S"));
+  const chosen =
+    picked === "image" && !template ? "S" : (picked ?? (template ? "image" : os === "windows" ? "M" : "S"));
   const fixed = chosen === "image" ? { cpus: undefined, memory: undefined } : SIZES.find((one) => one.name === chosen);
   const isContainer = specOf(from)?.format === "oci";
   const choice: Choice = {
@@ -202,11 +244,30 @@ export function Create({ close }: { close: () => void }) {
   const isCreated = name === sent && systems.some((one) => one.name === sent);
   const faults = {
     name: name ? nameFault(name, isCreated ? [] : systems) : undefined,
-    size: fixed ? undefined : !(Number(cpus) >= 1) ? "Enter at least one CPU." : (choice.memory ?? 0) < 32 * 1024 ** 2 ? "Enter a size like 512 MiB, at least 32 MiB." : undefined,
-    disk: disk && readSize(disk) === undefined ? "Enter a size like 20 GiB." : !from && !disk ? "Enter the size of the empty disk." : undefined,
+    size: fixed
+      ? undefined
+      : !(Number(cpus) >= 1)
+        ? "Enter at least one CPU."
+        : (choice.memory ?? 0) < 32 * 1024 ** 2
+          ? "Enter a size like 512 MiB, at least 32 MiB."
+          : undefined,
+    disk:
+      disk && readSize(disk) === undefined
+        ? "Enter a size like 20 GiB."
+        : !from && !disk
+          ? "Enter the size of the empty disk."
+          : undefined,
   };
-  const badKey = choice.key && !/\sAAAA/.test(choice.key) ? "Paste the content of a file like ~/.ssh/id_ed25519.pub." : undefined;
-  const fault = !name ? "Enter a name." : (faults.name ?? faults.size ?? faults.disk ?? badKey ?? (isContainer && typeof env === "string" ? env : undefined) ?? (nodes.length ? undefined : "No node is online."));
+  const badKey =
+    choice.key && !/\sAAAA/.test(choice.key) ? "Paste the content of a file like ~/.ssh/id_ed25519.pub." : undefined;
+  const fault = !name
+    ? "Enter a name."
+    : (faults.name ??
+      faults.size ??
+      faults.disk ??
+      badKey ??
+      (isContainer && typeof env === "string" ? env : undefined) ??
+      (nodes.length ? undefined : "No node is online."));
   const action = createAction(choice);
 
   useEffect(() => {
@@ -217,17 +278,71 @@ export function Create({ close }: { close: () => void }) {
     return () => removeEventListener("keydown", onKey);
   });
   const imageSize = specOf(from)?.virtual_size_bytes;
-  const osField = <NativeSelect key="os" label="Operating system" value={os} onChange={(event) => setOs(event.target.value)} data={OPERATING_SYSTEMS} />;
+  const osField = (
+    <NativeSelect
+      key="os"
+      label="Operating system"
+      value={os}
+      onChange={(event) => setOs(event.target.value)}
+      data={OPERATING_SYSTEMS}
+    />
+  );
   const more = [
     !!from && !isContainer && osField,
-    nodes.length > 1 && <NativeSelect key="node" label="Node" value={node} onChange={(event) => setNode(event.target.value)} data={[{ value: "", label: "automatic" }, ...nodes.map((one) => one.name)]} />,
-    !isContainer && <NativeSelect key="pool" label="Pool" value={choice.pool} onChange={(event) => setPool(event.target.value)} data={[...(from ? [{ value: "", label: "as the image" }] : []), ...pools]} />,
-    !isContainer && <NativeSelect key="firmware" label="Firmware" value={firmware} onChange={(event) => setFirmware(event.target.value)} data={[{ value: "", label: "as the image requires" }, { value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />,
-    firewalls.length > 0 && <NativeSelect key="firewall" label="Firewall" value={firewall} onChange={(event) => setFirewall(event.target.value)} data={[{ value: "", label: "none" }, ...firewalls]} />,
+    nodes.length > 1 && (
+      <NativeSelect
+        key="node"
+        label="Node"
+        value={node}
+        onChange={(event) => setNode(event.target.value)}
+        data={[{ value: "", label: "automatic" }, ...nodes.map((one) => one.name)]}
+      />
+    ),
+    !isContainer && (
+      <NativeSelect
+        key="pool"
+        label="Pool"
+        value={choice.pool}
+        onChange={(event) => setPool(event.target.value)}
+        data={[...(from ? [{ value: "", label: "as the image" }] : []), ...pools]}
+      />
+    ),
+    !isContainer && (
+      <NativeSelect
+        key="firmware"
+        label="Firmware"
+        value={firmware}
+        onChange={(event) => setFirmware(event.target.value)}
+        data={[
+          { value: "", label: "as the image requires" },
+          { value: "bios", label: "BIOS" },
+          { value: "uefi", label: "UEFI" },
+        ]}
+      />
+    ),
+    firewalls.length > 0 && (
+      <NativeSelect
+        key="firewall"
+        label="Firewall"
+        value={firewall}
+        onChange={(event) => setFirewall(event.target.value)}
+        data={[{ value: "", label: "none" }, ...firewalls]}
+      />
+    ),
   ];
 
   return (
-    <Modal opened onClose={close} withCloseButton={false} size={984} padding={0} yOffset="8vh" fullScreen={useIsPhone()} attributes={{ content: { "aria-label": "New system" } }} transitionProps={{ duration: 120 }}>
+    <Modal
+      opened
+      onClose={close}
+      withCloseButton={false}
+      size={984}
+      padding={0}
+      yOffset="8vh"
+      fullScreen={useIsPhone()}
+      attributes={{ content: { "aria-label": "New system" } }}
+      transitionProps={{ duration: 120 }}
+    >
       <div className="create">
         <div className="create-form">
           <div className="row">
@@ -236,19 +351,44 @@ export function Create({ close }: { close: () => void }) {
               Import file
             </Link>
           </div>
-          <TextInput ref={nameField} data-autofocus autoFocus label="Name" value={name} onChange={(event) => setName(event.target.value)} error={faults.name} spellCheck={false} autoComplete="off" />
-          {images.length > IMAGES_WITHOUT_SEARCH && <TextInput type="search" label="Search images" value={search} onChange={(event) => setSearch(event.target.value)} spellCheck={false} autoComplete="off" />}
+          <TextInput
+            ref={nameField}
+            data-autofocus
+            autoFocus
+            label="Name"
+            value={name}
+            onChange={(event) => setName(event.target.value)}
+            error={faults.name}
+            spellCheck={false}
+            autoComplete="off"
+          />
+          {images.length > IMAGES_WITHOUT_SEARCH && (
+            <TextInput
+              type="search"
+              label="Search images"
+              value={search}
+              onChange={(event) => setSearch(event.target.value)}
+              spellCheck={false}
+              autoComplete="off"
+            />
+          )}
           <Cards
             label="Image"
             value={chosenImage}
             change={setImage}
             cards={[
-              ...images.filter((one) => one === chosenImage || one.includes(search.trim().toLowerCase())).map((value) => {
-                const isOci = specOf(value)?.format === "oci";
-                const Icon = isOci ? IconPackage : IconDisc;
-                const line = isDisc(value) ? "installation CD" : isOci ? "container" : size(specOf(value)?.virtual_size_bytes);
-                return { value, title: value, lines: [line], icon: <Icon size={18} stroke={1.75} /> };
-              }),
+              ...images
+                .filter((one) => one === chosenImage || one.includes(search.trim().toLowerCase()))
+                .map((value) => {
+                  const isOci = specOf(value)?.format === "oci";
+                  const Icon = isOci ? IconPackage : IconDisc;
+                  const line = isDisc(value)
+                    ? "installation CD"
+                    : isOci
+                      ? "container"
+                      : size(specOf(value)?.virtual_size_bytes);
+                  return { value, title: value, lines: [line], icon: <Icon size={18} stroke={1.75} /> };
+                }),
               { value: "", title: "Empty disk", lines: ["no image"], icon: <IconFileOff size={18} stroke={1.75} /> },
             ]}
           />
@@ -257,20 +397,74 @@ export function Create({ close }: { close: () => void }) {
             label="Size"
             value={chosen}
             change={setSize}
-            cards={[...(template ? [{ value: "image", title: "As image", lines: [template.cpus && some(template.cpus, "CPU"), template.memory_bytes && size(template.memory_bytes)].filter(Boolean) }] : []), ...SIZES.map((one) => ({ value: one.name, title: one.name, lines: [some(one.cpus, "CPU"), size(one.memory)] })), { value: "own", title: "Custom", lines: [] }]}
+            cards={[
+              ...(template
+                ? [
+                    {
+                      value: "image",
+                      title: "As image",
+                      lines: [
+                        template.cpus && some(template.cpus, "CPU"),
+                        template.memory_bytes && size(template.memory_bytes),
+                      ].filter(Boolean),
+                    },
+                  ]
+                : []),
+              ...SIZES.map((one) => ({
+                value: one.name,
+                title: one.name,
+                lines: [some(one.cpus, "CPU"), size(one.memory)],
+              })),
+              { value: "own", title: "Custom", lines: [] },
+            ]}
           />
           {!fixed && (
             <div className="pair">
-              <TextInput label="CPUs" inputMode="numeric" value={cpus} onChange={(event) => setCpus(event.target.value)} />
-              <TextInput label="Memory" value={memory} onChange={(event) => setMemory(event.target.value)} error={faults.size} />
+              <TextInput
+                label="CPUs"
+                inputMode="numeric"
+                value={cpus}
+                onChange={(event) => setCpus(event.target.value)}
+              />
+              <TextInput
+                label="Memory"
+                value={memory}
+                onChange={(event) => setMemory(event.target.value)}
+                error={faults.size}
+              />
             </div>
           )}
           <div className="pair">
-            {!isContainer && <TextInput label="Disk" placeholder={imageSize ? `${size(imageSize)} (image)` : "20 GiB"} value={disk} onChange={(event) => setDisk(event.target.value)} error={disk ? faults.disk : undefined} />}
-            <NativeSelect label="Network" value={choice.network} onChange={(event) => setNetwork(event.target.value)} data={[...networks, { value: "", label: "none" }]} />
+            {!isContainer && (
+              <TextInput
+                label="Disk"
+                placeholder={imageSize ? `${size(imageSize)} (image)` : "20 GiB"}
+                value={disk}
+                onChange={(event) => setDisk(event.target.value)}
+                error={disk ? faults.disk : undefined}
+              />
+            )}
+            <NativeSelect
+              label="Network"
+              value={choice.network}
+              onChange={(event) => setNetwork(event.target.value)}
+              data={[...networks, { value: "", label: "none" }]}
+            />
           </div>
-          {from && !isContainer && <TextInput label="SSH public key" placeholder="ssh-ed25519 AAAA…" value={key} onChange={(event) => setKey(event.target.value)} error={badKey} spellCheck={false} autoComplete="off" />}
-          {isContainer && <Lines label="Environment variables" hint="NAME=VALUE" value={variables} set={setVariables} />}
+          {from && !isContainer && (
+            <TextInput
+              label="SSH public key"
+              placeholder="ssh-ed25519 AAAA…"
+              value={key}
+              onChange={(event) => setKey(event.target.value)}
+              error={badKey}
+              spellCheck={false}
+              autoComplete="off"
+            />
+          )}
+          {isContainer && (
+            <Lines label="Environment variables" hint="NAME=VALUE" value={variables} set={setVariables} />
+          )}
           {nodes.length > 1 && !isContainer && (
             <div>
               <div className="label">If the node fails</div>
@@ -294,11 +488,59 @@ export function Create({ close }: { close: () => void }) {
         <div className="create-plan">
           <h2 className="box-title">Summary</h2>
           <ul>
-            <Plan icon={IconServer2} what={<>Runs on <b>{node || (nodes.length > 1 ? "the best node" : nodes[0]?.name)}</b></>} why={node || nodes.length < 2 ? "" : "with enough free memory and all pools and networks"} />
-            <Plan icon={IconDatabase} what={isContainer ? <>Container from <b>{from}</b></> : from ? <>Disk from <b>{from}</b></> : cd ? <>An empty disk, and <b>{cd}</b> in the CD drive</> : "An empty disk"} why={isContainer ? "shares the kernel of its node" : from ? "uses space only for data that is written" : disk} />
-            {choice.isWindows && <Plan icon={IconShield} what={firmware === "bios" ? "Windows with BIOS" : "Windows with Secure Boot and TPM 2.0"} why="its disk and network card need no additional drivers" />}
-            {choice.network && <Plan icon={IconWorld} what={<>An address on <b>{choice.network}</b></>} why="" />}
-            {floating && !isContainer && <Plan icon={IconShield} what="High availability" why="starts on another node if its node fails" />}
+            <Plan
+              icon={IconServer2}
+              what={
+                <>
+                  Runs on <b>{node || (nodes.length > 1 ? "the best node" : nodes[0]?.name)}</b>
+                </>
+              }
+              why={node || nodes.length < 2 ? "" : "with enough free memory and all pools and networks"}
+            />
+            <Plan
+              icon={IconDatabase}
+              what={
+                isContainer ? (
+                  <>
+                    Container from <b>{from}</b>
+                  </>
+                ) : from ? (
+                  <>
+                    Disk from <b>{from}</b>
+                  </>
+                ) : cd ? (
+                  <>
+                    An empty disk, and <b>{cd}</b> in the CD drive
+                  </>
+                ) : (
+                  "An empty disk"
+                )
+              }
+              why={
+                isContainer ? "shares the kernel of its node" : from ? "uses space only for data that is written" : disk
+              }
+            />
+            {choice.isWindows && (
+              <Plan
+                icon={IconShield}
+                what={firmware === "bios" ? "Windows with BIOS" : "Windows with Secure Boot and TPM 2.0"}
+                why="its disk and network card need no additional drivers"
+              />
+            )}
+            {choice.network && (
+              <Plan
+                icon={IconWorld}
+                what={
+                  <>
+                    An address on <b>{choice.network}</b>
+                  </>
+                }
+                why=""
+              />
+            )}
+            {floating && !isContainer && (
+              <Plan icon={IconShield} what="High availability" why="starts on another node if its node fails" />
+            )}
           </ul>
           <div className="grow" />
           <Cmd text={action.command} />

@@ -36,16 +36,18 @@ export function Devices() {
     <section className="sec">
       <Head title="Disks" />
       <ul className="lines">
-        {[...devices].sort((a, b) => a.node.localeCompare(b.node, "en", { numeric: true })).map((device) => (
-          <li key={device.uid} className="row" style={{ minHeight: 40 }}>
-            <IconDatabase size={16} stroke={1.75} className={device.reason ? "icon warn" : "icon s3"} />
-            <span>
-              <NodeLink name={device.node} /> {device.name}
-            </span>
-            <span className={device.reason ? "warn ell grow" : "s2 ell grow"}>{device.reason || about(device)}</span>
-            <span className="s3 small optional">{heat(device)}</span>
-          </li>
-        ))}
+        {[...devices]
+          .sort((a, b) => a.node.localeCompare(b.node, "en", { numeric: true }))
+          .map((device) => (
+            <li key={device.uid} className="row" style={{ minHeight: 40 }}>
+              <IconDatabase size={16} stroke={1.75} className={device.reason ? "icon warn" : "icon s3"} />
+              <span>
+                <NodeLink name={device.node} /> {device.name}
+              </span>
+              <span className={device.reason ? "warn ell grow" : "s2 ell grow"}>{device.reason || about(device)}</span>
+              <span className="s3 small optional">{heat(device)}</span>
+            </li>
+          ))}
       </ul>
     </section>
   );
@@ -53,7 +55,16 @@ export function Devices() {
 
 function about({ state, places }: Thing): string {
   const { model, size_bytes: bytes, pools, paths, is_empty: isEmpty } = places[0]?.status ?? {};
-  return [model, size(bytes), paths && some(paths, "path", "paths"), isEmpty && "empty", pools?.length && `pool ${pools.join(", ")}`, state === "unknown" ? "health unknown" : state].filter(Boolean).join(", ");
+  return [
+    model,
+    size(bytes),
+    paths && some(paths, "path", "paths"),
+    isEmpty && "empty",
+    pools?.length && `pool ${pools.join(", ")}`,
+    state === "unknown" ? "health unknown" : state,
+  ]
+    .filter(Boolean)
+    .join(", ");
 }
 
 function heat({ places }: Thing): string {

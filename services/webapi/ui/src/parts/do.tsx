@@ -3,13 +3,13 @@
 import { Modal } from "@mantine/core";
 import type { IconPower } from "@tabler/icons-react";
 import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
-import { asCurl, may, type Action, type Consequence, type Scope } from "../actions";
-import { useAt } from "../at";
-import { link, type Answer } from "../api/link";
+import { type Action, asCurl, type Consequence, may, type Scope } from "../actions";
+import { type Answer, link } from "../api/link";
 import { useLink, useNoQuorum } from "../api/live";
 import { inWords, type Problem } from "../api/problem";
-import { placeOn, toThing, type Json } from "../api/shapes";
-import { needsQuorum, NO_QUORUM } from "../quorum";
+import { type Json, placeOn, toThing } from "../api/shapes";
+import { useAt } from "../at";
+import { NO_QUORUM, needsQuorum } from "../quorum";
 import { noteAction } from "../script";
 import { Cmd } from "./cmd";
 
@@ -20,10 +20,13 @@ const listeners = new Set<() => void>();
 let timer: number | undefined;
 export function echo(action: Action | undefined): void {
   clearTimeout(timer);
-  timer = window.setTimeout(() => {
-    echoed = action;
-    for (const listener of listeners) listener();
-  }, action ? ECHO_MS : 0);
+  timer = window.setTimeout(
+    () => {
+      echoed = action;
+      for (const listener of listeners) listener();
+    },
+    action ? ECHO_MS : 0,
+  );
 }
 const subscribe = (listener: () => void) => {
   listeners.add(listener);
@@ -56,7 +59,8 @@ export function Echo() {
 }
 
 export const isTyping = (event: Event): boolean =>
-  event.target instanceof HTMLElement && (event.target.isContentEditable || !!event.target.closest("input, textarea, select, .xterm"));
+  event.target instanceof HTMLElement &&
+  (event.target.isContentEditable || !!event.target.closest("input, textarea, select, .xterm"));
 
 /** Whether a dialog takes the key, also if the key has just closed it. */
 export const isInDialog = (event: KeyboardEvent): boolean => {
@@ -77,39 +81,61 @@ const NOT_FOUND = 404;
 export const followed = (href: string, tell: (job: Json) => void): Promise<void> =>
   new Promise((done, failed) => {
     let job: Json;
-    const leave = link.watch(`${href}/watch`, (event, data) => {
-      if (event === "job") return tell((job = data));
-      const isForgotten = event === "problem" && (data as Problem).status === NOT_FOUND;
-      if (event !== "ended" && !isForgotten) return;
-      leave();
-      if (isForgotten) return failed(new Error("The node has no record of this job any more. Check whether the action was completed."));
-      if (data === "succeeded") done();
-      else failed(new Error(job?.error?.message ?? `The job was ${data}.`));
-    }, () => {});
+    const leave = link.watch(
+      `${href}/watch`,
+      (event, data) => {
+        if (event === "job") {
+          job = data;
+          return tell(job);
+        }
+        const isForgotten = event === "problem" && (data as Problem).status === NOT_FOUND;
+        if (event !== "ended" && !isForgotten) return;
+        leave();
+        if (isForgotten)
+          return failed(
+            new Error("The node has no record of this job any more. Check whether the action was completed."),
+          );
+        if (data === "succeeded") done();
+        else failed(new Error(job?.error?.message ?? `The job was ${data}.`));
+      },
+      () => {},
+    );
   });
 
 /** Time limit for creating disks, as in `acpctl replica promote`, and the pause between two checks. */
 const [DISKS_MS, CHECK_MS] = [120_000, 500];
 /** Waits until a node has applied the newest spec of a system. After the time limit, the next request reports what is wrong. */
 async function settled({ system, node }: NonNullable<Action["after"]>): Promise<void> {
-  for (const until = Date.now() + DISKS_MS; Date.now() < until; await new Promise((done) => setTimeout(done, CHECK_MS))) {
-    const found = await link.get<Json>(`/v1/objects/system/${encodeURIComponent(system)}`).then(toThing, () => undefined);
+  for (
+    const until = Date.now() + DISKS_MS;
+    Date.now() < until;
+    await new Promise((done) => setTimeout(done, CHECK_MS))
+  ) {
+    const found = await link
+      .get<Json>(`/v1/objects/system/${encodeURIComponent(system)}`)
+      .then(toThing, () => undefined);
     const place = found?.node && found.node === (node ?? found.node) ? placeOn(found, found.node) : undefined;
     if (place && place.status.observed >= found!.version && (place.state !== "creating" || place.reason)) return;
   }
 }
 
 /** Executes an action and what follows it, each until its job has ended. */
-export async function perform(action: Action, tell: (job: Json) => void = () => {}, isNoted = true): Promise<Answer<Json>> {
+export async function perform(
+  action: Action,
+  tell: (job: Json) => void = () => {},
+  isNoted = true,
+): Promise<Answer<Json>> {
   if (action.after) await settled(action.after);
   const path = action.isJob ? `${action.path}${action.path.includes("?") ? "&" : "?"}wait=false` : action.path;
   const answer = await link.act<Json>(action.method, path, action.body);
   if (answer.body?.job) await followed(answer.body.href, tell);
   // Its command does what follows as well.
   if (isNoted) noteAction(action);
-  const { then } = action;
-  if (!then) return answer;
-  return perform(then, tell, false).catch((error) => Promise.reject(then.onFailure ? new Error(`${then.onFailure}: ${inWords(error)}`) : error));
+  const { next } = action;
+  if (!next) return answer;
+  return perform(next, tell, false).catch((error) =>
+    Promise.reject(next.onFailure ? new Error(`${next.onFailure}: ${inWords(error)}`) : error),
+  );
 }
 
 /** Executes actions for a part of a page, which shows their progress and why one has failed. */
@@ -121,7 +147,9 @@ export function useRun(done?: (answer: Answer<Json>) => void): Run {
   // Who has gone to another page is not called back.
   useEffect(() => {
     last.current = done;
-    return () => void (last.current = undefined);
+    return () => {
+      last.current = undefined;
+    };
   });
 
   const run = useCallback(async (action: Action) => {
@@ -146,7 +174,8 @@ export const lacking = (scope: Scope): string => `This needs the scope ${scope}.
 export function useObstacle(): (action: Action) => string | undefined {
   const { identity } = useLink();
   const isLost = useNoQuorum();
-  return (action) => (!may(identity?.scope, action.scope) ? lacking(action.scope) : isLost && needsQuorum(action) ? NO_QUORUM : undefined);
+  return (action) =>
+    !may(identity?.scope, action.scope) ? lacking(action.scope) : isLost && needsQuorum(action) ? NO_QUORUM : undefined;
 }
 
 interface DoProps {
@@ -199,7 +228,15 @@ export function Do({ action, label, icon: Icon, look = "", not, done, inPast, is
         {Icon && !busy && <Icon size={15} stroke={1.75} className="icon optional" />}
         {busy ? step : (label ?? action.label)}
       </button>
-      {isAsked && <Confirm {...action.ask!} command={action.command} label={action.label} yes={() => void run(action)} close={() => setAsked(false)} />}
+      {isAsked && (
+        <Confirm
+          {...action.ask!}
+          command={action.command}
+          label={action.label}
+          yes={() => void run(action)}
+          close={() => setAsked(false)}
+        />
+      )}
       {refused && (
         <span className="refused" role="alert">
           {refused}
@@ -228,7 +265,16 @@ export function Confirm({ title, about, label, command, yes, close, children, is
         {children}
         {command && <Cmd text={command} />}
         <div className="row">
-          <button type="button" className="btn pri" data-autofocus={isReady || undefined} disabled={!isReady} onClick={() => (close(), yes())}>
+          <button
+            type="button"
+            className="btn pri"
+            data-autofocus={isReady || undefined}
+            disabled={!isReady}
+            onClick={() => {
+              close();
+              yes();
+            }}
+          >
             {label}
           </button>
           <button type="button" className="btn quiet" onClick={close}>

@@ -20,11 +20,18 @@ export function smoothScreen(box: HTMLElement): () => void {
   const draw = () => {
     const source = box.querySelector("canvas");
     const shown = source?.getBoundingClientRect();
-    const [width, height] = [shown?.width ?? 0, shown?.height ?? 0].map((length) => Math.round(length * devicePixelRatio)) as [number, number];
+    const [width, height] = [shown?.width ?? 0, shown?.height ?? 0].map((length) =>
+      Math.round(length * devicePixelRatio),
+    ) as [number, number];
     copy.hidden = document.hidden || !source || !width || !height || width > source.width * SCALE_MAX;
     if (copy.hidden || !source || !shown) return;
     const origin = area.getBoundingClientRect();
-    Object.assign(copy.style, { left: `${shown.left - origin.left}px`, top: `${shown.top - origin.top}px`, width: `${shown.width}px`, height: `${shown.height}px` });
+    Object.assign(copy.style, {
+      left: `${shown.left - origin.left}px`,
+      top: `${shown.top - origin.top}px`,
+      width: `${shown.width}px`,
+      height: `${shown.height}px`,
+    });
     // Only halving weighs all pixels alike, so the picture is first enlarged to twice or four times the final size.
     const factor = 2 ** Math.ceil(Math.log2(source.width / width));
     scale(source, larger, width * factor, height * factor);

@@ -17,7 +17,8 @@ export function FileDrop({ title, take }: { title: string; take?: (file: File) =
   });
   useEffect(() => {
     const listening = new AbortController();
-    for (const type of ["dragover", "drop"] as const) addEventListener(type, (event) => handle(event), { signal: listening.signal });
+    for (const type of ["dragover", "drop"] as const)
+      addEventListener(type, (event) => handle(event), { signal: listening.signal });
     // The pointer has left the window, or the drag was cancelled.
     addEventListener("dragleave", (event) => event.relatedTarget ?? setOver(false), { signal: listening.signal });
     return () => listening.abort();

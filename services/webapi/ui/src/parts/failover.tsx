@@ -3,7 +3,7 @@
 import { arm, disarm, vouch } from "../actions";
 import { useAsked } from "../api/live";
 import { some } from "../words";
-import { ask, AskButton } from "./ask";
+import { AskButton, ask } from "./ask";
 import { Head, NodeLink, Time } from "./bits";
 import { Do } from "./do";
 import { Glyph } from "./glyph";
@@ -18,9 +18,13 @@ interface Failover {
 const HOURS_MAX = 168;
 const pausing = ask({
   title: "Pause failover",
-  about: "For work on switches and cables. Systems are not started on other nodes, and systems on unreachable nodes keep running. Failover resumes by itself.",
+  about:
+    "For work on switches and cables. Systems are not started on other nodes, and systems on unreachable nodes keep running. Failover resumes by itself.",
   fields: { hours: { label: "Hours", value: "1" } },
-  make: ({ hours }) => (Number(hours) > 0 && Number(hours) <= HOURS_MAX ? disarm(Number(hours)) : `Enter a number of hours, at most ${HOURS_MAX}.`),
+  make: ({ hours }) =>
+    Number(hours) > 0 && Number(hours) <= HOURS_MAX
+      ? disarm(Number(hours))
+      : `Enter a number of hours, at most ${HOURS_MAX}.`,
 });
 
 export function FailoverPart() {
@@ -30,10 +34,21 @@ export function FailoverPart() {
   const waiting = systems.filter((one) => !one.has_lease).length;
   return (
     <section className="sec">
-      <Head title="Failover" more={until ? <Do action={arm()} look="s pri" /> : <AskButton question={pausing} look="s" />} />
+      <Head
+        title="Failover"
+        more={until ? <Do action={arm()} look="s pri" /> : <AskButton question={pausing} look="s" />}
+      />
       <p className="s2">
         <Glyph shape={until ? "paused" : "runs"} />{" "}
-        {until ? <>Paused until <Time ms={until} />.</> : systems.length ? `${some(systems.length, "system restarts elsewhere if its node fails", "systems restart elsewhere if their node fails")}.` : "No system starts on another node: enable failover in the placement of a system."}
+        {until ? (
+          <>
+            Paused until <Time ms={until} />.
+          </>
+        ) : systems.length ? (
+          `${some(systems.length, "system restarts elsewhere if its node fails", "systems restart elsewhere if their node fails")}.`
+        ) : (
+          "No system starts on another node: enable failover in the placement of a system."
+        )}
         {waiting > 0 && <span className="warn"> {some(waiting, "system is", "systems are")} waiting for a node.</span>}
       </p>
       <ul className="lines">
@@ -42,7 +57,15 @@ export function FailoverPart() {
             <Glyph shape="unknown" />
             <NodeLink name={node} />
             <span className="s2 grow">does not respond, and may still run {some(systems, "system")}.</span>
-            <AskButton question={{ title: "Confirm power-off", about: `Only if you are sure that ${node} is switched off: its systems start on other nodes, with the same disks. If they still run on ${node}, the disks are damaged.`, make: () => vouch(node), danger: true }} look="s" />
+            <AskButton
+              question={{
+                title: "Confirm power-off",
+                about: `Only if you are sure that ${node} is switched off: its systems start on other nodes, with the same disks. If they still run on ${node}, the disks are damaged.`,
+                make: () => vouch(node),
+                danger: true,
+              }}
+              look="s"
+            />
           </li>
         ))}
       </ul>

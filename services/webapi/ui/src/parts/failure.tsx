@@ -5,7 +5,7 @@ import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef, useState } from "react";
 import { useHeard, useMembers, useQuorum } from "../api/live";
 import { inWords } from "../api/problem";
-import { downOf, outcomeOf, votersWithout, type Outcome } from "../failure";
+import { downOf, type Outcome, outcomeOf, votersWithout } from "../failure";
 import type { Search } from "../router";
 import { listed, some, upper } from "../words";
 import { Head, Waiting } from "./bits";
@@ -44,7 +44,11 @@ export function useFailure(enabled: boolean): Failure {
     refetchInterval: AGAIN_MS,
     retry: false,
   });
-  const choose = useCallback((node: string | undefined) => void navigate({ to: ".", search: (now: Search) => ({ ...now, lose: node }), replace: true }), [navigate]);
+  const choose = useCallback(
+    (node: string | undefined) =>
+      void navigate({ to: ".", search: (now: Search) => ({ ...now, lose: node }), replace: true }),
+    [navigate],
+  );
   const point = useCallback((node: string | undefined) => {
     under.current = node;
     if (isHeld.current && node) setPreview(node);
@@ -53,7 +57,8 @@ export function useFailure(enabled: boolean): Failure {
   useEffect(() => {
     if (!isOn) return;
     const down = (event: KeyboardEvent) => {
-      if (event.ctrlKey || event.metaKey || event.altKey || event.repeat || isTyping(event) || isInDialog(event)) return;
+      if (event.ctrlKey || event.metaKey || event.altKey || event.repeat || isTyping(event) || isInDialog(event))
+        return;
       const numbered = /^[1-9]$/.test(event.key) ? names.split(",")[Number(event.key) - 1] : undefined;
       if (event.key === "x") {
         isHeld.current = true;
@@ -104,7 +109,13 @@ export function FailureReport({ failure: { outcomes, error, lost = "", outcome, 
       <div>
         <div className="row">
           <h1 className="say grow">
-            If {lost} fails, {goes.length ? `${some(goes.length, "system restarts", "systems restart")} elsewhere${down ? `, and ${some(down, "stays", "stay")} down` : ""}` : down ? "none of its systems restarts elsewhere" : "no running system is affected"}.
+            If {lost} fails,{" "}
+            {goes.length
+              ? `${some(goes.length, "system restarts", "systems restart")} elsewhere${down ? `, and ${some(down, "stays", "stay")} down` : ""}`
+              : down
+                ? "none of its systems restarts elsewhere"
+                : "no running system is affected"}
+            .
           </h1>
           <button type="button" className="btn s" onClick={() => choose(undefined)}>
             Back <kbd className="optional">Esc</kbd>
@@ -115,7 +126,16 @@ export function FailureReport({ failure: { outcomes, error, lost = "", outcome, 
             <li>
               <Glyph shape="moving" size={13} />
               <span className="grow">
-                <b>{listed(goes.map((one) => one.system), NAMED_MAX)}</b> <span className="s2">{goes.length === 1 ? "restarts" : "restart"}{goes.every((one) => one.to === goes[0]!.to) ? ` on ${goes[0]!.to}` : `: ${spread(goes)}`}</span>
+                <b>
+                  {listed(
+                    goes.map((one) => one.system),
+                    NAMED_MAX,
+                  )}
+                </b>{" "}
+                <span className="s2">
+                  {goes.length === 1 ? "restarts" : "restart"}
+                  {goes.every((one) => one.to === goes[0]!.to) ? ` on ${goes[0]!.to}` : `: ${spread(goes)}`}
+                </span>
               </span>
             </li>
           )}
@@ -123,7 +143,10 @@ export function FailureReport({ failure: { outcomes, error, lost = "", outcome, 
             <li key={why}>
               <Glyph shape="down" size={13} title="stays down" />
               <span className="grow">
-                <b>{listed(systems, NAMED_MAX)}</b> <span className="s2">{systems.length === 1 ? "stays" : "stay"} down: {why}</span>
+                <b>{listed(systems, NAMED_MAX)}</b>{" "}
+                <span className="s2">
+                  {systems.length === 1 ? "stays" : "stay"} down: {why}
+                </span>
               </span>
             </li>
           ))}
@@ -134,7 +157,11 @@ export function FailureReport({ failure: { outcomes, error, lost = "", outcome, 
                 <b>
                   {voters.left} of {voters.all} voters
                 </b>{" "}
-                <span className="s2">{voters.isEnough ? "remain, which is a majority." : "remain: no quorum. Nothing can be changed, and no system restarts elsewhere until the node is back."}</span>
+                <span className="s2">
+                  {voters.isEnough
+                    ? "remain, which is a majority."
+                    : "remain: no quorum. Nothing can be changed, and no system restarts elsewhere until the node is back."}
+                </span>
               </span>
             </li>
           )}
@@ -150,7 +177,14 @@ export function FailureList({ failure: { outcomes, error, lost, choose } }: { fa
   if (members.length < 2) return null;
   return (
     <section className="sec">
-      <Head title="If a node fails" more={<Link to="/nodes" search={{ show: "lose any" }}>other scenarios</Link>} />
+      <Head
+        title="If a node fails"
+        more={
+          <Link to="/nodes" search={{ show: "lose any" }}>
+            other scenarios
+          </Link>
+        }
+      />
       {error && !outcomes ? <p className="s2">{upper(inWords(error))}</p> : !outcomes && <Waiting rows={2} />}
       <ul className="lines failures">
         {outcomes &&
@@ -159,7 +193,11 @@ export function FailureList({ failure: { outcomes, error, lost, choose } }: { fa
             const down = outcome ? downOf(outcome) : 0;
             return (
               <li key={uid}>
-                <button type="button" aria-pressed={lost === name} onClick={() => choose(lost === name ? undefined : name)}>
+                <button
+                  type="button"
+                  aria-pressed={lost === name}
+                  onClick={() => choose(lost === name ? undefined : name)}
+                >
                   {at < 9 && <kbd className="optional">{at + 1}</kbd>}
                   <b className="ell">{name}</b>
                   <span className="s2">{outcome?.goes.length ?? 0} would restart</span>

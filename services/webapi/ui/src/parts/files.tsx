@@ -7,7 +7,7 @@ import { may } from "../actions";
 import { link } from "../api/link";
 import { useLink } from "../api/live";
 import { inWords } from "../api/problem";
-import { downloadCommand, parentOf, readListing, type FileSource, type GuestFile } from "../files";
+import { downloadCommand, type FileSource, type GuestFile, parentOf, readListing } from "../files";
 import { count, size, upper } from "../words";
 import { Age } from "./bits";
 import { Command } from "./do";
@@ -38,7 +38,17 @@ export function BrowseFiles({ source, title, look = "" }: { source: FileSource; 
       </button>
       {isOpen && (
         <Guard part="The dialog" isOver close={close}>
-          <Modal opened onClose={close} title={<b>Files of {source.system}, {title}</b>} size={620} centered>
+          <Modal
+            opened
+            onClose={close}
+            title={
+              <b>
+                Files of {source.system}, {title}
+              </b>
+            }
+            size={620}
+            centered
+          >
             <Browser source={source} />
           </Modal>
         </Guard>
@@ -70,7 +80,13 @@ function Browser({ source: first }: { source: FileSource }) {
     if (known.has(key)) return;
     setSince(Date.now());
     try {
-      const answer = await link.call<{ lines: string[]; notes: string[] }>("POST", `/v1/systems/${encodeURIComponent(system)}/files?timeout_ms=${LIST_MS}`, body, undefined, LIST_MS);
+      const answer = await link.call<{ lines: string[]; notes: string[] }>(
+        "POST",
+        `/v1/systems/${encodeURIComponent(system)}/files?timeout_ms=${LIST_MS}`,
+        body,
+        undefined,
+        LIST_MS,
+      );
       known.set(key, { path, files: readListing(path, answer.body.lines), notes: answer.body.notes });
       setListing(known.get(key));
     } catch (error) {
@@ -83,26 +99,77 @@ function Browser({ source: first }: { source: FileSource }) {
   const wanted = file?.path ?? listing?.path;
   return (
     <div className="stack">
-      <form className="stack" onSubmit={(event) => (event.preventDefault(), void list(path))}>
+      <form
+        className="stack"
+        onSubmit={(event) => {
+          event.preventDefault();
+          void list(path);
+        }}
+      >
         <div className="row files-path">
-          <TextInput className="grow" data-autofocus label="Path in the guest" value={path} onChange={(event) => setPath(event.target.value)} autoComplete="off" spellCheck={false} />
+          <TextInput
+            className="grow"
+            data-autofocus
+            label="Path in the guest"
+            value={path}
+            onChange={(event) => setPath(event.target.value)}
+            autoComplete="off"
+            spellCheck={false}
+          />
           <button type="submit" className="btn pri" disabled={!!since || !path.startsWith("/")}>
             List
           </button>
         </div>
         <details>
           <summary className="s2 small">More: file system, passphrase</summary>
-          <TextInput label="Only this file system" placeholder="/dev/sdb1" value={filesystem} onChange={(event) => setFilesystem(event.target.value.trim())} autoComplete="off" spellCheck={false} />
-          <TextInput label="Passphrase of encrypted disks (LUKS)" type="password" value={passphrase} onChange={(event) => setPassphrase(event.target.value)} autoComplete="off" />
+          <TextInput
+            label="Only this file system"
+            placeholder="/dev/sdb1"
+            value={filesystem}
+            onChange={(event) => setFilesystem(event.target.value.trim())}
+            autoComplete="off"
+            spellCheck={false}
+          />
+          <TextInput
+            label="Passphrase of encrypted disks (LUKS)"
+            type="password"
+            value={passphrase}
+            onChange={(event) => setPassphrase(event.target.value)}
+            autoComplete="off"
+          />
         </details>
       </form>
-      {since && <p className="row s2"><Glyph shape="busy" /> Reading the disks for <Age since={since} /></p>}
-      {error && <p className="bad small wrapped" role="alert">{upper(error)}</p>}
-      {!listing && !error && <p className="s2 small">A small virtual machine reads the disks. Each listing can take 30 s or more, and the first one on a node several minutes. If you know the path, enter it.</p>}
-      {listing && <Files key={listing.path} listing={listing} chosen={chosen} open={(path) => void list(path)} choose={setChosen} />}
+      {since && (
+        <p className="row s2">
+          <Glyph shape="busy" /> Reading the disks for <Age since={since} />
+        </p>
+      )}
+      {error && (
+        <p className="bad small wrapped" role="alert">
+          {upper(error)}
+        </p>
+      )}
+      {!listing && !error && (
+        <p className="s2 small">
+          A small virtual machine reads the disks. Each listing can take 30 s or more, and the first one on a node
+          several minutes. If you know the path, enter it.
+        </p>
+      )}
+      {listing && (
+        <Files
+          key={listing.path}
+          listing={listing}
+          chosen={chosen}
+          open={(path) => void list(path)}
+          choose={setChosen}
+        />
+      )}
       {wanted && (
         <>
-          <p className="s2 small wrapped">To download {wanted}{file ? "" : " as a tar archive"}, run:</p>
+          <p className="s2 small wrapped">
+            To download {wanted}
+            {file ? "" : " as a tar archive"}, run:
+          </p>
           <Command key={wanted} text={downloadCommand(source, wanted, !file, filesystem, !!passphrase)} />
         </>
       )}
@@ -110,13 +177,34 @@ function Browser({ source: first }: { source: FileSource }) {
   );
 }
 
-function Files({ listing: { path, files, notes }, chosen, open, choose }: { listing: Listing; chosen?: GuestFile; open: (path: string) => void; choose: (file?: GuestFile) => void }) {
+function Files({
+  listing: { path, files, notes },
+  chosen,
+  open,
+  choose,
+}: {
+  listing: Listing;
+  chosen?: GuestFile;
+  open: (path: string) => void;
+  choose: (file?: GuestFile) => void;
+}) {
   const [filter, setFilter] = useState("");
   const shown = files.filter((one) => one.name.toLowerCase().includes(filter.toLowerCase()));
   return (
     <>
-      {notes.map((note) => <p key={note} className="warn small wrapped">{upper(note)}</p>)}
-      {files.length > LISTED && <TextInput label={`Filter ${count(files.length)} files; ${LISTED} are shown`} value={filter} onChange={(event) => setFilter(event.target.value)} autoComplete="off" />}
+      {notes.map((note) => (
+        <p key={note} className="warn small wrapped">
+          {upper(note)}
+        </p>
+      ))}
+      {files.length > LISTED && (
+        <TextInput
+          label={`Filter ${count(files.length)} files; ${LISTED} are shown`}
+          value={filter}
+          onChange={(event) => setFilter(event.target.value)}
+          autoComplete="off"
+        />
+      )}
       <ul className="lines files" aria-label={`Files in ${path}`}>
         {path !== "/" && (
           <li>
@@ -129,9 +217,18 @@ function Files({ listing: { path, files, notes }, chosen, open, choose }: { list
           const Icon = ICONS[file.kind];
           return (
             <li key={file.name}>
-              <button type="button" className="row" aria-pressed={file.kind === "file" ? file === chosen : undefined} onClick={() => (file.kind === "file" ? choose(file === chosen ? undefined : file) : open(file.path))}>
+              <button
+                type="button"
+                className="row"
+                aria-pressed={file.kind === "file" ? file === chosen : undefined}
+                onClick={() => (file.kind === "file" ? choose(file === chosen ? undefined : file) : open(file.path))}
+              >
                 <Icon size={15} stroke={1.75} className="icon s3" />
-                <span className="grow ell">{file.name}{file.kind === "directory" && "/"}{file.target && <span className="s2"> → {file.target}</span>}</span>
+                <span className="grow ell">
+                  {file.name}
+                  {file.kind === "directory" && "/"}
+                  {file.target && <span className="s2"> → {file.target}</span>}
+                </span>
                 <span className="s2 small num">{file.kind === "file" && size(file.bytes)}</span>
                 <span className="s2 small num optional">{file.changed}</span>
               </button>

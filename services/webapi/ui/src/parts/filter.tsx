@@ -2,7 +2,7 @@
 
 import { IconFilter } from "@tabler/icons-react";
 import { useEffect, useRef, useState } from "react";
-import { suggest, type Fields } from "../filter";
+import { type Fields, suggest } from "../filter";
 import { FIELDS } from "../systems";
 import { count } from "../words";
 import { isTyping } from "./do";
@@ -23,6 +23,7 @@ export function FilterField({ value, change, fields, all, shown, fault }: Props)
   const [at, setAt] = useState(-1);
   const options = isOpen ? suggest(value, /[=<>]/.test(value) ? fields() : [], FIELDS) : [];
 
+  // biome-ignore lint/correctness/useExhaustiveDependencies: another text has other suggestions
   useEffect(() => {
     setAt(-1);
   }, [value]);
@@ -43,7 +44,8 @@ export function FilterField({ value, change, fields, all, shown, fault }: Props)
   const key = (event: React.KeyboardEvent) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step && options.length) setAt((now) => Math.max(-1, Math.min(options.length - 1, now + step)));
-    else if ((event.key === "Tab" && !event.shiftKey && options.length && value) || (event.key === "Enter" && at >= 0)) take(options[Math.max(0, at)]!.text);
+    else if ((event.key === "Tab" && !event.shiftKey && options.length && value) || (event.key === "Enter" && at >= 0))
+      take(options[Math.max(0, at)]!.text);
     else if (event.key === "Escape") input.current?.blur();
     else return;
     event.preventDefault();
@@ -74,9 +76,21 @@ export function FilterField({ value, change, fields, all, shown, fault }: Props)
         </span>
       )}
       {options.length > 0 && (
+        // biome-ignore lint/a11y/noNoninteractiveElementToInteractiveRole: the list of a combobox
         <ul className="suggestions" id="suggestions" role="listbox" aria-label="Suggestions">
           {options.map((option, index) => (
-            <li key={option.text} id={`suggestion-${index}`} role="option" aria-selected={index === at} onPointerDown={(event) => (event.preventDefault(), take(option.text))}>
+            // biome-ignore lint/a11y/useFocusableInteractive: the focus stays in the field
+            <li
+              key={option.text}
+              id={`suggestion-${index}`}
+              // biome-ignore lint/a11y/noNoninteractiveElementToInteractiveRole: an option of a combobox
+              role="option"
+              aria-selected={index === at}
+              onPointerDown={(event) => {
+                event.preventDefault();
+                take(option.text);
+              }}
+            >
               <span className="ell">{option.label}</span>
               <span className="s3 small num">{option.leaves !== undefined ? count(option.leaves) : ""}</span>
             </li>

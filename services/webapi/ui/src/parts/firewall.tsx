@@ -4,10 +4,10 @@ import { NativeSelect } from "@mantine/core";
 import { useState } from "react";
 import { change, create, declare, remove } from "../actions";
 import { useThings } from "../api/live";
-import { named, type Json, type Thing } from "../api/shapes";
+import { type Json, named, type Thing } from "../api/shapes";
 import { COMMON, fateOf, ruleWords } from "../firewall";
 import { some, upper } from "../words";
-import { ask, AskButton, More, type Field, type Question } from "./ask";
+import { AskButton, ask, type Field, More, type Question } from "./ask";
 import { Head, SystemLink } from "./bits";
 import { Do } from "./do";
 import { renameQuestion } from "./network";
@@ -24,7 +24,8 @@ export const newFirewall = ask({
 const WAYS = { in: "incoming", out: "outgoing" } as const;
 const FATES = { accept: "allow", drop: "block" } as const;
 const ANY = "any";
-const keyOf = (words: Record<string, string>, word: string): string | undefined => Object.keys(words).find((key) => words[key] === word);
+const keyOf = (words: Record<string, string>, word: string): string | undefined =>
+  Object.keys(words).find((key) => words[key] === word);
 const PORT_MAX = 65_535;
 
 /** Of a new rule, or of the one of this name. */
@@ -36,9 +37,21 @@ function ruleQuestion(firewall: Thing, known?: string): Question {
     about: "If several rules match, the most specific one applies. Replies are always allowed.",
     fields: {
       ...(known ? {} : { name: { label: "Name", hint: "https" } }),
-      way: { label: "Direction", choices: Object.values(WAYS), value: WAYS[(rule.direction ?? "in") as keyof typeof WAYS] },
-      fate: { label: "Action", choices: Object.values(FATES), value: FATES[(rule.action ?? "accept") as keyof typeof FATES] },
-      protocol: { label: "Protocol", choices: [ANY, "tcp", "udp", "icmp"], value: rule.protocol ?? (known ? ANY : "tcp") },
+      way: {
+        label: "Direction",
+        choices: Object.values(WAYS),
+        value: WAYS[(rule.direction ?? "in") as keyof typeof WAYS],
+      },
+      fate: {
+        label: "Action",
+        choices: Object.values(FATES),
+        value: FATES[(rule.action ?? "accept") as keyof typeof FATES],
+      },
+      protocol: {
+        label: "Protocol",
+        choices: [ANY, "tcp", "udp", "icmp"],
+        value: rule.protocol ?? (known ? ANY : "tcp"),
+      },
       port: { label: "Port", hint: "empty: all", value: rule.port && String(rule.port) },
       peer: { label: "Remote address", hint: "10.0.0.0/8, or a firewall: all guests that use it", value: rule.peer },
     } as Record<"name" | "way" | "fate" | "protocol" | "port" | "peer", Field>,
@@ -48,7 +61,13 @@ function ruleQuestion(firewall: Thing, known?: string): Question {
       if (port && !(Number(port) >= 1 && Number(port) <= PORT_MAX)) return `Enter a port from 1 to ${PORT_MAX}.`;
       if (port && !["tcp", "udp"].includes(protocol)) return "Only tcp and udp have ports.";
       const [direction, action] = [keyOf(WAYS, way), keyOf(FATES, fate)];
-      const wanted = { direction: direction === "in" ? undefined : direction, action: action === "accept" ? undefined : action, protocol: protocol === ANY ? undefined : protocol, port: port ? Number(port) : undefined, peer: peer || undefined };
+      const wanted = {
+        direction: direction === "in" ? undefined : direction,
+        action: action === "accept" ? undefined : action,
+        protocol: protocol === ANY ? undefined : protocol,
+        port: port ? Number(port) : undefined,
+        peer: peer || undefined,
+      };
       return declare("firewall", undefined, { rules: { ...rules, [name]: wanted } }, firewall);
     },
   });
@@ -70,7 +89,13 @@ export function FirewallPanel({ firewall, close }: { firewall: Thing; close: () 
             <span className="s2 ell grow">
               {fateOf(rule)} {ruleWords(rule)}
             </span>
-            <More look="quiet s" questions={[ruleQuestion(firewall, rule.name), { title: "Delete", make: () => change(firewall, { rules: { [rule.name]: null } }), danger: true }]} />
+            <More
+              look="quiet s"
+              questions={[
+                ruleQuestion(firewall, rule.name),
+                { title: "Delete", make: () => change(firewall, { rules: { [rule.name]: null } }), danger: true },
+              ]}
+            />
           </li>
         ))}
       </ul>
@@ -78,7 +103,11 @@ export function FirewallPanel({ firewall, close }: { firewall: Thing; close: () 
       <div className="row wrap">
         <AskButton question={ruleQuestion(firewall)} look="s" />
         {missing.map((rule) => (
-          <Do key={rule} action={{ ...change(firewall, { rules: { [rule]: COMMON[rule] } }), label: `Allow ${rule}` }} look="s quiet" />
+          <Do
+            key={rule}
+            action={{ ...change(firewall, { rules: { [rule]: COMMON[rule] } }), label: `Allow ${rule}` }}
+            look="s quiet"
+          />
         ))}
       </div>
       <Behind firewall={firewall} />
@@ -106,7 +135,13 @@ function useInterfaces(): Interface[] {
   return systems.flatMap((system) =>
     named(system.spec.nics).map((nic) => {
       const network = nic.network ?? nic.name;
-      return { system, nic, key: `${system.name} on ${network}`, isByNetwork: !nic.firewall, firewall: nic.firewall ?? ofNetwork.get(network) };
+      return {
+        system,
+        nic,
+        key: `${system.name} on ${network}`,
+        isByNetwork: !nic.firewall,
+        firewall: nic.firewall ?? ofNetwork.get(network),
+      };
     }),
   );
 }
@@ -128,15 +163,28 @@ function Behind({ firewall: { name } }: { firewall: Thing }) {
           <li key={key} className="row" style={{ minHeight: 36 }}>
             <SystemLink name={system.name} />
             <span className="s2 ell grow">{nic.address ?? nic.network}</span>
-            {isByNetwork ? <span className="s3 small">from its network</span> : <Do action={change(system, { nics: { [nic.name]: { firewall: null } } })} label="Remove" look="s" />}
+            {isByNetwork ? (
+              <span className="s3 small">from its network</span>
+            ) : (
+              <Do action={change(system, { nics: { [nic.name]: { firewall: null } } })} label="Remove" look="s" />
+            )}
           </li>
         ))}
       </ul>
       {behind.length > LISTED && <p className="s3 small">and {behind.length - LISTED} more</p>}
       {next && (
         <div className="stack" style={{ marginTop: 8 }}>
-          <NativeSelect aria-label="Interface" value={next.key} onChange={(event) => choose(event.target.value)} data={others.map(({ key }) => key)} />
-          <Do action={change(next.system, { nics: { [next.nic.name]: { firewall: name } } })} label="Add interface" look="s" />
+          <NativeSelect
+            aria-label="Interface"
+            value={next.key}
+            onChange={(event) => choose(event.target.value)}
+            data={others.map(({ key }) => key)}
+          />
+          <Do
+            action={change(next.system, { nics: { [next.nic.name]: { firewall: name } } })}
+            label="Add interface"
+            look="s"
+          />
         </div>
       )}
     </section>

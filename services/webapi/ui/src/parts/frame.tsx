@@ -1,16 +1,38 @@
 //! The frame around every page: the sidebar with quorum and nodes, the timeline, and global keyboard shortcuts.
 
 import { Modal } from "@mantine/core";
-import { IconBell, IconDatabase, IconHistory, IconKey, IconLayoutDashboard, IconSearch, IconServer2, IconShieldCheck, IconStack2, IconTopologyStar3 } from "@tabler/icons-react";
+import {
+  IconBell,
+  IconDatabase,
+  IconHistory,
+  IconKey,
+  IconLayoutDashboard,
+  IconSearch,
+  IconServer2,
+  IconShieldCheck,
+  IconStack2,
+  IconTopologyStar3,
+} from "@tabler/icons-react";
 import { Link, Outlet, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useState } from "react";
 import { may } from "../actions";
-import { useAt } from "../at";
-import { useAsked, useCluster, useHeard, useLink, useLog, useMembers, useNow, useOthers, useQuorum, useSilence } from "../api/live";
+import {
+  useAsked,
+  useCluster,
+  useHeard,
+  useLink,
+  useLog,
+  useMembers,
+  useNow,
+  useOthers,
+  useQuorum,
+  useSilence,
+} from "../api/live";
 import type { Asked, List, Member } from "../api/shapes";
+import { useAt } from "../at";
+import { exposedOf } from "../backups";
 import type { Search } from "../router";
 import type { Glyph as Shape } from "../states";
-import { exposedOf } from "../backups";
 import { active } from "../troubles";
 import { count, span } from "../words";
 import { Bar, Waiting } from "./bits";
@@ -89,7 +111,14 @@ export function Frame() {
       )}
       {isScript && (
         <Guard part="The script" isOver close={() => setScript(false)}>
-          <Modal opened onClose={() => setScript(false)} title={<b className="say">Your changes as a script</b>} size={984} padding={24} centered>
+          <Modal
+            opened
+            onClose={() => setScript(false)}
+            title={<b className="say">Your changes as a script</b>}
+            size={984}
+            padding={24}
+            centered
+          >
             <Script fallback={<Waiting rows={6} />} />
           </Modal>
         </Guard>
@@ -107,7 +136,10 @@ function useRing() {
   const isLost = !!quorum?.degraded;
   const shape = heard.join();
   useEffect(() => {
-    showIcon(shape.split(",").map((one) => one === "true"), !isLost);
+    showIcon(
+      shape.split(",").map((one) => one === "true"),
+      !isLost,
+    );
   }, [shape, isLost]);
   return { heard, isLost, grey: !!silence || !quorum };
 }
@@ -124,7 +156,13 @@ function Side() {
   const wrong = useActive();
   const exposed = exposedOf(useScore());
   const alone = heard.length < 2;
-  const voters = alone ? (!cluster?.cluster ? "no cluster" : members.length < 2 ? "single-node cluster" : "1 voter") : `${heard.filter(Boolean).length} of ${heard.length} voters`;
+  const voters = alone
+    ? !cluster?.cluster
+      ? "no cluster"
+      : members.length < 2
+        ? "single-node cluster"
+        : "1 voter"
+    : `${heard.filter(Boolean).length} of ${heard.length} voters`;
   return (
     <>
       <Link to="/" className="brand">
@@ -175,7 +213,12 @@ function useDrop() {
       setOver("");
       const { pathname = "" } = URL.parse(event.dataTransfer.getData("text/uri-list")) ?? {};
       const name = /^\/systems\/([^/]+)$/.exec(pathname)?.[1];
-      if (name) void navigate({ to: "/systems/$name/move", params: { name: decodeURIComponent(name) }, search: { show: node } });
+      if (name)
+        void navigate({
+          to: "/systems/$name/move",
+          params: { name: decodeURIComponent(name) },
+          search: { show: node },
+        });
     },
   });
 }
@@ -188,11 +231,19 @@ function Members({ members }: { members: Member[] }) {
   if (members.length > ROWS_MAX)
     return (
       <div className="members many">
-        {[...members].sort((a, b) => trouble(a) - trouble(b)).map((member) => (
-          <Link key={member.uid} to="/nodes/$name" params={{ name: member.name }} title={`${member.name}: ${lookOf(member).word}`} {...drop(member.name)}>
-            <Glyph shape={lookOf(member).glyph} title={member.name} />
-          </Link>
-        ))}
+        {[...members]
+          .sort((a, b) => trouble(a) - trouble(b))
+          .map((member) => (
+            <Link
+              key={member.uid}
+              to="/nodes/$name"
+              params={{ name: member.name }}
+              title={`${member.name}: ${lookOf(member).word}`}
+              {...drop(member.name)}
+            >
+              <Glyph shape={lookOf(member).glyph} title={member.name} />
+            </Link>
+          ))}
       </div>
     );
   return (
@@ -203,7 +254,13 @@ function Members({ members }: { members: Member[] }) {
         const whole = node?.places[0]?.status.memory_bytes;
         const used = whole ? 1 - node!.stats.memory_available_bytes / whole : undefined;
         return (
-          <Link key={member.uid} to="/nodes/$name" params={{ name: member.name }} className="member" {...drop(member.name)}>
+          <Link
+            key={member.uid}
+            to="/nodes/$name"
+            params={{ name: member.name }}
+            className="member"
+            {...drop(member.name)}
+          >
             <Glyph shape={glyph} title={word} />
             <b className="ell">{member.name}</b>
             {(glyph === "runs" || glyph === "warn") && used !== undefined && !Number.isNaN(used) ? (
@@ -259,6 +316,7 @@ function useKeys(showKeys: () => void, toggleJobs: () => void, showScript: () =>
   const at = useAt();
   const { pathname } = useLocation();
   const { entries } = useLog();
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a `g` that was pressed on another page is forgotten
   useEffect(() => {
     let isGo = false;
     const newest = entries[0]?.index ?? 0;
@@ -272,7 +330,15 @@ function useKeys(showKeys: () => void, toggleJobs: () => void, showScript: () =>
         event.preventDefault();
         return openPalette();
       }
-      if (event.ctrlKey || event.metaKey || event.altKey || event.defaultPrevented || isTyping(event) || isInDialog(event)) return;
+      if (
+        event.ctrlKey ||
+        event.metaKey ||
+        event.altKey ||
+        event.defaultPrevented ||
+        isTyping(event) ||
+        isInDialog(event)
+      )
+        return;
       const page = isGo && [...NAV, { to: "/jobs", key: "j" } as const].find((one) => one.key === event.key);
       isGo = event.key === "g";
       if (page) void navigate({ to: page.to });
@@ -297,7 +363,10 @@ function useKeys(showKeys: () => void, toggleJobs: () => void, showScript: () =>
 function Keys() {
   const rows = [
     ["Ctrl K  or  /", "search for objects, pages and actions"],
-    ["g, then o s n d w p e a k j", "overview, systems, nodes, storage, network, protection, events, alarms, access, jobs"],
+    [
+      "g, then o s n d w p e a k j",
+      "overview, systems, nodes, storage, network, protection, events, alarms, access, jobs",
+    ],
     ["j k  or arrows", "next row, previous row"],
     ["Space, Enter, Esc", "select, open, back"],
     ["Shift J, Shift S", "show the jobs, your changes as a script"],

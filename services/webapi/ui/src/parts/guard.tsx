@@ -1,7 +1,16 @@
 //! Error boundaries: an error in one part leaves the rest of the page usable, and says which part has failed.
 
 import { IconX } from "@tabler/icons-react";
-import { Component, lazy, Suspense, useEffect, useState, useSyncExternalStore, type ComponentType, type ReactNode } from "react";
+import {
+  Component,
+  type ComponentType,
+  lazy,
+  type ReactNode,
+  Suspense,
+  useEffect,
+  useState,
+  useSyncExternalStore,
+} from "react";
 import { inWords } from "../api/problem";
 
 interface Props {
@@ -30,7 +39,8 @@ export class Guard extends Component<Props, { failure?: { error: unknown } }> {
     return (
       <div className={isOver ? "broken over" : "broken"} role="alert">
         <span className="grow">
-          <b>{part} has failed.</b> The rest of the page works. <small className="s2 small wrapped">{inWords(failure.error)}</small>
+          <b>{part} has failed.</b> The rest of the page works.{" "}
+          <small className="s2 small wrapped">{inWords(failure.error)}</small>
         </span>
         <button type="button" className="btn s" onClick={again}>
           {isOver ? "Close" : "Try again"}
@@ -69,7 +79,8 @@ export function ScriptErrors() {
   return (
     <div className="broken over" role="alert">
       <span className="grow">
-        <b>The last action has failed in this page.</b> Check its result, or reload the page. <small className="s2 small wrapped">{error}</small>
+        <b>The last action has failed in this page.</b> Check its result, or reload the page.{" "}
+        <small className="s2 small wrapped">{error}</small>
       </span>
       <button type="button" className="btn quiet s" aria-label="Close" onClick={() => tell(undefined)}>
         <IconX size={14} stroke={1.75} />
@@ -92,15 +103,20 @@ async function insist<Module>(load: () => Promise<Module>): Promise<Module> {
     } catch (error) {
       // Browsers keep the failure of a module for good, by its address, which only the error tells.
       const address = /https?:[^\s?]+\.js/.exec(inWords(error))?.[0];
-      if (address) next = () => import(/* @vite-ignore */ `${address}?attempt=${(attempts += 1)}`);
+      if (address) next = () => import(/* @vite-ignore */ `${address}?attempt=${++attempts}`);
       await new Promise((done) => setTimeout(done, pause));
     }
   }
-  throw new Error("It could not be loaded from the server. Try again when the connection is back; reload the page if the server was upgraded.");
+  throw new Error(
+    "It could not be loaded from the server. Try again when the connection is back; reload the page if the server was upgraded.",
+  );
 }
 
 /** A part that is loaded when it is first shown. `lazy` keeps a failure for good, so each appearance has one of its own. */
-export function onDemand<Props extends object>(load: () => Promise<{ default: ComponentType<Props> }>): ComponentType<Props & { fallback?: ReactNode }> {
+export function onDemand<Props extends object>(
+  load: () => Promise<{ default: ComponentType<Props> }>,
+): ComponentType<Props & { fallback?: ReactNode }> {
+  // biome-ignore lint/correctness/noComponentHookFactories: called once for each module, like `lazy`
   return function OnDemand({ fallback, ...props }) {
     const [Part] = useState(() => lazy(() => insist(load)) as unknown as ComponentType<object>);
     return (

@@ -2,11 +2,11 @@
 
 import { NativeSelect, TextInput } from "@mantine/core";
 import { useEffect, useState } from "react";
-import { may, type Action } from "../actions";
+import { type Action, may } from "../actions";
 import { useAsked, useLink, useMembers, useNoQuorum, useNow } from "../api/live";
-import type { List } from "../api/shapes";
 import { inWords } from "../api/problem";
-import { sendImage, type Progress } from "../api/upload";
+import type { List } from "../api/shapes";
+import { type Progress, sendImage } from "../api/upload";
 import { NO_QUORUM } from "../quorum";
 import { word } from "../spec";
 import { memberLook } from "../states";
@@ -53,7 +53,14 @@ export function Upload({ file, fault, send, done }: Uploaded) {
     setUpload(begun);
     setRefused("");
     setStep("Uploading");
-    const tell = ({ sent, isWaiting }: Progress) => setStep(isWaiting ? `Waiting for the connection, ${sizeOf(sent, file!.size)} sent` : sent < file!.size ? `Sent ${sizeOf(sent, file!.size)}` : "Checking");
+    const tell = ({ sent, isWaiting }: Progress) =>
+      setStep(
+        isWaiting
+          ? `Waiting for the connection, ${sizeOf(sent, file!.size)} sent`
+          : sent < file!.size
+            ? `Sent ${sizeOf(sent, file!.size)}`
+            : "Checking",
+      );
     try {
       await send(tell, begun.signal, setStep);
       done?.();
@@ -90,32 +97,79 @@ export function ImportImage({ done }: { done?: () => void }) {
   const [own, setName] = useState<string>();
   const [on, setOn] = useState("");
   const node = on || nodes[0]?.name || "";
-  const known = useAsked<List<{ name: string; about: string }>>(`/v1/nodes/${encodeURIComponent(node)}/catalogue`, 60_000, !!node).data?.items ?? [];
+  const known =
+    useAsked<List<{ name: string; about: string }>>(`/v1/nodes/${encodeURIComponent(node)}/catalogue`, 60_000, !!node)
+      .data?.items ?? [];
   const [chosen, setPicked] = useState<string>();
   // An image of the catalogue needs no URL.
   const picked = chosen ?? known.find((one) => !images.some(({ name }) => name === one.name))?.name ?? "";
   const [file, setFile] = useState<File>();
   const isFile = picked === FILE;
   const from = isFile ? (file?.name ?? "") : url;
-  const name = (!isFile && picked) || (own ?? (from.split(/[?#]/)[0]!.split("/").pop() ?? "").replace(/\.(qcow2|img|raw|iso)$|[:@].*$/, "").slice(0, 32));
+  const name =
+    (!isFile && picked) ||
+    (own ?? (from.split(/[?#]/)[0]!.split("/").pop() ?? "").replace(/\.(qcow2|img|raw|iso)$|[:@].*$/, "").slice(0, 32));
   const isThere = images.some((one) => one.name === name && one.places.some((place) => place.node === node));
-  const nowhere = isFile ? !file && "Choose a file: a disk image (qcow2 or raw) or an ISO image." : !picked && !/^(https?|docker):\/\/./.test(url) && "Enter a URL that begins with https://, http://, or docker:// for a container image.";
+  const nowhere = isFile
+    ? !file && "Choose a file: a disk image (qcow2 or raw) or an ISO image."
+    : !picked &&
+      !/^(https?|docker):\/\/./.test(url) &&
+      "Enter a URL that begins with https://, http://, or docker:// for a container image.";
   const send: Uploaded["send"] = async (tell, signal, say) => {
     const { href } = await sendImage(node, name, file!, tell, signal);
     await followed(href, (job) => say(upper(job.step || "importing")));
   };
   const isLost = useNoQuorum();
-  const fault = isLost ? NO_QUORUM : nowhere || (!name ? "Enter a name." : isThere ? `${node} has an image ${name} already.` : undefined);
+  const fault = isLost
+    ? NO_QUORUM
+    : nowhere || (!name ? "Enter a name." : isThere ? `${node} has an image ${name} already.` : undefined);
   return (
     <div className="card stack">
-      <NativeSelect label="Image" value={picked} onChange={(event) => setPicked(event.target.value)} data={[...known.map((one) => ({ value: one.name, label: one.about })), { value: "", label: "From a URL" }, { value: FILE, label: "From a file of this computer" }]} />
-      {!picked && <TextInput label="URL" placeholder="https://… or docker://nginx:1.27" value={url} onChange={(event) => setUrl(event.target.value)} autoComplete="off" spellCheck={false} />}
+      <NativeSelect
+        label="Image"
+        value={picked}
+        onChange={(event) => setPicked(event.target.value)}
+        data={[
+          ...known.map((one) => ({ value: one.name, label: one.about })),
+          { value: "", label: "From a URL" },
+          { value: FILE, label: "From a file of this computer" },
+        ]}
+      />
+      {!picked && (
+        <TextInput
+          label="URL"
+          placeholder="https://… or docker://nginx:1.27"
+          value={url}
+          onChange={(event) => setUrl(event.target.value)}
+          autoComplete="off"
+          spellCheck={false}
+        />
+      )}
       {isFile && <input type="file" aria-label="File" onChange={(event) => setFile(event.target.files?.[0])} />}
       <div className="pair">
-        {(!picked || isFile) && <TextInput label="Name" value={name} onChange={(event) => setName(event.target.value)} autoComplete="off" spellCheck={false} />}
-        {nodes.length > 1 && <NativeSelect label="Node" value={node} onChange={(event) => setOn(event.target.value)} data={nodes.map((one) => one.name)} />}
+        {(!picked || isFile) && (
+          <TextInput
+            label="Name"
+            value={name}
+            onChange={(event) => setName(event.target.value)}
+            autoComplete="off"
+            spellCheck={false}
+          />
+        )}
+        {nodes.length > 1 && (
+          <NativeSelect
+            label="Node"
+            value={node}
+            onChange={(event) => setOn(event.target.value)}
+            data={nodes.map((one) => one.name)}
+          />
+        )}
       </div>
-      {isFile ? <Upload file={file} fault={fault} send={send} done={done} /> : <Do action={importAction(node, name, picked ? "" : url)} look="pri" not={fault} done={done} />}
+      {isFile ? (
+        <Upload file={file} fault={fault} send={send} done={done} />
+      ) : (
+        <Do action={importAction(node, name, picked ? "" : url)} look="pri" not={fault} done={done} />
+      )}
     </div>
   );
 }

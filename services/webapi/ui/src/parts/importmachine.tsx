@@ -2,7 +2,17 @@
 
 import { Modal, NativeSelect, TextInput } from "@mantine/core";
 import { useDebouncedValue } from "@mantine/hooks";
-import { IconArrowRight, IconBolt, IconDatabase, IconDeviceDesktop, IconFileZip, IconNetwork, IconPencil, IconUpload, type Icon } from "@tabler/icons-react";
+import {
+  type Icon,
+  IconArrowRight,
+  IconBolt,
+  IconDatabase,
+  IconDeviceDesktop,
+  IconFileZip,
+  IconNetwork,
+  IconPencil,
+  IconUpload,
+} from "@tabler/icons-react";
 import { useQuery } from "@tanstack/react-query";
 import { useNavigate } from "@tanstack/react-router";
 import { useEffect, useRef, useState } from "react";
@@ -10,11 +20,24 @@ import * as actions from "../actions";
 import { link } from "../api/link";
 import { useIsPhone, useMembers, useNow } from "../api/live";
 import { inWords, statusOf } from "../api/problem";
-import { placeOn, type Json, type Thing } from "../api/shapes";
-import { beginImport, PART_BYTES, sendImport, type Progress } from "../api/upload";
-import { offered, type Choice } from "../choices";
-import { defaultOptions, fileFault, importCommand, keepsMacs, macOwner, needsGuestfish, oldDisks, oldNetworks, uploadName, withoutOptions, type ImportOptions, type ImportPlan } from "../import";
-import { timeLeft, type Progress as Moment } from "../jobs";
+import { type Json, placeOn, type Thing } from "../api/shapes";
+import { beginImport, PART_BYTES, type Progress, sendImport } from "../api/upload";
+import { type Choice, offered } from "../choices";
+import {
+  defaultOptions,
+  fileFault,
+  type ImportOptions,
+  type ImportPlan,
+  importCommand,
+  keepsMacs,
+  macOwner,
+  needsGuestfish,
+  oldDisks,
+  oldNetworks,
+  uploadName,
+  withoutOptions,
+} from "../import";
+import { type Progress as Moment, timeLeft } from "../jobs";
 import { roomOf } from "../room";
 import { memberLook } from "../states";
 import { listed, nameFault, readSize, size, sizeOf, some, span, upper } from "../words";
@@ -46,13 +69,20 @@ type Place = Pick<Upload, "node" | "name">;
 const isResumed = ({ received }: Upload): boolean => received > PART_BYTES;
 const fileOf = (file: File) => ({ file_name: file.name, file_bytes: file.size });
 const send = <T,>({ method, path, body }: actions.Action) => link.call<T>(method, path, body);
-const planOf = async ({ node, name }: Place, file: File, options?: ImportOptions) => (await send<ImportPlan>(actions.planImport(node, name, { ...fileOf(file), options }))).body;
+const planOf = async ({ node, name }: Place, file: File, options?: ImportOptions) =>
+  (await send<ImportPlan>(actions.planImport(node, name, { ...fileOf(file), options }))).body;
 /** Errors are ignored, because the node discards idle uploads after a day. */
 const discard = ({ node, name }: Place) => send(actions.discardUpload(node, name)).catch(() => {});
 
 /** Uploads the first part of a file, and asks the node what it contains. */
 function useUpload(file: File | undefined, node: string) {
-  const [state, setState] = useState<{ file?: File; node?: string; upload?: Upload; refused?: string; isWaiting?: boolean }>({});
+  const [state, setState] = useState<{
+    file?: File;
+    node?: string;
+    upload?: Upload;
+    refused?: string;
+    isWaiting?: boolean;
+  }>({});
   const place = useRef<Place>(undefined);
   // The same file may be chosen again while its upload is being discarded.
   const discarded = useRef<Promise<unknown>>(undefined);
@@ -72,7 +102,9 @@ function useUpload(file: File | undefined, node: string) {
       place.current = { node, name };
       const received = await beginImport(node, name, file, () => tell({ isWaiting: true }), reading.signal);
       // A machine without a usable name has no plan until it gets one.
-      const found = await planOf({ node, name }, file).catch((error) => planOf({ node, name }, file, { as: "imported" }).catch(() => Promise.reject(error)));
+      const found = await planOf({ node, name }, file).catch((error) =>
+        planOf({ node, name }, file, { as: "imported" }).catch(() => Promise.reject(error)),
+      );
       tell({ upload: { file, node, name, received, found } });
     };
     read().catch((error) => tell({ refused: inWords(error) }));
@@ -105,7 +137,8 @@ function useImport() {
   }, [isUploading]);
 
   const run = async ({ node, name, file }: Upload, action: actions.Action, done: () => void) => {
-    const cancel = (current.current = new AbortController());
+    const cancel = new AbortController();
+    current.current = cancel;
     let first: Moment | undefined;
     const tell = (progress: Progress) => {
       const now = { ms: Date.now(), percent: (100 * progress.sent) / file.size };
@@ -135,7 +168,9 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   const { of, complete } = useNow();
   const navigate = useNavigate();
   const systems = of.system ?? [];
-  const online = useMembers().filter((one) => memberLook(one).glyph === "runs").map((one) => one.name);
+  const online = useMembers()
+    .filter((one) => memberLook(one).glyph === "runs")
+    .map((one) => one.name);
   const [file, setFile] = useState(dropped);
   // The upload is on this node, so the default must not change when other nodes come and go.
   const [node, setNode] = useState("");
@@ -152,11 +187,19 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   const { cpus, memory, ...chosen } = changes;
   const faults = {
     name: chosen.as === undefined || running ? undefined : chosen.as ? nameFault(chosen.as, systems) : "Enter a name.",
-    cpus: cpus === undefined || (/^[1-9]\d*$/.test(cpus) && Number(cpus) <= CPUS_MAX) ? undefined : `Enter 1 to ${CPUS_MAX} CPUs.`,
+    cpus:
+      cpus === undefined || (/^[1-9]\d*$/.test(cpus) && Number(cpus) <= CPUS_MAX)
+        ? undefined
+        : `Enter 1 to ${CPUS_MAX} CPUs.`,
     memory: memory === undefined || (readSize(memory) ?? 0) >= MEMORY_MIN ? undefined : "Enter a size like 4 GiB.",
   };
   const mistake = faults.name ?? faults.cpus ?? faults.memory;
-  const options: ImportOptions = { ...(found && defaultOptions(found, systems, pools, networks)), ...chosen, cpus: Number(cpus) || undefined, memory_bytes: memory ? readSize(memory) : undefined };
+  const options: ImportOptions = {
+    ...(found && defaultOptions(found, systems, pools, networks)),
+    ...chosen,
+    cpus: Number(cpus) || undefined,
+    memory_bytes: memory ? readSize(memory) : undefined,
+  };
 
   const wanted = JSON.stringify(options);
   const [settled] = useDebouncedValue(wanted, TYPED_MS);
@@ -164,16 +207,23 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
     queryKey: ["import", node, upload?.name, settled],
     queryFn: () => planOf(upload!, upload!.file, JSON.parse(settled)),
     enabled: !!upload && !mistake && !running && settled === wanted,
-    placeholderData: (last, query) => (query?.queryKey[1] === node && query.queryKey[2] === upload?.name ? last : undefined),
+    placeholderData: (last, query) =>
+      query?.queryKey[1] === node && query.queryKey[2] === upload?.name ? last : undefined,
     gcTime: 0,
   });
   const plan = planned.data ?? found;
   const isChecked = settled === wanted && !planned.isPlaceholderData && !planned.isPending;
   const problems = !upload || running || mistake || !isChecked ? [] : (planned.data?.problems ?? []);
 
-  const action = { ...actions.startImport(node, upload?.name ?? "", { ...(file && fileOf(file)), options, start }), command: importCommand(node, file?.name ?? "FILE", options, start) };
-  const obstacle = useObstacle()(action) ?? (complete && !online.includes(node) ? (node ? `${node} is not online.` : "No node is online.") : undefined);
-  const isReady = !!upload && !obstacle && !mistake && isChecked && !problems.length && statusOf(planned.error) !== 400 && !running;
+  const action = {
+    ...actions.startImport(node, upload?.name ?? "", { ...(file && fileOf(file)), options, start }),
+    command: importCommand(node, file?.name ?? "FILE", options, start),
+  };
+  const obstacle =
+    useObstacle()(action) ??
+    (complete && !online.includes(node) ? (node ? `${node} is not online.` : "No node is online.") : undefined);
+  const isReady =
+    !!upload && !obstacle && !mistake && isChecked && !problems.length && statusOf(planned.error) !== 400 && !running;
   const submit = () => {
     if (!isReady) return;
     // The defaults would change when the new system appears.
@@ -211,12 +261,36 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
 
   return (
     // A key or a stray click must not end or discard an upload that has taken an hour.
-    <Modal opened onClose={running || refused || (upload && isResumed(upload)) ? close : cancel} closeOnEscape={!isUploading && link.state !== "signed-out"} closeOnClickOutside={!file} withCloseButton={false} size={984} padding={0} yOffset="8vh" fullScreen={useIsPhone()} attributes={{ content: { "aria-label": "Import a virtual machine" } }} transitionProps={{ duration: 120 }}>
+    <Modal
+      opened
+      onClose={running || refused || (upload && isResumed(upload)) ? close : cancel}
+      closeOnEscape={!isUploading && link.state !== "signed-out"}
+      closeOnClickOutside={!file}
+      withCloseButton={false}
+      size={984}
+      padding={0}
+      yOffset="8vh"
+      fullScreen={useIsPhone()}
+      attributes={{ content: { "aria-label": "Import a virtual machine" } }}
+      transitionProps={{ duration: 120 }}
+    >
       <FileDrop title="Drop the file to import it" take={running ? undefined : choose} />
       <div className="create import">
         <fieldset className="create-form" disabled={!!running}>
           <h1 className="say">Import a virtual machine</h1>
-          <FileBox file={file} about={found ? some(oldDisks(found).length, "disk") : unusable ? "" : isWaiting ? "waiting for the connection" : "reading"} choose={choose} />
+          <FileBox
+            file={file}
+            about={
+              found
+                ? some(oldDisks(found).length, "disk")
+                : unusable
+                  ? ""
+                  : isWaiting
+                    ? "waiting for the connection"
+                    : "reading"
+            }
+            choose={choose}
+          />
           {unusable ? (
             <p className="bad wrapped" role="alert">
               <Said text={unusable.startsWith(file!.name) ? unusable : upper(unusable)} />
@@ -226,27 +300,87 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
           )}
           {found && (
             <div className="pair import-size">
-              <TextInput label="Name" value={options.as} onChange={(event) => change({ as: event.target.value })} error={faults.name} spellCheck={false} autoComplete="off" />
+              <TextInput
+                label="Name"
+                value={options.as}
+                onChange={(event) => change({ as: event.target.value })}
+                error={faults.name}
+                spellCheck={false}
+                autoComplete="off"
+              />
               <div className="pair">
-                <TextInput label="CPUs" inputMode="numeric" value={cpus ?? found.cpus} onChange={(event) => change({ cpus: event.target.value })} error={faults.cpus} />
-                <TextInput label="Memory" value={memory ?? size(found.memory_bytes)} onChange={(event) => change({ memory: event.target.value })} error={faults.memory} />
+                <TextInput
+                  label="CPUs"
+                  inputMode="numeric"
+                  value={cpus ?? found.cpus}
+                  onChange={(event) => change({ cpus: event.target.value })}
+                  error={faults.cpus}
+                />
+                <TextInput
+                  label="Memory"
+                  value={memory ?? size(found.memory_bytes)}
+                  onChange={(event) => change({ memory: event.target.value })}
+                  error={faults.memory}
+                />
               </div>
             </div>
           )}
-          {(online.length > 1 || (!!node && !online.includes(node))) && <NativeSelect label="Node" value={node} onChange={(event) => moveTo(event.target.value)} data={[...new Set([...online, node])]} />}
+          {(online.length > 1 || (!!node && !online.includes(node))) && (
+            <NativeSelect
+              label="Node"
+              value={node}
+              onChange={(event) => moveTo(event.target.value)}
+              data={[...new Set([...online, node])]}
+            />
+          )}
           {found && plan && (
             <>
-              <Devices found={found} plan={plan} options={options} pools={pools.map((one) => withRoom(one, of.pool ?? [], node))} networks={networks} change={change} />
+              <Devices
+                found={found}
+                plan={plan}
+                options={options}
+                pools={pools.map((one) => withRoom(one, of.pool ?? [], node))}
+                networks={networks}
+                change={change}
+              />
               {omitted.length > 0 && <p className="s2 small wrapped">Not imported: {omitted.join("; ")}.</p>}
               <details>
                 <summary>More: firmware, clock, drivers, MAC addresses</summary>
                 <div className="pair">
-                  <NativeSelect label="Firmware" value={options.firmware ?? ""} onChange={(event) => change({ firmware: (event.target.value || undefined) as Changes["firmware"] })} data={[{ value: "", label: found.firmware ? `as it was: ${found.firmware.toUpperCase()}` : "detect from the boot disk" }, { value: "bios", label: "BIOS" }, { value: "uefi", label: "UEFI" }]} />
-                  <NativeSelect label="Hardware clock" value={options.clock ?? found.clock} onChange={(event) => change({ clock: event.target.value as Changes["clock"] })} data={[{ value: "utc", label: "UTC" }, { value: "local", label: "local time, for Windows" }]} />
+                  <NativeSelect
+                    label="Firmware"
+                    value={options.firmware ?? ""}
+                    onChange={(event) => change({ firmware: (event.target.value || undefined) as Changes["firmware"] })}
+                    data={[
+                      {
+                        value: "",
+                        label: found.firmware
+                          ? `as it was: ${found.firmware.toUpperCase()}`
+                          : "detect from the boot disk",
+                      },
+                      { value: "bios", label: "BIOS" },
+                      { value: "uefi", label: "UEFI" },
+                    ]}
+                  />
+                  <NativeSelect
+                    label="Hardware clock"
+                    value={options.clock ?? found.clock}
+                    onChange={(event) => change({ clock: event.target.value as Changes["clock"] })}
+                    data={[
+                      { value: "utc", label: "UTC" },
+                      { value: "local", label: "local time, for Windows" },
+                    ]}
+                  />
                 </div>
-                <Option checked={options.virtio} change={(virtio) => change({ virtio })}>Use virtio; the guest must have the drivers</Option>
-                <Option checked={options.new_macs} change={(on) => change({ new_macs: on })}>New MAC addresses, for a copy that runs next to the original</Option>
-                <Option checked={options.untouched} change={(untouched) => change({ untouched })}>Change nothing inside the guest</Option>
+                <Option checked={options.virtio} change={(virtio) => change({ virtio })}>
+                  Use virtio; the guest must have the drivers
+                </Option>
+                <Option checked={options.new_macs} change={(on) => change({ new_macs: on })}>
+                  New MAC addresses, for a copy that runs next to the original
+                </Option>
+                <Option checked={options.untouched} change={(untouched) => change({ untouched })}>
+                  Change nothing inside the guest
+                </Option>
               </details>
             </>
           )}
@@ -258,16 +392,34 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
           ) : (
             <ul className="effects">
               <Effect title="Shut down the original first">then export it, or copy its disk</Effect>
-              <Effect icon={IconFileZip} title="The file is read before the upload">you see what it contains, and choose pool and networks</Effect>
+              <Effect icon={IconFileZip} title="The file is read before the upload">
+                you see what it contains, and choose pool and networks
+              </Effect>
             </ul>
           )}
           <div className="grow" />
-          {found && <Option checked={start} change={setStart} disabled={!!running}>Start after the import</Option>}
+          {found && (
+            <Option checked={start} change={setStart} disabled={!!running}>
+              Start after the import
+            </Option>
+          )}
           {found && <Cmd text={action.command} />}
           <div className="stack create-buttons">
             {(refused || obstacle || problems.length > 0 || (planned.error && !running)) && (
               <div className="refused wrapped" role="alert">
-                {[...new Set([refused, ...(running ? [] : [obstacle, ...problems, planned.error && inWords(planned.error)])])].map((text) => text && <p key={text}><Said text={upper(withoutOptions(text))} /></p>)}
+                {[
+                  ...new Set([
+                    refused,
+                    ...(running ? [] : [obstacle, ...problems, planned.error && inWords(planned.error)]),
+                  ]),
+                ].map(
+                  (text) =>
+                    text && (
+                      <p key={text}>
+                        <Said text={upper(withoutOptions(text))} />
+                      </p>
+                    ),
+                )}
               </div>
             )}
             {upload && plan && !running && <Warnings node={node} plan={plan} options={options} />}
@@ -278,7 +430,11 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                   Continue in the background
                 </button>
                 {running.job.cancellable && (
-                  <button type="button" className="btn quiet" onClick={() => void perform(actions.cancelJob(running.job.id, node))}>
+                  <button
+                    type="button"
+                    className="btn quiet"
+                    onClick={() => void perform(actions.cancelJob(running.job.id, node))}
+                  >
                     Cancel
                   </button>
                 )}
@@ -305,7 +461,9 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
 
 function withRoom(choice: Choice, pools: Thing[], node: string): Choice {
   const place = placeOn(pools.find((one) => one.name === choice.value)!, node);
-  return place?.stats.capacity_bytes && choice.label === choice.value ? { ...choice, label: `${choice.value} (${size(roomOf(place).free)} free)` } : choice;
+  return place?.stats.capacity_bytes && choice.label === choice.value
+    ? { ...choice, label: `${choice.value} (${size(roomOf(place).free)} free)` }
+    : choice;
 }
 
 function FileBox({ file, about, choose }: { file?: File; about: string; choose: (file: File) => void }) {
@@ -321,19 +479,42 @@ function FileBox({ file, about, choose }: { file?: File; about: string; choose: 
         <IconFileZip size={26} stroke={1.75} className="icon" />
         <span className="grow wrapped">
           <b className="box-title">{file?.name ?? "No file chosen"}</b>
-          <small className="s2 small">{file ? [size(file.size), about].filter(Boolean).join(", ") : <span className="optional">Drop it anywhere on this page</span>}</small>
+          <small className="s2 small">
+            {file ? (
+              [size(file.size), about].filter(Boolean).join(", ")
+            ) : (
+              <span className="optional">Drop it anywhere on this page</span>
+            )}
+          </small>
         </span>
-        <button type="button" className={file ? "btn" : "btn pri"} data-autofocus onClick={() => input.current?.click()}>
+        <button
+          type="button"
+          className={file ? "btn" : "btn pri"}
+          data-autofocus
+          onClick={() => input.current?.click()}
+        >
           {file ? "Another file" : "Choose file"}
         </button>
         <input ref={input} type="file" hidden onChange={take} />
       </div>
-      <p className="s2 small">Supported: .ova, Proxmox VE backups (.vma, .vma.zst), and disks (.vhdx, .vmdk, .vdi, .qcow2, raw)</p>
+      <p className="s2 small">
+        Supported: .ova, Proxmox VE backups (.vma, .vma.zst), and disks (.vhdx, .vmdk, .vdi, .qcow2, raw)
+      </p>
     </div>
   );
 }
 
-const Option = ({ checked = false, change, disabled, children }: { checked?: boolean; change: (checked: boolean) => void; disabled?: boolean; children: string }) => (
+const Option = ({
+  checked = false,
+  change,
+  disabled,
+  children,
+}: {
+  checked?: boolean;
+  change: (checked: boolean) => void;
+  disabled?: boolean;
+  children: string;
+}) => (
   <label className="row import-option" inert={disabled}>
     <Tick checked={checked} change={() => change(!checked)} /> {children}
   </label>
@@ -354,14 +535,21 @@ function Devices({ found, plan, options, pools, networks, change }: DevicesProps
   // More is known about the disks after the upload.
   const disks = [...new Map([...oldDisks(found), ...oldDisks(plan)].map((disk) => [disk.id, disk])).values()];
   const old = oldNetworks(found);
-  const toggle = (id: string) => change({ without_disks: without.includes(id) ? without.filter((one) => one !== id) : [...without, id] });
-  const connect = (from: string | undefined, to: string) => change({ networks: mapped.map((one) => (one.from === from ? { from, to: to || undefined } : one)) });
+  const toggle = (id: string) =>
+    change({ without_disks: without.includes(id) ? without.filter((one) => one !== id) : [...without, id] });
+  const connect = (from: string | undefined, to: string) =>
+    change({ networks: mapped.map((one) => (one.from === from ? { from, to: to || undefined } : one)) });
   return (
     <>
       <div>
         <h2 className="label">Disks</h2>
         {disks.map(({ id, size_bytes: bytes, isUnreadable }) => (
-          <Device key={id} icon={IconDatabase} name={id} about={isUnreadable ? "cannot be read" : size(bytes) || "size not known yet"}>
+          <Device
+            key={id}
+            icon={IconDatabase}
+            name={id}
+            about={isUnreadable ? "cannot be read" : size(bytes) || "size not known yet"}
+          >
             {disks.length > 1 && (
               <label className="row import-option">
                 <Tick label={`Import ${id}`} checked={!without.includes(id)} change={() => toggle(id)} /> Import
@@ -370,15 +558,30 @@ function Devices({ found, plan, options, pools, networks, change }: DevicesProps
           </Device>
         ))}
       </div>
-      <NativeSelect label="Pool" value={options.pool} onChange={(event) => change({ pool: event.target.value })} data={pools} />
+      <NativeSelect
+        label="Pool"
+        value={options.pool}
+        onChange={(event) => change({ pool: event.target.value })}
+        data={pools}
+      />
       <div>
         <h2 className="label">Networks</h2>
         {mapped.map(({ from, to }) => {
           const { count = 1, macs = [] } = old.find((one) => one.from === from) ?? {};
           const name = from || (from === undefined ? "New interface" : "Interface");
           return (
-            <Device key={name} icon={IconNetwork} name={name} about={count > 1 ? some(count, "interface") : (!options.new_macs && macs[0]) || "new MAC address"}>
-              <NativeSelect aria-label={`Network for ${name}`} value={to ?? LEFT_OUT} onChange={(event) => connect(from, event.target.value)} data={[...networks, { value: LEFT_OUT, label: from === undefined ? "none" : "not imported" }]} />
+            <Device
+              key={name}
+              icon={IconNetwork}
+              name={name}
+              about={count > 1 ? some(count, "interface") : (!options.new_macs && macs[0]) || "new MAC address"}
+            >
+              <NativeSelect
+                aria-label={`Network for ${name}`}
+                value={to ?? LEFT_OUT}
+                onChange={(event) => connect(from, event.target.value)}
+                data={[...networks, { value: LEFT_OUT, label: from === undefined ? "none" : "not imported" }]}
+              />
             </Device>
           );
         })}
@@ -387,10 +590,22 @@ function Devices({ found, plan, options, pools, networks, change }: DevicesProps
   );
 }
 
-const Device = ({ icon: Shape, name, about, children }: { icon: Icon; name: string; about: string; children: React.ReactNode }) => (
+const Device = ({
+  icon: Shape,
+  name,
+  about,
+  children,
+}: {
+  icon: Icon;
+  name: string;
+  about: string;
+  children: React.ReactNode;
+}) => (
   <div className="import-device">
     <Shape size={17} stroke={1.75} className="icon s2" />
-    <b className="ell" title={name}>{name}</b>
+    <b className="ell" title={name}>
+      {name}
+    </b>
     <span className="s2 ell">{about}</span>
     {children && <IconArrowRight size={15} stroke={1.75} className="icon s2 optional" />}
     {children}
@@ -398,29 +613,68 @@ const Device = ({ icon: Shape, name, about, children }: { icon: Icon; name: stri
 );
 
 /** `owner`: the system that has the old MAC addresses. */
-function Effects({ upload, plan, options, owner, networks }: { upload: Upload; plan: ImportPlan; options: ImportOptions; owner?: string; networks: Thing[] }) {
+function Effects({
+  upload,
+  plan,
+  options,
+  owner,
+  networks,
+}: {
+  upload: Upload;
+  plan: ImportPlan;
+  options: ImportOptions;
+  owner?: string;
+  networks: Thing[];
+}) {
   const { file, node, received } = upload;
   const nics = plan.nics.filter((nic) => nic.network);
   const hasOldMacs = keepsMacs(plan, options);
   const isTouched = !options.untouched && nics.length > 0 && !plan.omitted.some(needsGuestfish);
-  const assigning = networks.filter(({ name, spec }) => spec.address && nics.some((nic) => nic.network === name)).map((one) => one.name);
-  const emulated = [plan.disks.some((disk) => !disk.is_virtio) && "SATA", nics.some((nic) => !nic.is_virtio) && "e1000e"].filter((one) => one !== false);
+  const assigning = networks
+    .filter(({ name, spec }) => spec.address && nics.some((nic) => nic.network === name))
+    .map((one) => one.name);
+  const emulated = [
+    plan.disks.some((disk) => !disk.is_virtio) && "SATA",
+    nics.some((nic) => !nic.is_virtio) && "e1000e",
+  ].filter((one) => one !== false);
   return (
     <ul className="effects">
-      <Effect icon={IconUpload} title={isResumed(upload) ? `The upload continues: ${node} has ${sizeOf(received, file.size)}` : `${size(file.size)} are uploaded to ${node}`}>
+      <Effect
+        icon={IconUpload}
+        title={
+          isResumed(upload)
+            ? `The upload continues: ${node} has ${sizeOf(received, file.size)}`
+            : `${size(file.size)} are uploaded to ${node}`
+        }
+      >
         keep this tab open; after an interruption, choose the same file to continue
       </Effect>
       {nics.length > 0 && (
         <Effect icon={IconNetwork} title={hasOldMacs ? "Its MAC addresses are kept" : "It gets new MAC addresses"}>
           {!hasOldMacs && owner && `${owner} has the old ones; `}
-          {assigning.length ? `ACP assigns the IP addresses on ${listed(assigning)}; if the guest has a static one, check it before the first start` : hasOldMacs ? "a DHCP server gives it its old IP address" : "a DHCP server gives it a new IP address"}
+          {assigning.length
+            ? `ACP assigns the IP addresses on ${listed(assigning)}; if the guest has a static one, check it before the first start`
+            : hasOldMacs
+              ? "a DHCP server gives it its old IP address"
+              : "a DHCP server gives it a new IP address"}
         </Effect>
       )}
-      <Effect icon={IconDeviceDesktop} title={`Boots with ${listed([...(plan.firmware ? [plan.firmware.toUpperCase()] : []), ...(emulated.length ? emulated : ["virtio"])])}`}>
+      <Effect
+        icon={IconDeviceDesktop}
+        title={`Boots with ${listed([...(plan.firmware ? [plan.firmware.toUpperCase()] : []), ...(emulated.length ? emulated : ["virtio"])])}`}
+      >
         {emulated.length ? "most guests have drivers for them" : "the guest must have the virtio drivers"}
       </Effect>
-      {isTouched && <Effect icon={IconPencil} title="A Linux guest keeps its network settings">a udev rule keeps the names of its interfaces</Effect>}
-      {emulated.length > 0 && <Effect icon={IconBolt} title="Switch to virtio later">for faster disks and network, with one restart</Effect>}
+      {isTouched && (
+        <Effect icon={IconPencil} title="A Linux guest keeps its network settings">
+          a udev rule keeps the names of its interfaces
+        </Effect>
+      )}
+      {emulated.length > 0 && (
+        <Effect icon={IconBolt} title="Switch to virtio later">
+          for faster disks and network, with one restart
+        </Effect>
+      )}
     </ul>
   );
 }
@@ -444,10 +698,14 @@ function Warnings({ node, plan, options }: { node: string; plan: ImportPlan; opt
 function Status({ running: { progress, leftMs, job }, bytes }: { running: Running; bytes: number }) {
   const sent = progress?.sent ?? 0;
   const left = leftMs === undefined ? "" : `, about ${span(Math.max(1000, leftMs)).replace(/\.\d/, "")} left`;
-  const uploading = progress?.isWaiting ? `Waiting for the connection, ${sizeOf(sent, bytes)} sent` : `Sent ${sizeOf(sent, bytes)}${left}`;
+  const uploading = progress?.isWaiting
+    ? `Waiting for the connection, ${sizeOf(sent, bytes)} sent`
+    : `Sent ${sizeOf(sent, bytes)}${left}`;
   return (
     <>
-      <p className="busy num wrapped">{job ? `${upper(job.step || "importing")}${job.percent ? ` ${job.percent}%` : ""}` : uploading}</p>
+      <p className="busy num wrapped">
+        {job ? `${upper(job.step || "importing")}${job.percent ? ` ${job.percent}%` : ""}` : uploading}
+      </p>
       <Bar part={job ? (job.percent ?? 0) / 100 : sent / bytes} look="busy" />
     </>
   );

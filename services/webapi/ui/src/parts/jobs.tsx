@@ -7,7 +7,7 @@ import { useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { cancelJob, may } from "../actions";
 import { useAsked, useLink, useNow } from "../api/live";
 import { nodeOf, statusOf, type Thing } from "../api/shapes";
-import { inOrder, isNewFailure, isRunning, jobTitle, objectOf, timeLeft, type Progress } from "../jobs";
+import { inOrder, isNewFailure, isRunning, jobTitle, objectOf, type Progress, timeLeft } from "../jobs";
 import { entriesOfJob, type LogEntry } from "../log";
 import { see, seenAt, subscribeSeen } from "../seen";
 import { partGlyph } from "../states";
@@ -21,7 +21,11 @@ import { useStill } from "./still";
 const SHOWN_MAX = 100;
 const uidOf = (job: Thing): string => job.uid;
 const glyphOf = (job: Thing) =>
-  job.state === "succeeded" ? <IconCheck size={14} stroke={2} className="icon ok" role="img" aria-label={job.state} /> : <Glyph shape={isRunning(job) ? "busy" : partGlyph(job.state)} title={job.state} />;
+  job.state === "succeeded" ? (
+    <IconCheck size={14} stroke={2} className="icon ok" role="img" aria-label={job.state} />
+  ) : (
+    <Glyph shape={isRunning(job) ? "busy" : partGlyph(job.state)} title={job.state} />
+  );
 
 /** Running jobs, and failed ones until somebody has looked at the list. */
 export function useJobCounts(): { running: number; failed: number } {
@@ -60,6 +64,7 @@ export function Jobs({ end }: { end?: React.ReactNode }) {
   const [running, failed] = [all.filter(isRunning), all.filter((job) => job.state === "failed")];
   const { items: jobs, pointer } = useStill({ recent: all, running, failed }[shown].slice(0, SHOWN_MAX), uidOf, shown);
   const chosen = jobs.find((job) => job.uid === picked) ?? jobs[0];
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a job that fails while the list is open counts as seen
   useEffect(() => {
     see();
   }, [failed.length]);
@@ -97,12 +102,22 @@ export function Jobs({ end }: { end?: React.ReactNode }) {
       {!complete ? (
         <Waiting rows={6} />
       ) : !jobs.length ? (
-        <p className="nothing">{shown === "recent" ? "No jobs yet. Operations that take longer, like migrations and imports, appear here." : `No ${shown} jobs.`}</p>
+        <p className="nothing">
+          {shown === "recent"
+            ? "No jobs yet. Operations that take longer, like migrations and imports, appear here."
+            : `No ${shown} jobs.`}
+        </p>
       ) : (
         <div className="jobs">
           <ul ref={list} tabIndex={0} aria-label="Jobs" onKeyDown={onKey} {...pointer}>
             {jobs.map((job) => (
-              <Row key={job.uid} job={job} isChosen={job === chosen} isGone={job.isGone} choose={() => setPicked(job.uid)} />
+              <Row
+                key={job.uid}
+                job={job}
+                isChosen={job === chosen}
+                isGone={job.isGone}
+                choose={() => setPicked(job.uid)}
+              />
             ))}
           </ul>
           {chosen && <Details job={chosen} key={chosen.uid} />}
@@ -120,22 +135,54 @@ export function JobProgress({ job }: { job: Thing }) {
   const { percent = 0, step, verb } = statusOf(job);
   const seen = useRef<{ step: string; first: Progress; last: Progress }>(undefined);
   const now = { ms: Date.now(), percent };
-  if (!seen.current || seen.current.step !== step || percent < seen.current.last.percent) seen.current = { step, first: now, last: now };
+  if (!seen.current || seen.current.step !== step || percent < seen.current.last.percent)
+    seen.current = { step, first: now, last: now };
   else if (percent > seen.current.last.percent) seen.current.last = now;
   const left = timeLeft(seen.current.first, seen.current.last);
   // Each step of a migration counts from 0 to 100.
   return `${percent}%${left === undefined ? "" : `, about ${span(Math.max(1000, left)).replace(/\.\d/, "")} left${verb === "system-move" ? " in this step" : ""}`}`;
 }
 
-function Row({ job, isChosen, isGone, choose }: { job: Thing; isChosen: boolean; isGone?: boolean; choose: () => void }) {
+function Row({
+  job,
+  isChosen,
+  isGone,
+  choose,
+}: {
+  job: Thing;
+  isChosen: boolean;
+  isGone?: boolean;
+  choose: () => void;
+}) {
   const { percent, step, started_ms: start, ended_ms: end, error } = statusOf(job);
   return (
     <li data-uid={job.uid} data-gone={isGone || undefined} aria-current={isChosen || undefined}>
       <button type="button" tabIndex={-1} onClick={choose}>
         {glyphOf(job)}
         <b className="ell">{jobTitle(job)}</b>
-        <span className="s3 small end num">{isRunning(job) ? percent ? <JobProgress job={job} /> : <Age since={start} /> : <>{isToday(end) && "at "}<Time ms={end} />, {span(end - start)}</>}</span>
-        {isRunning(job) ? percent ? <Bar part={percent / 100} look="busy" /> : <small className="s2 small ell">{upper(step)}</small> : error && <small className="bad small ell">{error.message}</small>}
+        <span className="s3 small end num">
+          {isRunning(job) ? (
+            percent ? (
+              <JobProgress job={job} />
+            ) : (
+              <Age since={start} />
+            )
+          ) : (
+            <>
+              {isToday(end) && "at "}
+              <Time ms={end} />, {span(end - start)}
+            </>
+          )}
+        </span>
+        {isRunning(job) ? (
+          percent ? (
+            <Bar part={percent / 100} look="busy" />
+          ) : (
+            <small className="s2 small ell">{upper(step)}</small>
+          )
+        ) : (
+          error && <small className="bad small ell">{error.message}</small>
+        )}
       </button>
     </li>
   );
@@ -144,7 +191,10 @@ function Row({ job, isChosen, isGone, choose }: { job: Thing; isChosen: boolean;
 /** The steps of a job, and what else its service has written about it. */
 function useJobLog(job: Thing): LogEntry[] {
   const { object_name: name = "", started_ms: start, ended_ms: end } = statusOf(job);
-  const { data } = useAsked<{ lines: string[] }>(`/v1/nodes/${encodeURIComponent(nodeOf(job))}/jobs/${job.uid}/log`, isRunning(job) ? 3_000 : 30_000);
+  const { data } = useAsked<{ lines: string[] }>(
+    `/v1/nodes/${encodeURIComponent(nodeOf(job))}/jobs/${job.uid}/log`,
+    isRunning(job) ? 3_000 : 30_000,
+  );
   return entriesOfJob(data?.lines ?? [], job.uid, name, start, end);
 }
 
@@ -169,7 +219,13 @@ function Details({ job }: { job: Thing }) {
       </div>
       <p className="s2 small">
         On <NodeLink name={nodeOf(job)} />, started <Time ms={start} />
-        {isRunning(job) ? <>, running for <Age since={start} /></> : `, took ${span(end - start)}`}
+        {isRunning(job) ? (
+          <>
+            , running for <Age since={start} />
+          </>
+        ) : (
+          `, took ${span(end - start)}`
+        )}
       </p>
       <ol className="mono">
         {entries.map((entry, at) => (
@@ -194,7 +250,15 @@ function Details({ job }: { job: Thing }) {
 /** Opens above the timeline, on every page. Its parent closes it with Esc. */
 export function JobsDrawer({ close }: { close: () => void }) {
   return (
-    <section className="drawer" aria-label="Jobs" onKeyDown={(event) => event.key === "Escape" && (event.stopPropagation(), close())}>
+    <section
+      className="drawer"
+      aria-label="Jobs"
+      onKeyDown={(event) => {
+        if (event.key !== "Escape") return;
+        event.stopPropagation();
+        close();
+      }}
+    >
       <Jobs
         end={
           <>

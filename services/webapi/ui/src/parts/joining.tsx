@@ -13,7 +13,8 @@ import { Do } from "./do";
 import { Glyph } from "./glyph";
 
 /** Two lines of eight groups, so that both fingerprints can be compared by eye as well. */
-const grouped = (digits: string): string => (digits.match(/.{1,32}/g) ?? []).map((line) => line.match(/.{1,4}/g)!.join(" ")).join("\n");
+const grouped = (digits: string): string =>
+  (digits.match(/.{1,32}/g) ?? []).map((line) => line.match(/.{1,4}/g)!.join(" ")).join("\n");
 
 export function Joining({ asked, again }: { asked: Asked; again: () => void }) {
   const [typed, setTyped] = useState("");
@@ -34,19 +35,35 @@ export function Joining({ asked, again }: { asked: Asked; again: () => void }) {
       </div>
       <div>
         <p className="s3 small">Fingerprint that was received</p>
-        <p className="print" data-same={same || undefined}>{grouped(asked.fingerprint)}</p>
+        <p className="print" data-same={same || undefined}>
+          {grouped(asked.fingerprint)}
+        </p>
       </div>
       <label className="s3 small">
         Paste the fingerprint that {asked.name} shows for its own key
-        <textarea className="print" rows={2} value={typed} onChange={(event) => take(event.target.value)} spellCheck={false} data-same={typed ? same : undefined} />
+        <textarea
+          className="print"
+          rows={2}
+          value={typed}
+          onChange={(event) => take(event.target.value)}
+          spellCheck={false}
+          data-same={typed ? same : undefined}
+        />
       </label>
       {typed && (
         <p className={same ? "ok" : "bad"} role="status">
-          <Glyph shape={same ? "runs" : "down"} /> {same ? "The fingerprints match in all 64 digits." : "The fingerprints differ. Do not approve this request."}
+          <Glyph shape={same ? "runs" : "down"} />{" "}
+          {same ? "The fingerprints match in all 64 digits." : "The fingerprints differ. Do not approve this request."}
         </p>
       )}
       <div className="row wrap">
-        <Do action={approve(asked.request)} label={`Approve ${asked.name}`} look="pri" not={typed && !same ? "The fingerprints differ." : undefined} done={again} />
+        <Do
+          action={approve(asked.request)}
+          label={`Approve ${asked.name}`}
+          look="pri"
+          not={typed && !same ? "The fingerprints differ." : undefined}
+          done={again}
+        />
         <Do action={reject(asked.request)} done={again} />
       </div>
       <Cmd text={approve(asked.request).command} />

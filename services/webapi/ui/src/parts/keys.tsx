@@ -3,14 +3,14 @@
 import { Modal, NativeSelect, TextInput } from "@mantine/core";
 import { IconKey } from "@tabler/icons-react";
 import { useState } from "react";
-import { createKey, may, revokeKey, SCOPES, type Action } from "../actions";
+import { type Action, createKey, may, revokeKey, SCOPES, type Scope } from "../actions";
 import { useAsked, useDeclared, useLink } from "../api/live";
-import { paths, type Key, type List } from "../api/shapes";
+import { type Key, type List, paths } from "../api/shapes";
 import { browserSince, some } from "../words";
 import { Failed, Head, Time, Waiting } from "./bits";
 import { Cmd } from "./cmd";
 import { Command, Do } from "./do";
-import { useStory, type Line } from "./story";
+import { type Line, useStory } from "./story";
 
 export const ScopeHeads = () => SCOPES.map((scope) => <th key={scope}>{scope}</th>);
 export const ScopeBars = ({ scope }: { scope: string | undefined }) =>
@@ -41,19 +41,54 @@ export function Keys({ owner, again }: { owner?: string; again: () => void }) {
   );
   return (
     <section className="sec stack">
-      <Head title="API keys" beside={ending > 0 ? <span className="warn">{some(ending, "key expires", "keys expire")} within a week</span> : "for programs, valid on every node"} more={create} />
+      <Head
+        title="API keys"
+        beside={
+          ending > 0 ? (
+            <span className="warn">{some(ending, "key expires", "keys expire")} within a week</span>
+          ) : (
+            "for programs, valid on every node"
+          )
+        }
+        more={create}
+      />
       {made && <Secret {...made} close={() => setMade(undefined)} />}
-      {!data ? error ? <Failed error={error} retry={() => void refetch()} /> : <Waiting rows={3} /> : list.length ? <KeyTable keys={list} made={made?.name} again={again} /> : <p className="s3">No API keys</p>}
-      {isNew && <NewKey close={() => setNew(false)} made={(key) => (setMade(key), setNew(false), again())} />}
+      {!data ? (
+        error ? (
+          <Failed error={error} retry={() => void refetch()} />
+        ) : (
+          <Waiting rows={3} />
+        )
+      ) : list.length ? (
+        <KeyTable keys={list} made={made?.name} again={again} />
+      ) : (
+        <p className="s3">No API keys</p>
+      )}
+      {isNew && (
+        <NewKey
+          close={() => setNew(false)}
+          made={(key) => {
+            setMade(key);
+            setNew(false);
+            again();
+          }}
+        />
+      )}
     </section>
   );
 }
 
 function Did({ line, made }: { line: Line | undefined; made: number }) {
-  if (!line) return <span className="s3">no changes since <Time ms={made} /></span>;
+  if (!line)
+    return (
+      <span className="s3">
+        no changes since <Time ms={made} />
+      </span>
+    );
   return (
     <>
-      <span className="s3">{line.entry.time_ms && <Time ms={line.entry.time_ms} />}</span> <b>{line.told.subject}</b> {line.told.what}
+      <span className="s3">{line.entry.time_ms && <Time ms={line.entry.time_ms} />}</span> <b>{line.told.subject}</b>{" "}
+      {line.told.what}
     </>
   );
 }
@@ -62,7 +97,8 @@ function KeyTable({ keys, made, again }: { keys: Key[]; made: string | undefined
   const users = useDeclared("users").items;
   const mayManage = useMayManage();
   const did = new Map<string, Line>();
-  for (const line of useStory()) {
+  const lines = useStory();
+  for (const line of lines) {
     const by = (line.entry.actor ?? "").replace(/^key (\S+).*/, "$1");
     if (!did.has(by)) did.set(by, line);
   }
@@ -87,11 +123,17 @@ function KeyTable({ keys, made, again }: { keys: Key[]; made: string | undefined
                   <b>{key.name}</b> {owner && <span className="s3 optional">of {owner}</span>}
                 </td>
                 <ScopeBars scope={key.scope} />
-                <td className={key.expires_ms ? "" : "s3"}>{key.expires_ms ? <Time ms={key.expires_ms} /> : "never"}</td>
+                <td className={key.expires_ms ? "" : "s3"}>
+                  {key.expires_ms ? <Time ms={key.expires_ms} /> : "never"}
+                </td>
                 <td className="optional ell did">
                   <Did line={did.get(key.name)} made={key.created_ms} />
                 </td>
-                <td className="r">{mayManage && !key.name.startsWith("root@") && <Do action={forAnyScope(revokeKey(key.name))} look="s" done={again} />}</td>
+                <td className="r">
+                  {mayManage && !key.name.startsWith("root@") && (
+                    <Do action={forAnyScope(revokeKey(key.name))} look="s" done={again} />
+                  )}
+                </td>
               </tr>
             );
           })}
@@ -104,8 +146,13 @@ function KeyTable({ keys, made, again }: { keys: Key[]; made: string | undefined
 const reveal = (card: HTMLElement | null): void => void card?.scrollIntoView({ block: "nearest" });
 
 function Secret({ name, scope, secret, close }: { name: string; scope: string; secret: string; close: () => void }) {
-  const can = ["Read everything", "Start and stop systems, use consoles", "Create, change and delete objects", "Manage nodes, users and keys"];
-  const rank = SCOPES.findIndex((one) => one === scope);
+  const can = [
+    "Read everything",
+    "Start and stop systems, use consoles",
+    "Create, change and delete objects",
+    "Manage nodes, users and keys",
+  ];
+  const rank = SCOPES.indexOf(scope as Scope);
   return (
     <section className="card stack" role="status" ref={reveal}>
       <div className="row">
@@ -128,7 +175,13 @@ function Secret({ name, scope, secret, close }: { name: string; scope: string; s
   );
 }
 
-function NewKey({ close, made }: { close: () => void; made: (key: { name: string; scope: string; secret: string }) => void }) {
+function NewKey({
+  close,
+  made,
+}: {
+  close: () => void;
+  made: (key: { name: string; scope: string; secret: string }) => void;
+}) {
   const [name, setName] = useState("");
   const [scope, setScope] = useState("read");
   const [days, setDays] = useState("");
@@ -137,12 +190,42 @@ function NewKey({ close, made }: { close: () => void; made: (key: { name: string
   return (
     <Modal opened onClose={close} title={<b>Create key</b>} size={460}>
       <div className="stack">
-        <TextInput data-autofocus label="Name" value={name} onChange={(event) => setName(event.target.value)} autoComplete="off" />
-        <NativeSelect label="Scope" value={scope} onChange={(event) => setScope(event.target.value)} data={SCOPES.filter((one) => may(identity?.scope, one))} />
-        <NativeSelect label="Expires" value={days} onChange={(event) => setDays(event.target.value)} data={[{ value: "", label: "never" }, { value: "1", label: "in a day" }, { value: "30", label: "in 30 days" }, { value: "365", label: "in a year" }]} />
-        {identity?.kind === "user" && <p className="s2 small">The key belongs to you. It never has a higher scope than you, and stops working if your account is disabled.</p>}
+        <TextInput
+          data-autofocus
+          label="Name"
+          value={name}
+          onChange={(event) => setName(event.target.value)}
+          autoComplete="off"
+        />
+        <NativeSelect
+          label="Scope"
+          value={scope}
+          onChange={(event) => setScope(event.target.value)}
+          data={SCOPES.filter((one) => may(identity?.scope, one))}
+        />
+        <NativeSelect
+          label="Expires"
+          value={days}
+          onChange={(event) => setDays(event.target.value)}
+          data={[
+            { value: "", label: "never" },
+            { value: "1", label: "in a day" },
+            { value: "30", label: "in 30 days" },
+            { value: "365", label: "in a year" },
+          ]}
+        />
+        {identity?.kind === "user" && (
+          <p className="s2 small">
+            The key belongs to you. It never has a higher scope than you, and stops working if your account is disabled.
+          </p>
+        )}
         <Cmd text={action.command} />
-        <Do action={action} look="pri" not={name ? undefined : "Enter a name."} done={({ body }) => made({ name, scope, secret: body.secret })} />
+        <Do
+          action={action}
+          look="pri"
+          not={name ? undefined : "Enter a name."}
+          done={({ body }) => made({ name, scope, secret: body.secret })}
+        />
       </div>
     </Modal>
   );

@@ -7,7 +7,7 @@ import { memoryChart } from "../memory";
 import type { Search } from "../router";
 import { rate, upper } from "../words";
 import { Head } from "./bits";
-import { Chart, SPANS, useSeries, valuesOf, type Mark, type Values } from "./chart";
+import { Chart, type Mark, SPANS, useSeries, type Values, valuesOf } from "./chart";
 import { useStory } from "./story";
 import { Load } from "./systempanel";
 
@@ -19,17 +19,33 @@ export function LoadHistory({ system, small }: { system: Thing; small?: boolean 
   const changes = useStory(({ told }) => told.uid === system.uid && !told.internal, 50);
   // There is no history yet, or no monitor.
   if (!series?.fields.length) return <Load system={system} />;
-  const marks: Mark[] = changes.filter(({ entry }) => entry.time_ms).map(({ entry, told }) => ({ time: entry.time_ms!, what: upper(told.what) }));
+  const marks: Mark[] = changes
+    .filter(({ entry }) => entry.time_ms)
+    .map(({ entry, told }) => ({ time: entry.time_ms!, what: upper(told.what) }));
   const cpus = system.spec.cpus || 1;
   const lines = (...all: [field: string, colour: string, name?: string][]) => {
     const found = all.map(([field, colour, name]) => ({ values: valuesOf(series, field), colour, name }));
     return found.filter((line): line is { values: Values; colour: string; name: string | undefined } => !!line.values);
   };
   const charts = [
-    { title: "CPU", lines: lines(["cpu_percent", "var(--ok)"]), top: 100 * cpus, say: (value: number) => `${Math.round(value / cpus)}% of ${cpus}`, sayAxis: (value: number) => `${Math.round(value / cpus)}%` },
+    {
+      title: "CPU",
+      lines: lines(["cpu_percent", "var(--ok)"]),
+      top: 100 * cpus,
+      say: (value: number) => `${Math.round(value / cpus)}% of ${cpus}`,
+      sayAxis: (value: number) => `${Math.round(value / cpus)}%`,
+    },
     { ...memoryChart(system, valuesOf(series, "memory_bytes")), lines: lines(["memory_bytes", "var(--ok)"]) },
-    { title: "Disk", lines: lines(["read_bytes_per_s", "var(--busy)", "read"], ["written_bytes_per_s", "var(--ink2)", "written"]), say: rate },
-    { title: "Network", lines: lines(["rx_bytes_per_s", "var(--busy)", "in"], ["tx_bytes_per_s", "var(--ink2)", "out"]), say: rate },
+    {
+      title: "Disk",
+      lines: lines(["read_bytes_per_s", "var(--busy)", "read"], ["written_bytes_per_s", "var(--ink2)", "written"]),
+      say: rate,
+    },
+    {
+      title: "Network",
+      lines: lines(["rx_bytes_per_s", "var(--busy)", "in"], ["tx_bytes_per_s", "var(--ink2)", "out"]),
+      say: rate,
+    },
   ];
   return (
     <section>
@@ -39,15 +55,23 @@ export function LoadHistory({ system, small }: { system: Thing; small?: boolean 
           <SegmentedControl
             aria-label="Time range"
             value={last}
-            onChange={(next) => void navigate({ to: ".", search: (now: Search) => ({ ...now, last: next === "1h" ? undefined : next }), replace: true })}
+            onChange={(next) =>
+              void navigate({
+                to: ".",
+                search: (now: Search) => ({ ...now, last: next === "1h" ? undefined : next }),
+                replace: true,
+              })
+            }
             data={Object.entries(SPANS).map(([value, label]) => ({ value, label }))}
           />
         }
       />
       <div className={small ? "loads small-charts" : "loads history"}>
-        {charts.filter((chart) => chart.lines.length).map((chart) => (
-          <Chart key={chart.title} series={series} marks={small ? undefined : marks} small={small} {...chart} />
-        ))}
+        {charts
+          .filter((chart) => chart.lines.length)
+          .map((chart) => (
+            <Chart key={chart.title} series={series} marks={small ? undefined : marks} small={small} {...chart} />
+          ))}
       </div>
     </section>
   );

@@ -1,7 +1,7 @@
 //! Lines of a log. The list stays at its end while new lines arrive, unless somebody has scrolled up.
 
 import { useEffect, useRef } from "react";
-import { isProblem, readLine, splitStamp, type LogEntry } from "../log";
+import { isProblem, type LogEntry, readLine, splitStamp } from "../log";
 import { plain, utc } from "../words";
 import { Marked } from "./bits";
 
@@ -9,11 +9,20 @@ import { Marked } from "./bits";
 export function LogLines({ lines, isMarked, search = "" }: { lines: string[]; isMarked?: boolean; search?: string }) {
   const list = useRef<HTMLOListElement>(null);
   const isAtEnd = useRef(true);
+  // biome-ignore lint/correctness/useExhaustiveDependencies: new lines move the end of the list
   useEffect(() => {
     if (list.current && isAtEnd.current) list.current.scrollTop = list.current.scrollHeight;
   }, [lines]);
   return (
-    <ol ref={list} className="log" tabIndex={0} aria-label="Log" onScroll={({ currentTarget: box }) => (isAtEnd.current = box.scrollHeight - box.scrollTop - box.clientHeight < 20)}>
+    <ol
+      ref={list}
+      className="log"
+      tabIndex={0}
+      aria-label="Log"
+      onScroll={({ currentTarget: box }) =>
+        (isAtEnd.current = box.scrollHeight - box.scrollTop - box.clientHeight < 20)
+      }
+    >
       {lines.map((line, at) => {
         const entry = readLine(line);
         return (

@@ -4,9 +4,9 @@ import { useMantineColorScheme } from "@mantine/core";
 import { useNavigate } from "@tanstack/react-router";
 import { useEffect, useRef, useState } from "react";
 import type { Thing } from "../api/shapes";
-import { systemLook, type Glyph } from "../states";
-import { Glyph as Shape } from "./glyph";
+import { type Glyph, systemLook } from "../states";
 import { SystemLink } from "./bits";
+import { Glyph as Shape } from "./glyph";
 
 /** Up to so many systems in the cluster, each has its name in its cell. */
 export const NAMED_MAX = 48;
@@ -40,7 +40,9 @@ interface MapProps {
 }
 
 export function SystemMap({ systems, silent, total, glyphOf }: MapProps) {
-  const cells = useFixed(systems.map((system) => ({ system, glyph: glyphOf?.(system) ?? systemLook(system, silent).glyph })));
+  const cells = useFixed(
+    systems.map((system) => ({ system, glyph: glyphOf?.(system) ?? systemLook(system, silent).glyph })),
+  );
   if (total <= NAMED_MAX) return <Named cells={cells} />;
   return (
     <>
@@ -108,7 +110,10 @@ function Canvas({ cells, pitch }: { cells: Cell[]; pitch: number }) {
       />
       {over && (
         <div className="tip" style={{ left: Math.min(over.x, width - 120), top: over.y + pitch + 4 }}>
-          <b>{over.cell.system.name}</b> {over.cell.glyph === "runs" ? `${Math.round(load(over.cell.system) * 100)}%` : systemLook(over.cell.system).word.toLowerCase()}
+          <b>{over.cell.system.name}</b>{" "}
+          {over.cell.glyph === "runs"
+            ? `${Math.round(load(over.cell.system) * 100)}%`
+            : systemLook(over.cell.system).word.toLowerCase()}
         </div>
       )}
     </div>
@@ -126,7 +131,13 @@ function draw(canvas: HTMLCanvasElement, cells: Cell[], columns: number, lines: 
   const look = getComputedStyle(canvas);
   const colour = (name: string) => look.getPropertyValue(name).trim();
   const [cell, sheet, line] = [colour("--cell"), colour("--sheet"), colour("--line2")];
-  const filled: Partial<Record<Glyph, string>> = { down: colour("--bad"), warn: colour("--warn"), paused: colour("--warn"), busy: colour("--busy"), moving: colour("--busy") };
+  const filled: Partial<Record<Glyph, string>> = {
+    down: colour("--bad"),
+    warn: colour("--warn"),
+    paused: colour("--warn"),
+    busy: colour("--busy"),
+    moving: colour("--busy"),
+  };
   const pen = canvas.getContext("2d")!;
   pen.scale(ratio, ratio);
   pen.lineCap = "round";
@@ -134,12 +145,19 @@ function draw(canvas: HTMLCanvasElement, cells: Cell[], columns: number, lines: 
     const [x, y] = [(at % columns) * pitch, Math.floor(at / columns) * pitch];
     pen.beginPath();
     const isEmpty = glyph === "stopped" || glyph === "unknown";
-    pen.roundRect(isEmpty ? x + 0.5 : x, isEmpty ? y + 0.5 : y, isEmpty ? side - 1 : side, isEmpty ? side - 1 : side, 2);
+    pen.roundRect(
+      isEmpty ? x + 0.5 : x,
+      isEmpty ? y + 0.5 : y,
+      isEmpty ? side - 1 : side,
+      isEmpty ? side - 1 : side,
+      2,
+    );
     if (isEmpty) {
       pen.strokeStyle = line;
       pen.setLineDash(glyph === "unknown" ? [2, 2] : []);
       pen.lineWidth = 1;
-      return pen.stroke();
+      pen.stroke();
+      return;
     }
     pen.fillStyle = filled[glyph] ?? `rgba(${cell}, ${0.2 + step(system) * 0.2})`;
     pen.fill();

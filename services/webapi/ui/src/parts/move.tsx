@@ -3,12 +3,12 @@
 import { IconCheck, IconX } from "@tabler/icons-react";
 import { useQueries, useQuery } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
-import { moveTo } from "../actions";
 import { Fragment, useEffect, useState } from "react";
+import { moveTo } from "../actions";
 import { link } from "../api/link";
 import { useClock, useMembers, useNow } from "../api/live";
 import { inWords } from "../api/problem";
-import { nodeOf, statusOf, type Member, type Thing } from "../api/shapes";
+import { type Member, nodeOf, statusOf, type Thing } from "../api/shapes";
 import { memberLook } from "../states";
 import { size, span, upper } from "../words";
 import { Bar, Waiting } from "./bits";
@@ -28,7 +28,12 @@ const ASKED_MAX = 12;
 
 const planOf = (system: string, to: string, state?: unknown) => {
   const path = `/v1/systems/${encodeURIComponent(system)}/move-plan`;
-  return { queryKey: [path, to, state], queryFn: async () => (await link.call<Plan>("POST", path, { to })).body, staleTime: 10_000, retry: false };
+  return {
+    queryKey: [path, to, state],
+    queryFn: async () => (await link.call<Plan>("POST", path, { to })).body,
+    staleTime: 10_000,
+    retry: false,
+  };
 };
 
 /** What a migration would do, in the search. */
@@ -89,7 +94,10 @@ const Obstacles = ({ plan }: { plan: Plan }) =>
   ));
 const Effect = ({ plan }: { plan: Plan }) => (
   <p className="s2">
-    {plan.is_running ? "Live migration: the guest keeps running, and pauses for a moment at the end." : "The system is off: only its disks are copied."} {plan.disk_bytes > 0 && `${size(plan.disk_bytes)} of disk data are copied.`}
+    {plan.is_running
+      ? "Live migration: the guest keeps running, and pauses for a moment at the end."
+      : "The system is off: only its disks are copied."}{" "}
+    {plan.disk_bytes > 0 && `${size(plan.disk_bytes)} of disk data are copied.`}
   </p>
 );
 
@@ -98,11 +106,20 @@ export function MovePlan({ system, to, close }: { system: Thing; to: string | un
   const { name } = system;
   const nodes = useMembers().filter((one) => one.name !== nodeOf(system) && memberLook(one).glyph === "runs");
   const isAsked = (at: number) => at < ASKED_MAX || nodes[at]?.name === to;
-  const plans = useQueries({ queries: nodes.map((node, at) => ({ ...planOf(name, node.name, [system.version, system.state]), enabled: isAsked(at) })) });
+  const plans = useQueries({
+    queries: nodes.map((node, at) => ({
+      ...planOf(name, node.name, [system.version, system.state]),
+      enabled: isAsked(at),
+    })),
+  });
   const fits = (at: number) => plans[at]?.data?.obstacles.length === 0;
   const best = nodes.findIndex((_, at) => fits(at));
   // If no node fits, the first one tells why.
-  const at = to ? nodes.findIndex((one) => one.name === to) : best < 0 && plans.every((one, at) => !one.isPending || !isAsked(at)) ? 0 : best;
+  const at = to
+    ? nodes.findIndex((one) => one.name === to)
+    : best < 0 && plans.every((one, at) => !one.isPending || !isAsked(at))
+      ? 0
+      : best;
   const [chosen, asked] = [nodes[at], plans[at]];
   const plan = asked?.data;
   const isAtWork = !!useMove(system);
@@ -112,14 +129,34 @@ export function MovePlan({ system, to, close }: { system: Thing; to: string | un
   }, [isAtWork, close]);
   return (
     <Panel title={`Move ${name}`} close={close} plan>
-      <p className="s2">This is the plan; nothing has happened yet. If anything fails, {name} stays on {nodeOf(system)}.</p>
+      <p className="s2">
+        This is the plan; nothing has happened yet. If anything fails, {name} stays on {nodeOf(system)}.
+      </p>
       <ul className="lines">
         {nodes.map((node, at) => (
-          <Choice key={node.uid} system={name} node={node} isChosen={node === chosen} says={plans[at]?.data ? (fits(at) ? "" : "not possible now") : plans[at]?.error ? "no answer" : isAsked(at) ? "checking" : ""} />
+          <Choice
+            key={node.uid}
+            system={name}
+            node={node}
+            isChosen={node === chosen}
+            says={
+              plans[at]?.data
+                ? fits(at)
+                  ? ""
+                  : "not possible now"
+                : plans[at]?.error
+                  ? "no answer"
+                  : isAsked(at)
+                    ? "checking"
+                    : ""
+            }
+          />
         ))}
       </ul>
       {!nodes.length && <p className="warn">No other node is online.</p>}
-      {to && !chosen && <p className="warn">{to === nodeOf(system) ? `${name} is on ${to} already.` : `${to} is not online.`}</p>}
+      {to && !chosen && (
+        <p className="warn">{to === nodeOf(system) ? `${name} is on ${to} already.` : `${to} is not online.`}</p>
+      )}
       {!!asked?.error && <p className="warn">{upper(inWords(asked.error))}</p>}
       {plan && <Obstacles plan={plan} />}
       {plan && chosen && !plan.obstacles.length && (
@@ -129,7 +166,9 @@ export function MovePlan({ system, to, close }: { system: Thing; to: string | un
           <Cmd text={moveTo(name, chosen.name).command} />
         </>
       )}
-      {chosen && fits(at) && <Do action={moveTo(name, chosen.name)} look="pri" label={`Move to ${chosen.name}`} done={close} />}
+      {chosen && fits(at) && (
+        <Do action={moveTo(name, chosen.name)} look="pri" label={`Move to ${chosen.name}`} done={close} />
+      )}
     </Panel>
   );
 }
@@ -140,7 +179,14 @@ function Choice({ system, node, isChosen, says }: { system: string; node: Member
   const free = host?.stats.memory_available_bytes;
   return (
     <li>
-      <Link to="/systems/$name/move" params={{ name: system }} search={{ show: node.name }} replace className="choice" aria-current={isChosen || undefined}>
+      <Link
+        to="/systems/$name/move"
+        params={{ name: system }}
+        search={{ show: node.name }}
+        replace
+        className="choice"
+        aria-current={isChosen || undefined}
+      >
         <b>{node.name}</b>
         {whole > 0 && <Bar part={1 - free / whole} />}
         <span className={says ? "s3 small" : "s2 small"}>{says || (free ? `${size(free)} free` : "")}</span>
@@ -149,7 +195,10 @@ function Choice({ system, node, isChosen, says }: { system: string; node: Member
   );
 }
 
-const useMoves = ({ name }: Thing): Thing[] => (useNow().of.job ?? []).filter((job) => job.places[0]?.status.verb === "system-move" && job.places[0].status.object_name === name);
+const useMoves = ({ name }: Thing): Thing[] =>
+  (useNow().of.job ?? []).filter(
+    (job) => job.places[0]?.status.verb === "system-move" && job.places[0].status.object_name === name,
+  );
 /** The job that migrates a system now. */
 export const useMove = (system: Thing): Thing | undefined => useMoves(system).find((job) => job.state === "running");
 
@@ -172,10 +221,25 @@ export function Moved({ system }: { system: Thing }) {
     <div className="card row moving" role="status">
       <Glyph shape={isDone ? "runs" : "warn"} size={14} />
       <span className="grow wrapped">
-        <b>{isDone ? `Migration to ${nodeOf(system)} completed` : last.state === "cancelled" ? "Migration cancelled" : "Migration failed"}</b>{" "}
-        <span className="s2">{isDone ? `in ${span(end - start)}` : `${error?.message ? `${upper(error.message)}. ` : ""}${system.name} is still on ${nodeOf(system)}.`}</span>
+        <b>
+          {isDone
+            ? `Migration to ${nodeOf(system)} completed`
+            : last.state === "cancelled"
+              ? "Migration cancelled"
+              : "Migration failed"}
+        </b>{" "}
+        <span className="s2">
+          {isDone
+            ? `in ${span(end - start)}`
+            : `${error?.message ? `${upper(error.message)}. ` : ""}${system.name} is still on ${nodeOf(system)}.`}
+        </span>
       </span>
-      <button type="button" className="btn quiet s" aria-label="Close" onClick={() => setClosed(closed.add(last.uid).size)}>
+      <button
+        type="button"
+        className="btn quiet s"
+        aria-label="Close"
+        onClick={() => setClosed(closed.add(last.uid).size)}
+      >
         <IconX size={14} stroke={1.75} />
       </button>
     </div>

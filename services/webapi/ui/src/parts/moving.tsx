@@ -7,7 +7,20 @@ import { cancelJob } from "../actions";
 import { useClock, useNow } from "../api/live";
 import { nodeOf, statusOf, type Thing } from "../api/shapes";
 import type { Progress } from "../jobs";
-import { advance, DISKS, durationOf, estimate, leftInWords, MEMORY, NO_COURSE, smoothed, STEPS, SWITCH, type Course, type Shown } from "../migration";
+import {
+  advance,
+  type Course,
+  DISKS,
+  durationOf,
+  estimate,
+  leftInWords,
+  MEMORY,
+  NO_COURSE,
+  type Shown,
+  STEPS,
+  SWITCH,
+  smoothed,
+} from "../migration";
 import { rate, size, sizeOf, span, upper } from "../words";
 import { Age, Bar, Head, NodeLink } from "./bits";
 import { Do } from "./do";
@@ -19,7 +32,8 @@ export function Moving({ job, system }: { job: Thing; system: Thing }) {
   useClock();
   const now = Date.now();
   const seen = useRef(NO_COURSE);
-  const course = (seen.current = advance(seen.current, step, percent, now));
+  seen.current = advance(seen.current, step, percent, now);
+  const course = seen.current;
   const from = nodeOf(job);
   const isSwitched = nodeOf(system) !== from;
   const to = isSwitched ? nodeOf(system) : course.to;
@@ -29,15 +43,17 @@ export function Moving({ job, system }: { job: Thing; system: Thing }) {
   const guess = estimate(course.points, now);
   const shown = useRef<Shown>(undefined);
   // Each step and each pass begins without an estimate.
-  const leftMs = (shown.current = guess && smoothed(shown.current, guess.leftMs, now))?.leftMs;
+  shown.current = guess && smoothed(shown.current, guess.leftMs, now);
+  const leftMs = shown.current?.leftMs;
   const figures = [
     isCopying && (bytes ? sizeOf((bytes * percent) / 100, bytes) : `${percent}%`),
-    guess && (bytes ? rate((bytes * guess.percentPerS) / 100) : `${Number(guess.percentPerS.toPrecision(2))}% a second`),
+    guess &&
+      (bytes ? rate((bytes * guess.percentPerS) / 100) : `${Number(guess.percentPerS.toPrecision(2))}% a second`),
   ];
   return (
     <section className="migration" aria-label="Migration">
       <div className="migration-way">
-        <Host name={from} role="source" />
+        <Host name={from} side="source" />
         <div className="migration-progress">
           <div className="row wrap">
             <h2 className="grow">{leftMs !== undefined ? leftInWords(leftMs) : STEPS[course.at]![1]}</h2>
@@ -46,22 +62,41 @@ export function Moving({ job, system }: { job: Thing; system: Thing }) {
           <Bar part={percent === undefined ? Number(course.at >= SWITCH) : percent / 100} look="busy" />
           <p className="s2 small">
             {upper(step) || "Starting"}
-            {guess && "; the estimate is for this step"}. {course.at < SWITCH && `If anything fails before the switch, ${system.name} stays on ${from}.`}
+            {guess && "; the estimate is for this step"}.{" "}
+            {course.at < SWITCH && `If anything fails before the switch, ${system.name} stays on ${from}.`}
           </p>
         </div>
-        <Host name={to} role="target" />
+        <Host name={to} side="target" />
       </div>
       <div className="columns system">
         <div>
-          <Head title={course.at >= MEMORY ? "Memory still to copy" : "Disk data still to copy"} beside={guess && "dotted: estimate"} />
+          <Head
+            title={course.at >= MEMORY ? "Memory still to copy" : "Disk data still to copy"}
+            beside={guess && "dotted: estimate"}
+          />
           {isCopying ? (
-            <Remaining points={course.points} now={now} leftMs={leftMs} say={(part) => (bytes ? size(bytes * part) : `${part * 100}%`)} />
+            <Remaining
+              points={course.points}
+              now={now}
+              leftMs={leftMs}
+              say={(part) => (bytes ? size(bytes * part) : `${part * 100}%`)}
+            />
           ) : (
-            <p className="remaining idle s3">{course.at < SWITCH ? "The chart starts when data is copied." : "Everything is copied."}</p>
+            <p className="remaining idle s3">
+              {course.at < SWITCH ? "The chart starts when data is copied." : "Everything is copied."}
+            </p>
           )}
         </div>
         <div>
-          <Head title="Steps" beside={<>started <Age since={start} after=" ago" /></>} more={cancellable && <Do action={cancelJob(job.uid, from)} label="Cancel migration" look="s" />} />
+          <Head
+            title="Steps"
+            beside={
+              <>
+                started <Age since={start} after=" ago" />
+              </>
+            }
+            more={cancellable && <Do action={cancelJob(job.uid, from)} label="Cancel migration" look="s" />}
+          />
           <Steps course={course} now={now} />
         </div>
       </div>
@@ -69,14 +104,14 @@ export function Moving({ job, system }: { job: Thing; system: Thing }) {
   );
 }
 
-function Host({ name, role }: { name: string; role: "source" | "target" }) {
+function Host({ name, side }: { name: string; side: "source" | "target" }) {
   const host = useNow().of.node?.find((one) => one.name === name);
   const whole = host?.places.find((place) => place.status.memory_bytes)?.status.memory_bytes;
   const free = host?.stats.memory_available_bytes;
   return (
-    <div className={`card migration-${role}`}>
+    <div className={`card migration-${side}`}>
       <p>
-        {name && <NodeLink name={name} />} <span className="s3">{role}</span>
+        {name && <NodeLink name={name} />} <span className="s3">{side}</span>
       </p>
       {whole > 0 && free !== undefined && (
         <>
@@ -94,8 +129,16 @@ function Steps({ course, now }: { course: Course; now: number }) {
       {STEPS.map(([, title, about], at) => {
         const took = durationOf(course, at, now);
         return (
-          <li key={title} className={at > course.at ? "row s3" : "row"} aria-current={at === course.at ? "step" : undefined}>
-            {at < course.at ? <IconCheck size={14} stroke={2} className="icon ok" /> : <Glyph shape={at === course.at ? "busy" : "stopped"} size={14} />}
+          <li
+            key={title}
+            className={at > course.at ? "row s3" : "row"}
+            aria-current={at === course.at ? "step" : undefined}
+          >
+            {at < course.at ? (
+              <IconCheck size={14} stroke={2} className="icon ok" />
+            ) : (
+              <Glyph shape={at === course.at ? "busy" : "stopped"} size={14} />
+            )}
             <span className="grow">
               {title} <small className="s3 small optional">{about}</small>
             </span>
@@ -116,13 +159,25 @@ const NARROW = 420;
 const clock = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 
 /** `say`: the label of a part of the whole, from 0 to 1. */
-function Remaining({ points, now, leftMs, say }: { points: Progress[]; now: number; leftMs?: number; say: (part: number) => string }) {
+function Remaining({
+  points,
+  now,
+  leftMs,
+  say,
+}: {
+  points: Progress[];
+  now: number;
+  leftMs?: number;
+  say: (part: number) => string;
+}) {
   const { ref, width, height } = useElementSize();
   const [first, last] = [points[0]!, points.at(-1)!];
   const length = Math.max(AXIS_MIN_MS, (now + (leftMs ?? 0) - first.ms) * 1.05);
   const x = (ms: number) => LEFT + ((ms - first.ms) / length) * (width - LEFT);
   const y = (percent: number) => ABOVE + (percent / 100) * (height - ABOVE - BELOW);
-  const line = [...points, { ...last, ms: now }].map(({ ms, percent }) => `${x(ms).toFixed(1)} ${y(percent).toFixed(1)}`).join("L");
+  const line = [...points, { ...last, ms: now }]
+    .map(({ ms, percent }) => `${x(ms).toFixed(1)} ${y(percent).toFixed(1)}`)
+    .join("L");
   return (
     <div className="chart remaining" ref={ref} role="img" aria-label={`${100 - last.percent}% still to copy`}>
       {width > 0 && (
@@ -130,15 +185,26 @@ function Remaining({ points, now, leftMs, say }: { points: Progress[]; now: numb
           {[0, 25, 50, 75, 100].map((percent) => (
             <g key={percent}>
               <path d={`M${LEFT} ${y(percent)}H${width}`} stroke="var(--line)" />
-              <text x={LEFT - 6} y={y(percent) + 4} textAnchor="end">{say(1 - percent / 100)}</text>
+              <text x={LEFT - 6} y={y(percent) + 4} textAnchor="end">
+                {say(1 - percent / 100)}
+              </text>
             </g>
           ))}
           {(width < NARROW ? [0.2, 0.8] : [0.125, 0.375, 0.625, 0.875]).map((part) => (
-            <text key={part} x={x(first.ms + part * length)} y={height - 4} textAnchor="middle">{clock.format(first.ms + part * length)}</text>
+            <text key={part} x={x(first.ms + part * length)} y={height - 4} textAnchor="middle">
+              {clock.format(first.ms + part * length)}
+            </text>
           ))}
           <path d={`M${LEFT} ${y(100)}L${line}V${y(100)}Z`} fill="var(--busy)" opacity="0.16" />
           <path d={`M${line}`} fill="none" stroke="var(--busy)" strokeWidth="1.5" strokeLinejoin="round" />
-          {leftMs !== undefined && <path d={`M${x(now)} ${y(last.percent)}L${x(now + leftMs)} ${y(100)}`} stroke="var(--busy)" strokeWidth="1.5" strokeDasharray="2 4" />}
+          {leftMs !== undefined && (
+            <path
+              d={`M${x(now)} ${y(last.percent)}L${x(now + leftMs)} ${y(100)}`}
+              stroke="var(--busy)"
+              strokeWidth="1.5"
+              strokeDasharray="2 4"
+            />
+          )}
         </svg>
       )}
     </div>

@@ -1,11 +1,11 @@
 //! The layout of a page: top bar, banner for a lost connection or quorum, content, and an optional panel.
 
-import { Link, useNavigate } from "@tanstack/react-router";
 import { IconHistory, IconPlus, IconSearch, IconX } from "@tabler/icons-react";
+import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect } from "react";
 import { may } from "../actions";
-import { useAt } from "../at";
 import { useClock, useHeard, useLink, useLog, useQuorum, useSilence } from "../api/live";
+import { useAt } from "../at";
 import { NO_QUORUM } from "../quorum";
 import { moment, upper } from "../words";
 import { Age, Time } from "./bits";
@@ -99,9 +99,16 @@ function Past({ at, heading, isNow }: { at: number; heading: React.ReactNode; is
   return (
     <>
       <IconHistory size={17} stroke={1.75} className="icon violet" />{" "}
-      <span className="optional">{heading}{time ? `, ${moment(time)}` : ` at entry ${at}`}</span>
+      <span className="optional">
+        {heading}
+        {time ? `, ${moment(time)}` : ` at entry ${at}`}
+      </span>
       <span className="phone">{time ? <Time ms={time} /> : `Entry ${at}`}</span>
-      <small className="optional">{isNow ? "This page has no history and shows the present." : "You are looking at the past. Only “Restore” can change something."}</small>
+      <small className="optional">
+        {isNow
+          ? "This page has no history and shows the present."
+          : "You are looking at the past. Only “Restore” can change something."}
+      </small>
     </>
   );
 }
@@ -109,7 +116,11 @@ function Past({ at, heading, isNow }: { at: number; heading: React.ReactNode; is
 function BackToNow() {
   const navigate = useNavigate();
   return (
-    <button type="button" className="btn pri" onClick={() => void navigate({ to: ".", search: (now: object) => ({ ...now, at: undefined }) })}>
+    <button
+      type="button"
+      className="btn pri"
+      onClick={() => void navigate({ to: ".", search: (now: object) => ({ ...now, at: undefined }) })}
+    >
       Back to present <span className="optional">Esc</span>
     </button>
   );
@@ -128,11 +139,16 @@ function Banner() {
     return (
       <div className="banner grey" role="status">
         <span>
-          {state === "open" ? "No updates from the server" : "No connection to the server"} for <Age since={silence.since} />. This page shows older data and reconnects automatically.{" "}
+          {state === "open" ? "No updates from the server" : "No connection to the server"} for{" "}
+          <Age since={silence.since} />. This page shows older data and reconnects automatically.{" "}
           {silence.why && upper(silence.why)}
           {!silence.why && now - silence.since > DOUBT_MS && (
             <>
-              If the server is running, its certificate may have expired or changed: <a href={location.origin} target="_blank" rel="noreferrer">check in a new tab</a>.
+              If the server is running, its certificate may have expired or changed:{" "}
+              <a href={location.origin} target="_blank" rel="noreferrer">
+                check in a new tab
+              </a>
+              .
             </>
           )}
         </span>
@@ -143,18 +159,34 @@ function Banner() {
     <div className="banner" role="status">
       <Ring heard={heard} size={26} />
       <span>
-        <b>No quorum.</b> <span className="s2">Systems keep running. The configuration cannot be changed until a majority of the voters is back.</span>
+        <b>No quorum.</b>{" "}
+        <span className="s2">
+          Systems keep running. The configuration cannot be changed until a majority of the voters is back.
+        </span>
       </span>
     </div>
   );
 }
 
 /** A panel beside the page. Esc closes it. */
-export function Panel({ title, close, children, plan, wide }: { title: React.ReactNode; close: () => void; children: React.ReactNode; plan?: boolean; wide?: boolean }) {
+export function Panel({
+  title,
+  close,
+  children,
+  plan,
+  wide,
+}: {
+  title: React.ReactNode;
+  close: () => void;
+  children: React.ReactNode;
+  plan?: boolean;
+  wide?: boolean;
+}) {
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
       // A question that was asked from the panel closes alone.
-      const isOver = event.target instanceof Element && event.target.closest(".mantine-Modal-content, .mantine-Menu-dropdown");
+      const isOver =
+        event.target instanceof Element && event.target.closest(".mantine-Modal-content, .mantine-Menu-dropdown");
       if (event.key !== "Escape" || event.defaultPrevented || isOver) return;
       event.preventDefault();
       close();

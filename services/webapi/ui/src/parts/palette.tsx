@@ -1,13 +1,25 @@
 //! The search: finds objects, pages and actions. Enter runs an action, Alt+Enter opens its object.
 
 import { Modal } from "@mantine/core";
-import { IconArrowRight, IconCamera, IconFlask, IconHelpCircle, IconPlayerPause, IconPlayerPlay, IconPower, IconRefresh, IconSearch, IconShieldCheck, IconTerminal2 } from "@tabler/icons-react";
+import {
+  IconArrowRight,
+  IconCamera,
+  IconFlask,
+  IconHelpCircle,
+  IconPlayerPause,
+  IconPlayerPlay,
+  IconPower,
+  IconRefresh,
+  IconSearch,
+  IconShieldCheck,
+  IconTerminal2,
+} from "@tabler/icons-react";
 import { useNavigate, useRouter } from "@tanstack/react-router";
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
 import * as actions from "../actions";
 import { useLink, useMembers, useNow } from "../api/live";
 import { nodeOf } from "../api/shapes";
-import { find, findMoves, findRelated, type Found, type Target } from "../find";
+import { type Found, find, findMoves, findRelated, type Target } from "../find";
 import { addressOf } from "../rows";
 import { isOff, memberLook, silentNodes, systemLook } from "../states";
 import { notesOf } from "../tags";
@@ -53,7 +65,16 @@ export function Palette() {
   const open = useSyncExternalStore(subscribe, () => isOpen);
   if (!open) return null;
   return (
-    <Modal opened onClose={closePalette} withCloseButton={false} size={820} padding={0} yOffset="9vh" transitionProps={{ duration: 120 }} attributes={{ content: { "aria-label": "Find or do anything" } }}>
+    <Modal
+      opened
+      onClose={closePalette}
+      withCloseButton={false}
+      size={820}
+      padding={0}
+      yOffset="9vh"
+      transitionProps={{ duration: 120 }}
+      attributes={{ content: { "aria-label": "Find or do anything" } }}
+    >
       <Body close={closePalette} />
     </Modal>
   );
@@ -70,22 +91,73 @@ function useTargets(): Target[] {
       const { name, state } = system;
       const look = systemLook(system, silent);
       const { start, shutdown, restart, pause, resume, reset, stop } = actions;
-      const verbs = state === "running" ? [shutdown, restart, pause, reset, stop] : state === "paused" ? [resume, reset, stop] : isOff(system) ? [start] : [];
-      const also: Target["also"] = state === "running" ? [{ words: "console", label: `Console of ${name}`, to: `/systems/${name}/console` }] : [];
-      also.push({ words: "snapshots revert", label: `Snapshots of ${name}`, to: `/systems/${name}/snapshots` }, { words: "backups restore", label: `Backups of ${name}`, to: `/protection?show=${name}` });
-      if (members.length > 1) also.push({ words: "why placement", label: `Why is ${name} on ${nodeOf(system)}?`, to: `/systems/${name}?why=yes`, isQuestion: true });
-      return { name, beside: `${look.word.toLowerCase()} on ${nodeOf(system)}`, glyph: look.glyph, to: `/systems/${name}`, actions: verbs.map((verb) => verb(name)).filter(can), also };
+      const verbs =
+        state === "running"
+          ? [shutdown, restart, pause, reset, stop]
+          : state === "paused"
+            ? [resume, reset, stop]
+            : isOff(system)
+              ? [start]
+              : [];
+      const also: Target["also"] =
+        state === "running" ? [{ words: "console", label: `Console of ${name}`, to: `/systems/${name}/console` }] : [];
+      also.push(
+        { words: "snapshots revert", label: `Snapshots of ${name}`, to: `/systems/${name}/snapshots` },
+        { words: "backups restore", label: `Backups of ${name}`, to: `/protection?show=${name}` },
+      );
+      if (members.length > 1)
+        also.push({
+          words: "why placement",
+          label: `Why is ${name} on ${nodeOf(system)}?`,
+          to: `/systems/${name}?why=yes`,
+          isQuestion: true,
+        });
+      return {
+        name,
+        beside: `${look.word.toLowerCase()} on ${nodeOf(system)}`,
+        glyph: look.glyph,
+        to: `/systems/${name}`,
+        actions: verbs.map((verb) => verb(name)).filter(can),
+        also,
+      };
     });
     const nodes = members.map((member): Target => {
       const { name } = member;
-      const also: Target["also"] = member.parked || members.length < 2 ? [] : [{ words: "drain park", label: `Drain ${name}`, to: `/nodes/${name}/park` }];
-      if (members.length > 1) also.push({ words: "what if fails lose", label: `What if ${name} fails?`, to: `/?lose=${name}`, isQuestion: true });
-      return { name, beside: `node, ${memberLook(member).word.toLowerCase()}`, glyph: memberLook(member).glyph, to: `/nodes/${name}`, actions: member.parked ? [actions.unpark(name)].filter(can) : [], also };
+      const also: Target["also"] =
+        member.parked || members.length < 2
+          ? []
+          : [{ words: "drain park", label: `Drain ${name}`, to: `/nodes/${name}/park` }];
+      if (members.length > 1)
+        also.push({
+          words: "what if fails lose",
+          label: `What if ${name} fails?`,
+          to: `/?lose=${name}`,
+          isQuestion: true,
+        });
+      return {
+        name,
+        beside: `node, ${memberLook(member).word.toLowerCase()}`,
+        glyph: memberLook(member).glyph,
+        to: `/nodes/${name}`,
+        actions: member.parked ? [actions.unpark(name)].filter(can) : [],
+        also,
+      };
     });
     const rest = (["network", "firewall", "pool", "image"] as const).flatMap((kind) =>
-      (of[kind] ?? []).map(({ name }): Target => ({ name, beside: kind, glyph: "runs", to: { network: `/network/${name}`, firewall: "/network", pool: `/storage/${name}`, image: "/storage" }[kind], actions: [], also: [] })),
+      (of[kind] ?? []).map(
+        ({ name }): Target => ({
+          name,
+          beside: kind,
+          glyph: "runs",
+          to: { network: `/network/${name}`, firewall: "/network", pool: `/storage/${name}`, image: "/storage" }[kind],
+          actions: [],
+          also: [],
+        }),
+      ),
     );
-    const pages = [...PAGES, ...(actions.may(identity?.scope, "write") ? [IMPORT] : [])].map(([name, to, keys]): Target => ({ name, beside: keys, to, actions: [], also: [], isPage: true }));
+    const pages = [...PAGES, ...(actions.may(identity?.scope, "write") ? [IMPORT] : [])].map(
+      ([name, to, keys]): Target => ({ name, beside: keys, to, actions: [], also: [], isPage: true }),
+    );
     return [...pages, ...nodes, ...systems, ...rest];
   }, [of, members, identity]);
 }
@@ -95,14 +167,34 @@ function useMoves(text: string): Found[] {
   const members = useMembers();
   const { identity } = useLink();
   if (!actions.may(identity?.scope, "write")) return [];
-  const systems = (of.system ?? []).filter((system) => system.spec.type !== "container").map((system) => ({ name: system.name, node: nodeOf(system) }));
-  return findMoves(text, systems, members.filter((one) => memberLook(one).glyph === "runs").map((one) => one.name));
+  const systems = (of.system ?? [])
+    .filter((system) => system.spec.type !== "container")
+    .map((system) => ({ name: system.name, node: nodeOf(system) }));
+  return findMoves(
+    text,
+    systems,
+    members.filter((one) => memberLook(one).glyph === "runs").map((one) => one.name),
+  );
 }
 
-const ICONS: Record<string, typeof IconPower> = { Start: IconPlayerPlay, Resume: IconPlayerPlay, Pause: IconPlayerPause, Restart: IconRefresh, Reset: IconRefresh, "Shut down": IconPower, "Power off": IconPower };
+const ICONS: Record<string, typeof IconPower> = {
+  Start: IconPlayerPlay,
+  Resume: IconPlayerPlay,
+  Pause: IconPlayerPause,
+  Restart: IconRefresh,
+  Reset: IconRefresh,
+  "Shut down": IconPower,
+  "Power off": IconPower,
+};
 
 /** By the first word of a label. */
-const PAGE_ICONS: typeof ICONS = { Console: IconTerminal2, Snapshots: IconCamera, Backups: IconShieldCheck, Why: IconHelpCircle, What: IconFlask };
+const PAGE_ICONS: typeof ICONS = {
+  Console: IconTerminal2,
+  Snapshots: IconCamera,
+  Backups: IconShieldCheck,
+  Why: IconHelpCircle,
+  What: IconFlask,
+};
 
 function Icon({ of: { action, label } }: { of: Found }) {
   const Shape = (action ? ICONS[action.label] : PAGE_ICONS[label.split(" ")[0]!]) ?? IconArrowRight;
@@ -120,8 +212,15 @@ function Summary({ name }: { name: string }) {
       {description && <p className="wrapped">{description}</p>}
       <div className="facts">
         <span>Node</span> <span>{nodeOf(system)}</span>
-        <span>Size</span> <span>{some(system.spec.cpus, "CPU")}, {size(system.spec.memory_bytes)}</span>
-        {address && <><span>Address</span> <span>{address}</span></>}
+        <span>Size</span>{" "}
+        <span>
+          {some(system.spec.cpus, "CPU")}, {size(system.spec.memory_bytes)}
+        </span>
+        {address && (
+          <>
+            <span>Address</span> <span>{address}</span>
+          </>
+        )}
       </div>
       <div>
         <TagList thing={system} />
@@ -145,9 +244,11 @@ function Body({ close }: { close: () => void }) {
   const obstacle = useObstacle();
   const why = chosen?.action && obstacle(chosen.action);
 
+  // biome-ignore lint/correctness/useExhaustiveDependencies: another text has other results
   useEffect(() => {
     setAt(0);
   }, [text]);
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the selected element depends on `at`
   useEffect(() => {
     list.current?.querySelector("[aria-selected=true]")?.scrollIntoView({ block: "nearest" });
   }, [at]);
@@ -175,6 +276,7 @@ function Body({ close }: { close: () => void }) {
   if (asked)
     return (
       // Enter that is held down since the choice must not confirm it.
+      // biome-ignore lint/a11y/noStaticElementInteractions: handles the keys of the buttons inside
       <div className="palette-sure stack" onKeyDown={(event) => event.repeat && event.preventDefault()}>
         <h2 className="box-title">{asked.ask!.title}</h2>
         <p className="s2">{asked.ask!.about}</p>
@@ -213,9 +315,20 @@ function Body({ close }: { close: () => void }) {
         {found.map((one, index) => (
           <div key={one.group + one.label} role="presentation">
             {one.group !== found[index - 1]?.group && <div className="s3 small palette-group">{one.group}</div>}
-            <div id={`found-${index}`} role="option" aria-selected={one === chosen} className="palette-item" onPointerMove={() => setAt(index)} onClick={() => take(one, false)}>
+            {/* biome-ignore lint/a11y/useFocusableInteractive: the focus stays in the field */}
+            {/* biome-ignore lint/a11y/useKeyWithClickEvents: the field handles the keys */}
+            <div
+              id={`found-${index}`}
+              role="option"
+              aria-selected={one === chosen}
+              className="palette-item"
+              onPointerMove={() => setAt(index)}
+              onClick={() => take(one, false)}
+            >
               {one.glyph ? <Glyph shape={one.glyph} /> : <Icon of={one} />}
-              <span className="ell"><Marked text={one.label} words={words} /></span>
+              <span className="ell">
+                <Marked text={one.label} words={words} />
+              </span>
               <span className="s3 small end">{one.group === "Questions" ? "changes nothing" : one.beside}</span>
               {one === chosen && <kbd className="optional">↵</kbd>}
             </div>
@@ -232,11 +345,22 @@ function Body({ close }: { close: () => void }) {
             {chosen.target && <MoveEffect system={chosen.name} to={chosen.target} />}
             {why && <p className="warn">{why}</p>}
             {busy && <p className="busy">{step}</p>}
-            {refused && <p className="refused" role="alert">{refused}</p>}
+            {refused && (
+              <p className="refused" role="alert">
+                {refused}
+              </p>
+            )}
             <div className="palette-foot stack">
               {chosen.action && <Cmd text={chosen.action.command} />}
               <p className="s3 small">
-                <kbd>↵</kbd> {chosen.action ? <>runs it <kbd>Alt ↵</kbd> opens {chosen.name}</> : "opens it"}
+                <kbd>↵</kbd>{" "}
+                {chosen.action ? (
+                  <>
+                    runs it <kbd>Alt ↵</kbd> opens {chosen.name}
+                  </>
+                ) : (
+                  "opens it"
+                )}
               </p>
             </div>
           </>

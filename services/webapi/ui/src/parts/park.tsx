@@ -2,7 +2,7 @@
 
 import { drain, park, undrain } from "../actions";
 import { useAsked, useNow, useQuorum, useThings } from "../api/live";
-import { nodeOf, type Member } from "../api/shapes";
+import { type Member, nodeOf } from "../api/shapes";
 import type { Going } from "../failure";
 import { listed, some, upper } from "../words";
 import { Bar, SystemLink, Waiting } from "./bits";
@@ -22,28 +22,52 @@ const LISTED = 6;
 export function Park({ member: { name, uid }, close }: { member: Member; close: () => void }) {
   const here = useThings("system").things.filter((one) => nodeOf(one) === name);
   const isDrained = useNow().of.node?.find((one) => one.uid === uid)?.spec.maintenance?.action === "drain";
-  const { data, error } = useAsked<Drain>(`/v1/nodes/${encodeURIComponent(name)}/${isDrained ? "drain" : "drain-plan"}`, 3_000);
+  const { data, error } = useAsked<Drain>(
+    `/v1/nodes/${encodeURIComponent(name)}/${isDrained ? "drain" : "drain-plan"}`,
+    3_000,
+  );
   const votes = useQuorum()?.voters.some((one) => one.name === name);
   const [goes, stays] = [data?.goes ?? [], data?.stays ?? []];
   const isAtWork = isDrained && goes.length > 0;
   return (
     <Panel title={`Drain ${name}`} close={close} plan>
-      <p className="s2">{isAtWork ? "The systems are being moved. This continues if you close the page." : "Draining moves the systems to other nodes. Parking then marks the node as switched off on purpose, so that no alarms are raised. This is the plan; nothing has happened yet."}</p>
+      <p className="s2">
+        {isAtWork
+          ? "The systems are being moved. This continues if you close the page."
+          : "Draining moves the systems to other nodes. Parking then marks the node as switched off on purpose, so that no alarms are raised. This is the plan; nothing has happened yet."}
+      </p>
       {here.length > 0 && !data && !error && <Waiting rows={4} />}
       <ul className="lines">
         {goes.length > 0 && (
-          <Line number={goes.length} what={isDrained ? "still to be moved" : goes.length === 1 ? "system to move" : "systems to move"} why="running guests are migrated live">
+          <Line
+            number={goes.length}
+            what={isDrained ? "still to be moved" : goes.length === 1 ? "system to move" : "systems to move"}
+            why="running guests are migrated live"
+          >
             <Spread goes={goes} />
           </Line>
         )}
         {stays.length > 0 && (
-          <Line number={stays.length} what={stays.length === 1 ? "system cannot be moved" : "systems cannot be moved"} why="shut down before you switch the node off" isWarning>
+          <Line
+            number={stays.length}
+            what={stays.length === 1 ? "system cannot be moved" : "systems cannot be moved"}
+            why="shut down before you switch the node off"
+            isWarning
+          >
             {stays.slice(0, LISTED).map(({ system, why }) => (
               <small key={system} className="s2 small">
-                {why.startsWith(`${system} `) ? why : <><b>{system}</b>: {why}</>}
+                {why.startsWith(`${system} `) ? (
+                  why
+                ) : (
+                  <>
+                    <b>{system}</b>: {why}
+                  </>
+                )}
               </small>
             ))}
-            {stays.length > LISTED && <small className="s3 small">and {listed(stays.slice(LISTED).map((one) => one.system))}</small>}
+            {stays.length > LISTED && (
+              <small className="s3 small">and {listed(stays.slice(LISTED).map((one) => one.system))}</small>
+            )}
           </Line>
         )}
         {!here.length && <Line number={0} what="systems on this node" why="nothing is interrupted" />}
@@ -53,15 +77,35 @@ export function Park({ member: { name, uid }, close }: { member: Member; close: 
       <div className="panel-foot stack">
         <Cmd text={(goes.length && !isDrained ? drain(name) : park(name)).command} />
         <div className="row wrap">
-          {goes.length > 0 && !isDrained && <Do action={drain(name)} look="pri" label={`Drain node: move ${some(goes.length, "system")}`} />}
-          <Do action={park(name)} look={goes.length ? "" : "pri"} label={`Park ${name}`} not={isAtWork ? "Systems are still being moved." : undefined} done={close} />
+          {goes.length > 0 && !isDrained && (
+            <Do action={drain(name)} look="pri" label={`Drain node: move ${some(goes.length, "system")}`} />
+          )}
+          <Do
+            action={park(name)}
+            look={goes.length ? "" : "pri"}
+            label={`Park ${name}`}
+            not={isAtWork ? "Systems are still being moved." : undefined}
+            done={close}
+          />
         </div>
       </div>
     </Panel>
   );
 }
 
-function Line({ number, what, why, isWarning, children }: { number: number; what: string; why: string; isWarning?: boolean; children?: React.ReactNode }) {
+function Line({
+  number,
+  what,
+  why,
+  isWarning,
+  children,
+}: {
+  number: number;
+  what: string;
+  why: string;
+  isWarning?: boolean;
+  children?: React.ReactNode;
+}) {
   return (
     <li className="plan-row">
       <span className={isWarning ? "state num warn" : "state num"}>{number}</span>
@@ -81,17 +125,19 @@ function Spread({ goes }: { goes: Going[] }) {
   for (const { to } of goes) counts.set(to, (counts.get(to) ?? 0) + 1);
   return (
     <>
-      {[...counts].sort((a, b) => b[1] - a[1]).map(([to, count]) => {
-        const node = nodes.find((one) => one.name === to);
-        const whole = node?.places[0]?.status.memory_bytes;
-        return (
-          <span key={to} className="spread">
-            <b>{to}</b>
-            <span className="s2 num">+{count}</span>
-            {whole > 0 && <Bar part={1 - node!.stats.memory_available_bytes / whole} />}
-          </span>
-        );
-      })}
+      {[...counts]
+        .sort((a, b) => b[1] - a[1])
+        .map(([to, count]) => {
+          const node = nodes.find((one) => one.name === to);
+          const whole = node?.places[0]?.status.memory_bytes;
+          return (
+            <span key={to} className="spread">
+              <b>{to}</b>
+              <span className="s2 num">+{count}</span>
+              {whole > 0 && <Bar part={1 - node!.stats.memory_available_bytes / whole} />}
+            </span>
+          );
+        })}
     </>
   );
 }
@@ -103,7 +149,12 @@ export function Drained({ name }: { name: string }) {
     <div className="card stack" style={{ marginBottom: 14 }}>
       <div className="row wrap">
         <span className="grow">
-          <b>Drained</b> <span className="s2">{goes.length ? `${some(goes.length, "system is", "systems are")} being moved: ${spread(goes)}` : "No systems are placed on this node."}</span>
+          <b>Drained</b>{" "}
+          <span className="s2">
+            {goes.length
+              ? `${some(goes.length, "system is", "systems are")} being moved: ${spread(goes)}`
+              : "No systems are placed on this node."}
+          </span>
         </span>
         <Do action={undrain(name)} />
       </div>

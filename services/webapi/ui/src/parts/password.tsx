@@ -3,7 +3,7 @@
 import { TextInput } from "@mantine/core";
 import { useRef, useState } from "react";
 import { inWords } from "../api/problem";
-import { setPassword, signIn, type Enrolment } from "../api/session";
+import { type Enrolment, setPassword, signIn } from "../api/session";
 import { Command } from "./do";
 import { onDemand } from "./guard";
 
@@ -19,9 +19,15 @@ export function useAttempt(reason = "") {
     if (busy) return;
     setBusy(true);
     setRefused("");
-    void work().catch((error) => setRefused(inWords(error))).finally(() => setBusy(false));
+    void work()
+      .catch((error) => setRefused(inWords(error)))
+      .finally(() => setBusy(false));
   };
-  const alert = refused && <p className="refused wrapped" role="alert">{refused}</p>;
+  const alert = refused && (
+    <p className="refused wrapped" role="alert">
+      {refused}
+    </p>
+  );
   return { busy, alert, attempt };
 }
 
@@ -49,7 +55,12 @@ export function PasswordForm({ label, user, setup, change, hasCode = true, signe
   const { busy, alert, attempt } = useAttempt();
   const codeInput = useRef<HTMLInputElement>(null);
   const field = (name: keyof typeof typed) => ({
-    name, value: typed[name], required: true, withAsterisk: false, onChange: ({ target: { value } }: React.ChangeEvent<HTMLInputElement>) => setTyped((now) => ({ ...now, [name]: value })),
+    name,
+    value: typed[name],
+    required: true,
+    withAsterisk: false,
+    onChange: ({ target: { value } }: React.ChangeEvent<HTMLInputElement>) =>
+      setTyped((now) => ({ ...now, [name]: value })),
   });
   const enrolment = step?.needs === "enrolment" ? step : undefined;
   // A setup link works once, so it is not sent again when the name is known.
@@ -57,15 +68,25 @@ export function PasswordForm({ label, user, setup, change, hasCode = true, signe
   const asksNew = setup ? isLinkUnused : change === "password";
 
   const submit = attempt(async () => {
-    if (asksNew && [...typed.next].length < PASSWORD_MIN) throw new Error(`The new password needs at least ${PASSWORD_MIN} characters.`);
+    if (asksNew && [...typed.next].length < PASSWORD_MIN)
+      throw new Error(`The new password needs at least ${PASSWORD_MIN} characters.`);
     if (asksNew && typed.next !== typed.repeated) throw new Error("The two new passwords differ.");
-    const [name, password] = isLinkUnused ? [(await setPassword(setup, typed.next)).user, typed.next] : [typed.name.trim(), typed.password];
+    const [name, password] = isLinkUnused
+      ? [(await setPassword(setup, typed.next)).user, typed.next]
+      : [typed.name.trim(), typed.password];
     setTyped((now) => ({ ...now, name, password }));
     const outcome = await signIn({
-      user: name, password, code: typed.code.replace(/\s/g, "") || undefined, ticket: enrolment?.ticket,
-      enrol: change === "second factor" || undefined, new_password: change === "password" ? typed.next : undefined,
+      user: name,
+      password,
+      code: typed.code.replace(/\s/g, "") || undefined,
+      ticket: enrolment?.ticket,
+      enrol: change === "second factor" || undefined,
+      new_password: change === "password" ? typed.next : undefined,
     }).finally(() => setTyped((now) => ({ ...now, code: "" })));
-    if (outcome.needs) return setStep(outcome), codeInput.current?.focus();
+    if (outcome.needs) {
+      setStep(outcome);
+      return codeInput.current?.focus();
+    }
     signedIn?.();
     if (outcome.recovery_codes) setRecovery(outcome.recovery_codes);
     else done();
@@ -75,7 +96,9 @@ export function PasswordForm({ label, user, setup, change, hasCode = true, signe
     return (
       <div className="stack form">
         <h2 className="box-title">Recovery codes</h2>
-        <p className="s2">Store these codes in a safe place. Each replaces the code from your app once. They are shown only now.</p>
+        <p className="s2">
+          Store these codes in a safe place. Each replaces the code from your app once. They are shown only now.
+        </p>
         <Command text={recovery.join("\n")} />
         <button type="button" className="btn pri big" autoFocus onClick={done}>
           Continue
@@ -86,7 +109,9 @@ export function PasswordForm({ label, user, setup, change, hasCode = true, signe
     <form onSubmit={submit} className="stack form">
       {enrolment ? (
         <>
-          <p className="s2">Set up a second factor: scan this QR code with an authenticator app, or enter the secret there.</p>
+          <p className="s2">
+            Set up a second factor: scan this QR code with an authenticator app, or enter the secret there.
+          </p>
           <div className="qr">
             <QrCode text={enrolment.uri} />
           </div>
@@ -95,17 +120,67 @@ export function PasswordForm({ label, user, setup, change, hasCode = true, signe
       ) : (
         <>
           {children}
-          {!isLinkUnused && <TextInput {...field("name")} label="Name" readOnly={!!(user || setup)} autoFocus={!user && !setup} data-autofocus={!user || undefined} autoComplete="username" autoCapitalize="none" spellCheck={false} />}
-          {!setup && <TextInput {...field("password")} type="password" label={asksNew ? "Current password" : "Password"} data-autofocus={!!user || undefined} autoComplete="current-password" />}
-          {asksNew && <TextInput {...field("next")} type="password" label="New password" description={`At least ${PASSWORD_MIN} characters`} data-autofocus={!!setup || undefined} autoComplete="new-password" />}
-          {asksNew && <TextInput {...field("repeated")} type="password" label="Repeat new password" autoComplete="new-password" />}
+          {!isLinkUnused && (
+            <TextInput
+              {...field("name")}
+              label="Name"
+              readOnly={!!(user || setup)}
+              autoFocus={!user && !setup}
+              data-autofocus={!user || undefined}
+              autoComplete="username"
+              autoCapitalize="none"
+              spellCheck={false}
+            />
+          )}
+          {!setup && (
+            <TextInput
+              {...field("password")}
+              type="password"
+              label={asksNew ? "Current password" : "Password"}
+              data-autofocus={!!user || undefined}
+              autoComplete="current-password"
+            />
+          )}
+          {asksNew && (
+            <TextInput
+              {...field("next")}
+              type="password"
+              label="New password"
+              description={`At least ${PASSWORD_MIN} characters`}
+              data-autofocus={!!setup || undefined}
+              autoComplete="new-password"
+            />
+          )}
+          {asksNew && (
+            <TextInput {...field("repeated")} type="password" label="Repeat new password" autoComplete="new-password" />
+          )}
         </>
       )}
       {(step || (hasCode && !setup)) && (
-        <TextInput {...field("code")} ref={codeInput} required={!!step} autoFocus={!!step} label="Code" autoComplete="one-time-code" autoCapitalize="none" spellCheck={false} inputMode={enrolment && "numeric"}
-          description={enrolment ? "The 6 digits that the app shows" : step || user ? "From your authenticator app, or a recovery code" : "From your authenticator app, if you have set one up"} />
+        <TextInput
+          {...field("code")}
+          ref={codeInput}
+          required={!!step}
+          autoFocus={!!step}
+          label="Code"
+          autoComplete="one-time-code"
+          autoCapitalize="none"
+          spellCheck={false}
+          inputMode={enrolment && "numeric"}
+          description={
+            enrolment
+              ? "The 6 digits that the app shows"
+              : step || user
+                ? "From your authenticator app, or a recovery code"
+                : "From your authenticator app, if you have set one up"
+          }
+        />
       )}
-      {step?.needs === "code" && !alert && <p className="warn small" role="status">This account has a second factor. Enter its code.</p>}
+      {step?.needs === "code" && !alert && (
+        <p className="warn small" role="status">
+          This account has a second factor. Enter its code.
+        </p>
+      )}
       {alert}
       <button type="submit" className="btn pri big" aria-busy={busy}>
         {busy ? "Checking" : enrolment ? "Confirm code" : setup && !isLinkUnused ? "Sign in" : label}

@@ -9,10 +9,10 @@ import { useAsked, useLog } from "../api/live";
 import { inWords } from "../api/problem";
 import type { List, Thing } from "../api/shapes";
 import type { Going, Outcome } from "../failure";
-import { placementRows, verdict, type Ranked } from "../placement";
+import { placementRows, type Ranked, verdict } from "../placement";
 import { reasonOf } from "../story";
 import { listed, some, span, upper } from "../words";
-import { ask, AskButton, YES_NO, type Question } from "./ask";
+import { AskButton, ask, type Question, YES_NO } from "./ask";
 import { Failed, Head, NodeLink, Said, Waiting } from "./bits";
 import { Glyph } from "./glyph";
 
@@ -33,14 +33,36 @@ export const placing = (system: Thing): Question =>
     about: "The system stays where it is now. To start on another node, its disks have to be in a shared pool.",
     fields: {
       failed: { label: "If the node fails", choices: [WAITS, FLOATS], value: system.spec.floating ? FLOATS : WAITS },
-      apart: { label: "Anti-affinity group", hint: "systems with the same word run on different nodes", value: system.spec.apart },
-      together: { label: "Affinity group", hint: "systems with the same word run on the same node", value: system.spec.together },
+      apart: {
+        label: "Anti-affinity group",
+        hint: "systems with the same word run on different nodes",
+        value: system.spec.apart,
+      },
+      together: {
+        label: "Affinity group",
+        hint: "systems with the same word run on the same node",
+        value: system.spec.together,
+      },
       only: { label: "Only nodes with these tags", hint: "ssd zone=a,b", value: system.spec.only },
-      balance: { label: "Rebalancing may migrate it", choices: YES_NO, value: system.spec.balance === false ? "no" : "yes" },
+      balance: {
+        label: "Rebalancing may migrate it",
+        choices: YES_NO,
+        value: system.spec.balance === false ? "no" : "yes",
+      },
     },
     make: ({ failed, apart, together, only, balance }) => {
-      const rules = { apart: apart || undefined, together: together || undefined, only: only || undefined, balance: balance === "no" ? false : system.spec.balance || undefined };
-      return declare("system", undefined, { floating: failed === FLOATS || (system.spec.floating && false), ...rules }, system);
+      const rules = {
+        apart: apart || undefined,
+        together: together || undefined,
+        only: only || undefined,
+        balance: balance === "no" ? false : system.spec.balance || undefined,
+      };
+      return declare(
+        "system",
+        undefined,
+        { floating: failed === FLOATS || (system.spec.floating && false), ...rules },
+        system,
+      );
     },
   });
 
@@ -53,14 +75,22 @@ export function WhyHere({ system }: { system: Thing }) {
   const { node, moves, nodes } = data;
   const last = moves.at(-1);
   const ago = (ms: number) => `${span(Date.now() - ms)} ago`;
-  const arrival = last ? `was moved here from ${last.from} ${ago(last.time_ms)}: ${reasonOf(last.why)}` : created?.time_ms ? `was created here ${ago(created.time_ms)}` : "has not been moved recently";
+  const arrival = last
+    ? `was moved here from ${last.from} ${ago(last.time_ms)}: ${reasonOf(last.why)}`
+    : created?.time_ms
+      ? `was created here ${ago(created.time_ms)}`
+      : "has not been moved recently";
   return (
     <section className="card why" aria-label="Placement">
       <p className="why-reason">{verdict(node, nodes)}</p>
       <p className="s2">
         {system.name} {arrival}. This is the current ranking. ACP does not move the system because of it.
       </p>
-      {data.failover_limit && <p className="warn"><Said text={upper(data.failover_limit)} /></p>}
+      {data.failover_limit && (
+        <p className="warn">
+          <Said text={upper(data.failover_limit)} />
+        </p>
+      )}
       <ul className="lines">
         {placementRows(node, nodes).map(({ nodes: names, role, text }) => (
           <li key={names[0]}>
@@ -84,11 +114,15 @@ export function WhyHere({ system }: { system: Thing }) {
 export function spread(goes: Going[]): string {
   const counts = new Map<string, number>();
   for (const { to } of goes) counts.set(to, (counts.get(to) ?? 0) + 1);
-  return listed([...counts].sort((a, b) => b[1] - a[1]).map(([node, count]) => `${node} +${count}`), 6);
+  return listed(
+    [...counts].sort((a, b) => b[1] - a[1]).map(([node, count]) => `${node} +${count}`),
+    6,
+  );
 }
 
 /** Simulates a change, written as for `acpctl what-if`. */
-export const simulate = async (change: string): Promise<Outcome[]> => (await link.call<List<Outcome>>("POST", "/v1/what-if", { change })).body.items;
+export const simulate = async (change: string): Promise<Outcome[]> =>
+  (await link.call<List<Outcome>>("POST", "/v1/what-if", { change })).body.items;
 
 /** `change`: as `acpctl what-if` takes it. */
 export function WhatIf({ change, set }: { change: string; set: (change: string) => void }) {
@@ -110,7 +144,15 @@ export function WhatIf({ change, set }: { change: string; set: (change: string) 
         }}
       >
         <div className="filter grow">
-          <input aria-label="Event" placeholder="lose any" list="changes" value={typed} onChange={(event) => setTyped(event.target.value)} spellCheck={false} autoComplete="off" />
+          <input
+            aria-label="Event"
+            placeholder="lose any"
+            list="changes"
+            value={typed}
+            onChange={(event) => setTyped(event.target.value)}
+            spellCheck={false}
+            autoComplete="off"
+          />
         </div>
         <datalist id="changes">
           {["lose any", "lose n1", "drain n1", "create 10 x 4GiB"].map((one) => (
@@ -141,13 +183,17 @@ function Result({ outcome: { change, goes, stays } }: { outcome: Outcome }) {
   const count = (alike: Outcome["stays"]) => alike.reduce((sum, { systems }) => sum + systems.length, 0);
   const [homeless, waiting] = [count(reasons), count(stays.filter((one) => one.may_wait))];
   const words = [
-    goes.length > 0 && `${change.startsWith("create") ? some(goes.length, "system fits", "systems fit") : some(goes.length, "system moves", "systems move")}: ${spread(goes)}`,
+    goes.length > 0 &&
+      `${change.startsWith("create") ? some(goes.length, "system fits", "systems fit") : some(goes.length, "system moves", "systems move")}: ${spread(goes)}`,
     waiting > 0 && `${some(waiting, "system is", "systems are")} down until the node is back`,
     homeless > 0 && `${some(homeless, "system does", "systems do")} not fit anywhere`,
   ].filter(Boolean);
   return (
     <li className="row plan-line outcome">
-      <Glyph shape={homeless ? "warn" : waiting ? "stopped" : "runs"} title={homeless ? "some systems do not fit" : waiting ? "some systems are down" : "all systems run"} />
+      <Glyph
+        shape={homeless ? "warn" : waiting ? "stopped" : "runs"}
+        title={homeless ? "some systems do not fit" : waiting ? "some systems are down" : "all systems run"}
+      />
       <span>
         <b>{upper(change)}:</b> <span className="s2">{words.length ? `${words.join(". ")}.` : "Nothing changes."}</span>
         {reasons.slice(0, REASONS_MAX).map(({ systems, why }) => (
@@ -155,7 +201,9 @@ function Result({ outcome: { change, goes, stays } }: { outcome: Outcome }) {
             {listed(systems, NAMED_MAX)}: {why}
           </small>
         ))}
-        {reasons.length > REASONS_MAX && <small className="s2 small">{some(reasons.length - REASONS_MAX, "other reason")}</small>}
+        {reasons.length > REASONS_MAX && (
+          <small className="s2 small">{some(reasons.length - REASONS_MAX, "other reason")}</small>
+        )}
       </span>
     </li>
   );

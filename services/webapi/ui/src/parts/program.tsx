@@ -5,10 +5,10 @@ import { IconExternalLink, IconX } from "@tabler/icons-react";
 import { Fragment } from "react";
 import { change, declare } from "../actions";
 import { useMembers, useNow } from "../api/live";
-import { named, nodeOf, statusOf, type Json, type Thing } from "../api/shapes";
+import { type Json, named, nodeOf, statusOf, type Thing } from "../api/shapes";
 import { readVariables, variableLines } from "../spec";
 import { some } from "../words";
-import { ask, AskButton, type Question } from "./ask";
+import { AskButton, ask, type Question } from "./ask";
 import { Head } from "./bits";
 import { Do, useObstacle, useRun } from "./do";
 
@@ -16,23 +16,41 @@ const RESTARTS = { failure: "After a failure", always: "Always", never: "Never" 
 
 /** Returns the variables with one line, or with several. The form can only show the former. */
 const variablesOf = (system: Thing, hasLines: boolean): Record<string, string> =>
-  Object.fromEntries(Object.entries<string>(system.spec.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines));
+  Object.fromEntries(
+    Object.entries<string>(system.spec.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines),
+  );
 
 const editing = (system: Thing): Question =>
   ask({
     title: "Edit program",
-    about: "Changes apply with the next restart of the container. Everybody who can change systems can read the variables.",
+    about:
+      "Changes apply with the next restart of the container. Everybody who can change systems can read the variables.",
     fields: {
       command: { label: "Command", hint: "empty: as the image defines", value: system.spec.command },
       args: { label: "Arguments", hint: "empty: as the image defines", value: system.spec.arguments },
       check: { label: "Health check", hint: "http:8080/health, tcp:5432, or a command", value: system.spec.check },
-      variables: { label: "Environment variables", hint: "NAME=VALUE", value: variableLines(variablesOf(system, false)), lines: true },
+      variables: {
+        label: "Environment variables",
+        hint: "NAME=VALUE",
+        value: variableLines(variablesOf(system, false)),
+        lines: true,
+      },
     },
     make: ({ command, args, check, variables }) => {
       const read = readVariables(variables);
       if (typeof read === "string") return read;
       const env = { ...variablesOf(system, true), ...read };
-      return declare("system", undefined, { command: command || undefined, arguments: args || undefined, check: check || undefined, env: Object.keys(env).length ? env : undefined }, system);
+      return declare(
+        "system",
+        undefined,
+        {
+          command: command || undefined,
+          arguments: args || undefined,
+          check: check || undefined,
+          env: Object.keys(env).length ? env : undefined,
+        },
+        system,
+      );
     },
   });
 
@@ -40,9 +58,13 @@ const editing = (system: Thing): Question =>
 const updating = (system: Thing, disk: Json, images: string[]): Question =>
   ask({
     title: "Change image",
-    about: "The container uses the new image with its next restart. Its volumes are kept. The other files that it has written are set aside for 7 days, and come back with the previous image.",
+    about:
+      "The container uses the new image with its next restart. Its volumes are kept. The other files that it has written are set aside for 7 days, and come back with the previous image.",
     fields: { image: { label: "Image", choices: images, value: disk.image } },
-    make: ({ image }) => (image === disk.image ? "Select another image. Images are imported under Storage." : change(system, { disks: { [disk.name]: { image } } })),
+    make: ({ image }) =>
+      image === disk.image
+        ? "Select another image. Images are imported under Storage."
+        : change(system, { disks: { [disk.name]: { image } } }),
   });
 
 export function Program({ system }: { system: Thing }) {
@@ -54,8 +76,16 @@ export function Program({ system }: { system: Thing }) {
   const details = [
     ["Arguments", spec.arguments],
     ["User", spec.user],
-    ["Health check", spec.check && `${spec.check}${healthy === undefined ? "" : healthy ? " (healthy)" : " (not healthy)"}`],
-    ["Files", named(spec.files).map((file) => file.path).join(", ")],
+    [
+      "Health check",
+      spec.check && `${spec.check}${healthy === undefined ? "" : healthy ? " (healthy)" : " (not healthy)"}`,
+    ],
+    [
+      "Files",
+      named(spec.files)
+        .map((file) => file.path)
+        .join(", "),
+    ],
   ].filter(([, text]) => text);
   return (
     <section className="sec">
@@ -96,12 +126,17 @@ const forwarding = (system: Thing, nic: string): Question =>
     title: "Forward port",
     about: `Connections to a port of ${nodeOf(system)} reach the container. Its network needs NAT.`,
     fields: { from: { label: "Port of the node", hint: "8080" }, to: { label: "Port of the container", hint: "80" } },
-    make: ({ from, to }) => (PORT.test(from) && PORT.test(to) ? change(system, { nics: { [nic]: { forwards: { [`port-${from}`]: `${from}:${to}` } } } }) : "Enter two port numbers."),
+    make: ({ from, to }) =>
+      PORT.test(from) && PORT.test(to)
+        ? change(system, { nics: { [nic]: { forwards: { [`port-${from}`]: `${from}:${to}` } } } })
+        : "Enter two port numbers.",
   });
 
 export function Ports({ system }: { system: Thing }) {
   const nics = named(system.spec.nics);
-  const host = useMembers().find((one) => one.name === nodeOf(system))?.address.replace(/:\d+$/, "");
+  const host = useMembers()
+    .find((one) => one.name === nodeOf(system))
+    ?.address.replace(/:\d+$/, "");
   const forwards = nics.flatMap((nic) =>
     Object.entries<string>(nic.forwards ?? {}).map(([name, ports]) => {
       const [from = "", to = ""] = ports.split(/[:/]/);
@@ -110,14 +145,24 @@ export function Ports({ system }: { system: Thing }) {
   );
   return (
     <section className="sec">
-      <Head title="Ports" beside={forwards.length ? "" : "none forwarded"} more={nics[0] && <AskButton question={forwarding(system, nics[0].name)} look="s" />} />
+      <Head
+        title="Ports"
+        beside={forwards.length ? "" : "none forwarded"}
+        more={nics[0] && <AskButton question={forwarding(system, nics[0].name)} look="s" />}
+      />
       <ul>
         {forwards.map(({ nic, name, from, to, isUdp }) => (
           <li key={`${nic} ${name}`} className="row part">
             {isUdp || !host ? (
               <b>{from}</b>
             ) : (
-              <a href={`${/443$/.test(from) ? "https" : "http"}://${host}:${from}/`} target="_blank" rel="noreferrer" className="row" title={`Open port ${from} of ${nodeOf(system)}`}>
+              <a
+                href={`${/443$/.test(from) ? "https" : "http"}://${host}:${from}/`}
+                target="_blank"
+                rel="noreferrer"
+                className="row"
+                title={`Open port ${from} of ${nodeOf(system)}`}
+              >
                 <b>{from}</b> <IconExternalLink size={14} stroke={1.75} className="icon s3" />
               </a>
             )}
@@ -125,15 +170,24 @@ export function Ports({ system }: { system: Thing }) {
               to port {to}
               {isUdp ? " (UDP)" : ""}
             </span>
-            <Do action={{ ...change(system, { nics: { [nic]: { forwards: { [name]: null } } } }), label: `Close port ${from}` }} label={<IconX size={14} stroke={1.75} />} look="quiet s" />
+            <Do
+              action={{
+                ...change(system, { nics: { [nic]: { forwards: { [name]: null } } } }),
+                label: `Close port ${from}`,
+              }}
+              label={<IconX size={14} stroke={1.75} />}
+              look="quiet s"
+            />
           </li>
         ))}
-        {nics.filter((nic) => nic.address).map((nic) => (
-          <li key={nic.name} className="s2 small">
-            All ports at <span className="mono">{nic.address}</span> on {nic.network}
-            {nic.firewall ? `, firewall ${nic.firewall}` : ""}
-          </li>
-        ))}
+        {nics
+          .filter((nic) => nic.address)
+          .map((nic) => (
+            <li key={nic.name} className="s2 small">
+              All ports at <span className="mono">{nic.address}</span> on {nic.network}
+              {nic.firewall ? `, firewall ${nic.firewall}` : ""}
+            </li>
+          ))}
       </ul>
     </section>
   );
@@ -148,8 +202,19 @@ export function Restarts({ system }: { system: Thing }) {
   return (
     <section className="sec">
       <Head title="Restart policy" />
-      <SegmentedControl aria-label="Restart policy" value={value} disabled={busy || !!why} title={why} onChange={(to) => void run(set(to))} data={Object.entries(RESTARTS).map(([value, label]) => ({ value, label }))} />
-      {refused && <span className="refused" role="alert">{refused}</span>}
+      <SegmentedControl
+        aria-label="Restart policy"
+        value={value}
+        disabled={busy || !!why}
+        title={why}
+        onChange={(to) => void run(set(to))}
+        data={Object.entries(RESTARTS).map(([value, label]) => ({ value, label }))}
+      />
+      {refused && (
+        <span className="refused" role="alert">
+          {refused}
+        </span>
+      )}
       <p className={restarts ? "warn small" : "s2 small"} style={{ marginTop: 8 }}>
         {restarts ? `${some(restarts, "restart")} since the last start` : "No restarts since the last start"}
         {kills ? `; ${some(kills, "process was", "processes were")} killed because of the memory limit` : ""}

@@ -4,7 +4,7 @@ import { Link } from "@tanstack/react-router";
 import { Fragment } from "react";
 import { useMembers, useOthers } from "../api/live";
 import { nodeOf, type Thing } from "../api/shapes";
-import { destinationsOf, type Destination } from "../backups";
+import { type Destination, destinationsOf } from "../backups";
 import { replicasOf } from "../replicas";
 import { backupSchedules, often } from "../schedule";
 import { hasVolumes, isRestoring } from "../states";
@@ -23,23 +23,44 @@ export function Protection({ system }: { system: Thing }) {
   const snapshots = useSnapshots(name);
   const replicas = replicasOf(useReplicas(), system);
   const copies = useCopies()?.filter((one) => one.system === name && !one.from) ?? [];
-  const destinations = destinationsOf(system, backupSchedules(useOthers("schedule") ?? [])(system), copies, repositories ?? []);
+  const destinations = destinationsOf(
+    system,
+    backupSchedules(useOthers("schedule") ?? [])(system),
+    copies,
+    repositories ?? [],
+  );
   if (!hasVolumes(system) && spec.type === "container" && !copies.length && !snapshots?.length)
     return (
       <section className="sec">
         <Head title="Protection" />
-        <p className="s2 small">Snapshots and backups contain only disks, and this container has none. To include everything that it writes, add a disk at /.</p>
+        <p className="s2 small">
+          Snapshots and backups contain only disks, and this container has none. To include everything that it writes,
+          add a disk at /.
+        </p>
       </section>
     );
   return (
     <section className="sec">
-      <Head title="Protection" more={<Link to="/systems/$name/snapshots" params={{ name }}>all restore points</Link>} />
+      <Head
+        title="Protection"
+        more={
+          <Link to="/systems/$name/snapshots" params={{ name }}>
+            all restore points
+          </Link>
+        }
+      />
       <dl className="facts safety">
         {members.length > 1 && spec.type !== "container" && (
           <>
             <dt>Failover</dt>
             <dd className="row">
-              <span className="grow">{spec.floating ? "restarts on another node" : replicas.some((one) => one.taken) ? "manual, from a replica" : `none, waits for ${nodeOf(system)}`}</span>
+              <span className="grow">
+                {spec.floating
+                  ? "restarts on another node"
+                  : replicas.some((one) => one.taken)
+                    ? "manual, from a replica"
+                    : `none, waits for ${nodeOf(system)}`}
+              </span>
               <AskButton question={placing(system)} look="quiet s" />
             </dd>
           </>
@@ -61,17 +82,33 @@ export function Protection({ system }: { system: Thing }) {
             <dt>Backup</dt>
             <dd className="row">
               <span className="grow">
-                {destinations.map((one) => <Stored key={one.repository} {...one} />)}
-                {!destinations.length && <>none yet {repositories.length > 0 && <small className="small s3">no schedule</small>}</>}
+                {destinations.map((one) => (
+                  <Stored key={one.repository} {...one} />
+                ))}
+                {!destinations.length && (
+                  <>none yet {repositories.length > 0 && <small className="small s3">no schedule</small>}</>
+                )}
               </span>
-              {repositories.length ? !isRestoring(system) && <BackUpNow name={name} repositories={repositories} look="quiet s" /> : <Link to="/protection" className="btn quiet s">Set up</Link>}
+              {repositories.length ? (
+                !isRestoring(system) && <BackUpNow name={name} repositories={repositories} look="quiet s" />
+              ) : (
+                <Link to="/protection" className="btn quiet s">
+                  Set up
+                </Link>
+              )}
             </dd>
           </>
         )}
         {snapshots && (
           <>
             <dt>Snapshots</dt>
-            <dd>{snapshots.length ? <NewestSnapshots system={system} all={snapshots} /> : <span className="row">none yet</span>}</dd>
+            <dd>
+              {snapshots.length ? (
+                <NewestSnapshots system={system} all={snapshots} />
+              ) : (
+                <span className="row">none yet</span>
+              )}
+            </dd>
           </>
         )}
       </dl>
@@ -83,7 +120,13 @@ export function Protection({ system }: { system: Thing }) {
 const Stored = ({ repository, schedule, copies, failure }: Destination) => (
   <span className="destination">
     {copies?.taken ? <Time ms={copies.taken} /> : "none"} in {repository}
-    <small className="small s3">{schedule ? `${often(schedule.spec.every_s)}, schedule ${schedule.name}` : "no schedule"}</small>
-    {failure && <small className="small warn wrapped"><Said text={upper(failure)} /></small>}
+    <small className="small s3">
+      {schedule ? `${often(schedule.spec.every_s)}, schedule ${schedule.name}` : "no schedule"}
+    </small>
+    {failure && (
+      <small className="small warn wrapped">
+        <Said text={upper(failure)} />
+      </small>
+    )}
   </span>
 );

@@ -4,7 +4,7 @@ import { goDown, undrain } from "../actions";
 import { useAsked } from "../api/live";
 import type { Going } from "../failure";
 import { listed, some, upper } from "../words";
-import { ask, YES_NO, type Question } from "./ask";
+import { ask, type Question, YES_NO } from "./ask";
 import { Failed, Waiting } from "./bits";
 import { Do } from "./do";
 import { spread } from "./places";
@@ -23,14 +23,30 @@ interface Plan {
 
 /** The state of a node in maintenance, as `acpctl node list` shows it. */
 export const maintenanceWord = ({ action, step }: Maintenance): string =>
-  step === "restore" ? "returning" : action === "drain" ? "drained" : action === "upgrade" ? "upgrading" : action === "reboot" || step === "check" ? "rebooting" : "shutdown";
+  step === "restore"
+    ? "returning"
+    : action === "drain"
+      ? "drained"
+      : action === "upgrade"
+        ? "upgrading"
+        : action === "reboot" || step === "check"
+          ? "rebooting"
+          : "shutdown";
 
 export const askToGoDown = (node: string, action: "reboot" | "shutdown", isAlone: boolean): Question =>
   ask({
     title: action === "reboot" ? "Reboot host" : "Shut down host",
-    about: action === "reboot" ? "Systems that stay on this node are shut down, and start again afterwards." : "The host stays off until somebody switches it on. Its systems start then.",
+    about:
+      action === "reboot"
+        ? "Systems that stay on this node are shut down, and start again afterwards."
+        : "The host stays off until somebody switches it on. Its systems start then.",
     fields: {
-      move_all: { label: "Also migrate pinned systems, with their disks", value: "no", choices: YES_NO, only: () => !isAlone },
+      move_all: {
+        label: "Also migrate pinned systems, with their disks",
+        value: "no",
+        choices: YES_NO,
+        only: () => !isAlone,
+      },
       stop: { label: "Shut down systems that cannot be migrated", value: "no", choices: YES_NO, only: () => !isAlone },
     },
     preview: ({ move_all }) => <Effects node={node} moveAll={move_all === "yes"} />,
@@ -51,7 +67,11 @@ function Effects({ node, moveAll }: { node: string; moveAll: boolean }) {
           {system} cannot be migrated: {why}
         </li>
       ))}
-      {goes.length > 0 && <li className="plan-line">{some(goes.length, "system is", "systems are")} migrated: {spread(goes)}</li>}
+      {goes.length > 0 && (
+        <li className="plan-line">
+          {some(goes.length, "system is", "systems are")} migrated: {spread(goes)}
+        </li>
+      )}
       {stops.length > 0 && <li className="plan-line">Shut down with the host: {listed(stops)}</li>}
       {!goes.length && !stops.length && !stays.length && <li className="plan-line">No system is affected.</li>}
     </ul>
@@ -64,14 +84,18 @@ export function Progress({ name, maintenance: { by, action, step } }: { name: st
     install: "Packages are being installed. Systems keep running.",
     migrate: "Systems are being migrated to other nodes.",
     stop: "The remaining guests are shutting down. If one exceeds its stop time, the host stays up.",
-    down: action === "reboot" ? "The host is rebooting." : "The host is shutting down or off. Switch it on to end this.",
+    down:
+      action === "reboot" ? "The host is rebooting." : "The host is shutting down or off. Switch it on to end this.",
     check: "The host has booted, and its services are starting.",
     restore: "Systems are being brought back.",
   }[step];
   return (
     <div className="card row wrap" style={{ marginBottom: 14 }}>
       <span className="grow">
-        <b>{upper(action)} by {by}</b> <span className="s2">{text}</span>
+        <b>
+          {upper(action)} by {by}
+        </b>{" "}
+        <span className="s2">{text}</span>
       </span>
       {(step === "migrate" || step === "stop") && <Do action={undrain(name)} label={`Cancel ${action}`} />}
     </div>

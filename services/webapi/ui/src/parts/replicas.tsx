@@ -8,7 +8,7 @@ import { nodeOf, type Quorum, type Thing } from "../api/shapes";
 import { canPromote, isReplicaOf, type SystemReplica, toReplica } from "../replicas";
 import { silentNodes } from "../states";
 import { count, listed, moment, size, span, upper, when } from "../words";
-import { ask, AskButton, More, YES_NO, type Question } from "./ask";
+import { AskButton, ask, More, type Question, YES_NO } from "./ask";
 import { useCopies } from "./backups";
 import { Age, Head, NodeLink, Said, SystemLink } from "./bits";
 import { Do } from "./do";
@@ -27,15 +27,28 @@ function promotion({ node, taken = 0, restorePoint }: SystemReplica, system: Thi
     danger: true,
     about: (
       <ul className="effects">
-        <Effect icon={IconPlayerPlay} title={`${name} starts on ${node}`}>from its replica, which is {span(Date.now() - taken)} old</Effect>
-        {voters.length > 0 && <Effect title={`${quorum?.node || "This node"} becomes the only voter`}>changes of the configuration that it has not received are lost</Effect>}
-        <Effect title="Later changes are lost">everything written since {moment(taken)}, and the snapshots that the replica lacks</Effect>
-        <Effect title={`If ${home} is still running, ${name} runs twice`}>ACP cannot tell whether {home} is off, or has only lost its connection</Effect>
-        <Effect icon={IconRefresh} title={`When ${home} returns, it does not start ${name}`}>it keeps the old disks under new names, so that you can look at the lost changes</Effect>
+        <Effect icon={IconPlayerPlay} title={`${name} starts on ${node}`}>
+          from its replica, which is {span(Date.now() - taken)} old
+        </Effect>
+        {voters.length > 0 && (
+          <Effect title={`${quorum?.node || "This node"} becomes the only voter`}>
+            changes of the configuration that it has not received are lost
+          </Effect>
+        )}
+        <Effect title="Later changes are lost">
+          everything written since {moment(taken)}, and the snapshots that the replica lacks
+        </Effect>
+        <Effect title={`If ${home} is still running, ${name} runs twice`}>
+          ACP cannot tell whether {home} is off, or has only lost its connection
+        </Effect>
+        <Effect icon={IconRefresh} title={`When ${home} returns, it does not start ${name}`}>
+          it keeps the old disks under new names, so that you can look at the lost changes
+        </Effect>
       </ul>
     ),
     fields: { off: { label: `I confirm that ${areOff}`, choices: YES_NO, value: "no" } },
-    make: ({ off }) => (off === "yes" ? actions.promote(node, name, restorePoint, lost) : `Check that ${areOff}, and confirm it.`),
+    make: ({ off }) =>
+      off === "yes" ? actions.promote(node, name, restorePoint, lost) : `Check that ${areOff}, and confirm it.`,
   });
 }
 
@@ -56,9 +69,18 @@ export function ReplicaActions({ replica, system, look }: { replica: SystemRepli
   return (
     <>
       {system && canPromote(replica, system, silent) ? (
-        <AskButton question={promotion(replica, system, quorum)} look={look ?? "s pri"}>Promote</AskButton>
+        <AskButton question={promotion(replica, system, quorum)} look={look ?? "s pri"}>
+          Promote
+        </AskButton>
       ) : (
-        system && system.spec.type !== "container" && <Do action={actions.syncReplica(replica.node, name)} look={look ?? "s"} not={down && `${down} does not respond.`} />
+        system &&
+        system.spec.type !== "container" && (
+          <Do
+            action={actions.syncReplica(replica.node, name)}
+            look={look ?? "s"}
+            not={down && `${down} does not respond.`}
+          />
+        )
       )}
       <More look="quiet s" questions={[deletion]} />
     </>
@@ -79,20 +101,45 @@ export function NodeDown({ system }: { system: Thing }) {
       <li className="row wrap">
         <Glyph shape="warn" />
         <span className="grow">
-          <b>Node <NodeLink name={nodeOf(system)} /> does not respond.</b> {system.name} may still be running there, and does not start on another node by itself.
-          {newest && <> It has a replica on <ReplicaAge replica={newest} />. Before you start from the replica, make sure that the node is powered off. <b>Everything written since {newest.taken ? when(newest.taken) : "then"} is lost.</b></>}
+          <b>
+            Node <NodeLink name={nodeOf(system)} /> does not respond.
+          </b>{" "}
+          {system.name} may still be running there, and does not start on another node by itself.
+          {newest && (
+            <>
+              {" "}
+              It has a replica on <ReplicaAge replica={newest} />. Before you start from the replica, make sure that the
+              node is powered off. <b>Everything written since {newest.taken ? when(newest.taken) : "then"} is lost.</b>
+            </>
+          )}
         </span>
-        {newest && mayAdminister && <AskButton question={promotion(newest, system, quorum)} look="s pri">Start from replica</AskButton>}
-        {hasBackup && <Link to="/protection" search={{ show: system.name }} className="btn s">Restore from backup</Link>}
+        {newest && mayAdminister && (
+          <AskButton question={promotion(newest, system, quorum)} look="s pri">
+            Start from replica
+          </AskButton>
+        )}
+        {hasBackup && (
+          <Link to="/protection" search={{ show: system.name }} className="btn s">
+            Restore from backup
+          </Link>
+        )}
       </li>
     </ul>
   );
 }
 
-export const ReplicaAge = ({ replica: { node, taken } }: { replica: SystemReplica }) => <>{node}, {taken ? <Age since={taken} after=" old" /> : "no copy yet"}</>;
+export const ReplicaAge = ({ replica: { node, taken } }: { replica: SystemReplica }) => (
+  <>
+    {node}, {taken ? <Age since={taken} after=" old" /> : "no copy yet"}
+  </>
+);
 
 export const ReplicaProblem = ({ replica: { error, obsolete } }: { replica: SystemReplica }) =>
-  (error || obsolete) && <small className="small warn wrapped"><Said text={error ? `The last transfer failed: ${error}` : upper(obsolete)} /></small>;
+  (error || obsolete) && (
+    <small className="small warn wrapped">
+      <Said text={error ? `The last transfer failed: ${error}` : upper(obsolete)} />
+    </small>
+  );
 
 /** Replicas that are listed. The page of a system shows all of its own. */
 const LISTED = 20;
@@ -103,26 +150,44 @@ export function Replicas({ replicas, systems }: { replicas: SystemReplica[]; sys
   if (!replicas.length) return null;
   const rows = replicas.map((replica) => {
     const system = systems.find((one) => isReplicaOf(replica, one));
-    return { replica, system, rank: system && canPromote(replica, system, silent) ? 2 : Number(!!(replica.error || replica.obsolete)) };
+    return {
+      replica,
+      system,
+      rank: system && canPromote(replica, system, silent) ? 2 : Number(!!(replica.error || replica.obsolete)),
+    };
   });
   return (
     <section className="sec">
       <Head title="Replicas" beside="recent copies on other nodes" />
       <ul className="lines replicas">
-        {rows.sort((a, b) => b.rank - a.rank).slice(0, LISTED).map(({ replica, system, rank }) => (
-          <li key={replica.name + replica.systemUid} className="row roomy">
-            {rank ? <Glyph shape="warn" size={16} title="needs attention" /> : <IconCopy size={16} stroke={1.75} className="icon s3" />}
-            <span className="grow">
-              {system ? <SystemLink name={system.name} /> : <b>{replica.system}</b>} <span className="s2">on <ReplicaAge replica={replica} /></span>
-              {system && silent.has(nodeOf(system)) && <small className="small warn">Its node {nodeOf(system)} does not respond.</small>}
-              <ReplicaProblem replica={replica} />
-            </span>
-            <span className="s3 small num optional">{size(replica.bytes)}</span>
-            <ReplicaActions replica={replica} system={system} />
-          </li>
-        ))}
+        {rows
+          .sort((a, b) => b.rank - a.rank)
+          .slice(0, LISTED)
+          .map(({ replica, system, rank }) => (
+            <li key={replica.name + replica.systemUid} className="row roomy">
+              {rank ? (
+                <Glyph shape="warn" size={16} title="needs attention" />
+              ) : (
+                <IconCopy size={16} stroke={1.75} className="icon s3" />
+              )}
+              <span className="grow">
+                {system ? <SystemLink name={system.name} /> : <b>{replica.system}</b>}{" "}
+                <span className="s2">
+                  on <ReplicaAge replica={replica} />
+                </span>
+                {system && silent.has(nodeOf(system)) && (
+                  <small className="small warn">Its node {nodeOf(system)} does not respond.</small>
+                )}
+                <ReplicaProblem replica={replica} />
+              </span>
+              <span className="s3 small num optional">{size(replica.bytes)}</span>
+              <ReplicaActions replica={replica} system={system} />
+            </li>
+          ))}
       </ul>
-      {rows.length > LISTED && <p className="s3 small">and {count(rows.length - LISTED)} more, on the pages of their systems</p>}
+      {rows.length > LISTED && (
+        <p className="s3 small">and {count(rows.length - LISTED)} more, on the pages of their systems</p>
+      )}
     </section>
   );
 }

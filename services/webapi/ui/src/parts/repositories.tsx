@@ -1,11 +1,11 @@
 //! Repositories: storage for backups.
 
 import { IconArchive } from "@tabler/icons-react";
-import { change, declare, remove, type Action } from "../actions";
+import { type Action, change, declare, remove } from "../actions";
 import type { Json, Thing } from "../api/shapes";
 import { notesOf, tagPatch } from "../tags";
 import { size, some } from "../words";
-import { ask, AskButton, More, YES_NO, type Question } from "./ask";
+import { AskButton, ask, More, type Question, YES_NO } from "./ask";
 import { Head, Said } from "./bits";
 import { Glyph } from "./glyph";
 
@@ -35,15 +35,28 @@ export const newRepository: Question = ask<string>({
   fields: {
     name: { label: "Name", value: "nas" },
     type: { label: "Type", choices: LOCATIONS.map(({ value, label }) => ({ value, label })), value: "/" },
-    ...Object.fromEntries(LOCATIONS.map(({ value, hint }) => [`at${value}`, { label: "Location", hint, only: ({ type }: Json) => type === value }])),
-    ...Object.fromEntries(LOCATIONS.filter(({ login }) => login).map(({ value, login }) => [`as${value}`, { label: "Login", hint: login, lines: true, only: ({ type }: Json) => type === value }])),
+    ...Object.fromEntries(
+      LOCATIONS.map(({ value, hint }) => [
+        `at${value}`,
+        { label: "Location", hint, only: ({ type }: Json) => type === value },
+      ]),
+    ),
+    ...Object.fromEntries(
+      LOCATIONS.filter(({ login }) => login).map(({ value, login }) => [
+        `as${value}`,
+        { label: "Login", hint: login, lines: true, only: ({ type }: Json) => type === value },
+      ]),
+    ),
     only: { label: "Append-only: ACP never deletes backups", choices: YES_NO, value: "no" },
   },
   make: ({ name, type = "/", only, ...typed }) => {
     const [text, login] = [typed[`at${type}`]?.trim() ?? "", typed[`as${type}`] ?? ""];
     if (!text || (type === "/" && !/^\/./.test(text))) return `Enter a location like ${typeOf(type)?.hint}.`;
     if (!login && (type === "sftp:" || type === "s3:")) return "Enter the login.";
-    const made = declare("repository", name, { location: text.startsWith(type) ? text : type + text, append_only: only === "yes" || undefined });
+    const made = declare("repository", name, {
+      location: text.startsWith(type) ? text : type + text,
+      append_only: only === "yes" || undefined,
+    });
     return typeof made === "string" ? made : withLogin(made, login);
   },
 });
@@ -66,7 +79,10 @@ const key = (repository: Thing): Question => ({
         <code className="cmd">{repository.spec.key}</code>
       </>
     ),
-  make: () => (EXPORTED in notesOf(repository).tags ? "Somebody has stored it already." : { ...change(repository, tagPatch(EXPORTED)), label: "I have stored it" }),
+  make: () =>
+    EXPORTED in notesOf(repository).tags
+      ? "Somebody has stored it already."
+      : { ...change(repository, tagPatch(EXPORTED)), label: "I have stored it" },
 });
 
 export function Repositories({ repositories }: { repositories: Thing[] }) {
@@ -81,13 +97,35 @@ export function Repositories({ repositories }: { repositories: Thing[] }) {
           const free = frees.length ? Math.min(...frees) : undefined;
           return (
             <li key={repository.uid} className="row roomy">
-              {repository.reason ? <Glyph shape="warn" size={16} title="not usable" /> : <IconArchive size={16} stroke={1.75} className="icon s3" />}
+              {repository.reason ? (
+                <Glyph shape="warn" size={16} title="not usable" />
+              ) : (
+                <IconArchive size={16} stroke={1.75} className="icon s3" />
+              )}
               <span className="grow">
-                <b>{repository.name}</b> <span className="s2">{some(backups, "backup")}{repository.spec.append_only ? ", append-only" : ""}</span>
-                <small className={repository.reason ? "small warn wrapped" : "small s3 wrapped"}>{repository.reason ? <Said text={repository.reason} /> : repository.spec.location}</small>
+                <b>{repository.name}</b>{" "}
+                <span className="s2">
+                  {some(backups, "backup")}
+                  {repository.spec.append_only ? ", append-only" : ""}
+                </span>
+                <small className={repository.reason ? "small warn wrapped" : "small s3 wrapped"}>
+                  {repository.reason ? <Said text={repository.reason} /> : repository.spec.location}
+                </small>
               </span>
               {free !== undefined && !repository.reason && <span className="s3 small optional">{size(free)} free</span>}
-              <More look="quiet s" questions={[key(repository), ...(typeOf(repository.spec.location)?.login ? [newLogin(repository)] : []), { title: "Delete", about: "Its backups stay, and can be read with its key.", make: () => remove("repository", repository.name), danger: true }]} />
+              <More
+                look="quiet s"
+                questions={[
+                  key(repository),
+                  ...(typeOf(repository.spec.location)?.login ? [newLogin(repository)] : []),
+                  {
+                    title: "Delete",
+                    about: "Its backups stay, and can be read with its key.",
+                    make: () => remove("repository", repository.name),
+                    danger: true,
+                  },
+                ]}
+              />
             </li>
           );
         })}

@@ -8,8 +8,12 @@ import { Bar } from "./bits";
 
 export function Restoring({ system }: { system: Thing }) {
   const jobs = (useNow().of.job ?? []).filter((job) => job.state === "running").map(statusOf);
-  const percent: number | undefined = jobs.find((job) => job.verb === "backup-restore" && job.object_name === system.name)?.percent;
-  const disks = named(system.spec.disks).filter((disk) => disk.restoring).map((disk) => disk.name);
+  const percent: number | undefined = jobs.find(
+    (job) => job.verb === "backup-restore" && job.object_name === system.name,
+  )?.percent;
+  const disks = named(system.spec.disks)
+    .filter((disk) => disk.restoring)
+    .map((disk) => disk.name);
   return (
     <section className="card stack restoring" aria-label="Restore">
       <div className="row">
@@ -18,7 +22,10 @@ export function Restoring({ system }: { system: Thing }) {
       </div>
       {percent !== undefined && <Bar part={percent / 100} look="busy" />}
       <p className="s2 small">
-        {isOff(system) ? "The restore continues when you start the system." : `The guest runs while ${disks.length > 1 ? "disks" : "disk"} ${listed(disks)} ${disks.length > 1 ? "are" : "is"} fetched.`} Until the restore is done, the system cannot be migrated, backed up or snapshotted.
+        {isOff(system)
+          ? "The restore continues when you start the system."
+          : `The guest runs while ${disks.length > 1 ? "disks" : "disk"} ${listed(disks)} ${disks.length > 1 ? "are" : "is"} fetched.`}{" "}
+        Until the restore is done, the system cannot be migrated, backed up or snapshotted.
       </p>
     </section>
   );

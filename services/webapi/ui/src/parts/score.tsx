@@ -5,7 +5,7 @@ import { useState } from "react";
 import type { Action, Scope } from "../actions";
 import { useAsked } from "../api/live";
 import type { Member, Score, Step, Trouble } from "../api/shapes";
-import { memberLook, type Look } from "../states";
+import { type Look, memberLook } from "../states";
 import { gathered, remedyOf } from "../troubles";
 import { listed, some, span, upper } from "../words";
 import { Said } from "./bits";
@@ -22,7 +22,8 @@ const PAGES: Record<string, (name: string) => string> = {
   network: (name) => `/network/${name}`,
   repository: () => "/protection",
 };
-const pageOf = (kind: string, { name, node }: Trouble): string => PAGES[kind]?.(name) ?? (kind === "service" && node ? `/nodes/${node}/services/${name}` : "/events");
+const pageOf = (kind: string, { name, node }: Trouble): string =>
+  PAGES[kind]?.(name) ?? (kind === "service" && node ? `/nodes/${node}/services/${name}` : "/events");
 
 export function ScoreBill({ score }: { score: Score }) {
   return (
@@ -43,16 +44,22 @@ export function ScoreBill({ score }: { score: Score }) {
 export const Bill = ({ lines }: { lines: Score["lines"] }) => (
   <ul className="lines bill">
     {lines.flatMap((line) =>
-      gathered(line.troubles, (one) => [one.remedy?.length ? one.name : "", one.text, one.remedy?.map((step) => step.command)]).slice(0, LISTED).map((same, at, all) => (
-        <Row
-          key={`${line.rule} ${line.kind} ${same[0]!.uid} ${same[0]!.node}`}
-          kind={line.kind}
-          same={same}
-          isBad={line.severity === "error"}
-          points={at ? undefined : line.points}
-          more={at === LISTED - 1 ? line.count - all.flat().length : 0}
-        />
-      )),
+      gathered(line.troubles, (one) => [
+        one.remedy?.length ? one.name : "",
+        one.text,
+        one.remedy?.map((step) => step.command),
+      ])
+        .slice(0, LISTED)
+        .map((same, at, all) => (
+          <Row
+            key={`${line.rule} ${line.kind} ${same[0]!.uid} ${same[0]!.node}`}
+            kind={line.kind}
+            same={same}
+            isBad={line.severity === "error"}
+            points={at ? undefined : line.points}
+            more={at === LISTED - 1 ? line.count - all.flat().length : 0}
+          />
+        )),
     )}
   </ul>
 );
@@ -72,16 +79,20 @@ function Row({ kind, same, isBad, points, more }: RowProps) {
   const { text, cause, with: others } = trouble;
   const names = [...new Set(same.map((one) => one.name))];
   const remedy = remedyOf(same);
-  const nodes = same.flatMap(({ node }) => (node && !names.includes(node) ? [node] : [])).filter((node, at, all) => all.indexOf(node) === at).sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
+  const nodes = same
+    .flatMap(({ node }) => (node && !names.includes(node) ? [node] : []))
+    .filter((node, at, all) => all.indexOf(node) === at)
+    .sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
   return (
     <li>
       <span className="s2 num cost">{points ? `−${points}` : ""}</span>
       <Glyph shape={isBad ? "down" : "warn"} size={13} title={isBad ? "error" : "warning"} />
       <Link to={pageOf(kind, trouble) as "/"} className="grow">
         <b>{listed(names)}</b>
-        {nodes.length > 0 && <span className="s2"> on {listed(nodes)}</span>}:{" "}
-        <Said text={text} />
-        {!!others?.length && <span className="s2">; with it {listed(others.map((one) => some(one.count, one.kind)))}</span>}
+        {nodes.length > 0 && <span className="s2"> on {listed(nodes)}</span>}: <Said text={text} />
+        {!!others?.length && (
+          <span className="s2">; with it {listed(others.map((one) => some(one.count, one.kind)))}</span>
+        )}
         {cause && <small className="s3 small">{cause.text}</small>}
         {more > 0 && <small className="s3 small">and {more} more like this</small>}
       </Link>
@@ -98,16 +109,19 @@ export function useScore(enabled = true): Score | undefined {
 }
 
 /** The age of a problem, and of its first occurrence if it comes and goes. */
-const lasting = ({ since_ms: since, first_ms: first }: Trouble): string => `for ${span(Date.now() - since)}${first ? `, on and off for ${span(Date.now() - first)}` : ""}`;
+const lasting = ({ since_ms: since, first_ms: first }: Trouble): string =>
+  `for ${span(Date.now() - since)}${first ? `, on and off for ${span(Date.now() - first)}` : ""}`;
 
 /** What is wrong on a node besides its systems. */
-export const isOfNode = ({ uid, name }: { uid: string; name: string }, kind: string, trouble: Trouble): boolean => trouble.uid === uid || (trouble.node === name && kind !== "system");
+export const isOfNode = ({ uid, name }: { uid: string; name: string }, kind: string, trouble: Trouble): boolean =>
+  trouble.uid === uid || (trouble.node === name && kind !== "system");
 /** How nodes look with what is wrong on them. */
 export function useMemberLook(): (member: Member) => Look {
   const lines = useScore()?.lines ?? [];
   return (member) => {
     const look = memberLook(member);
-    const isTroubled = look.glyph === "runs" && lines.some(({ kind, troubles }) => troubles.some((one) => isOfNode(member, kind, one)));
+    const isTroubled =
+      look.glyph === "runs" && lines.some(({ kind, troubles }) => troubles.some((one) => isOfNode(member, kind, one)));
     return isTroubled ? { glyph: "warn", word: "Online, with a problem" } : look;
   };
 }
@@ -120,15 +134,27 @@ interface NotesProps {
 
 /** What is wrong with some objects, with its cause and what mends it, where they are shown themselves. */
 export function Notes({ of, own }: NotesProps) {
-  const found = (useScore()?.lines ?? []).flatMap((line) => line.troubles.filter((one) => of(line.kind, one)).map((trouble) => ({ line, trouble })));
+  const found = (useScore()?.lines ?? []).flatMap((line) =>
+    line.troubles.filter((one) => of(line.kind, one)).map((trouble) => ({ line, trouble })),
+  );
   if (!found.length) return null;
   return (
     <ul className="notes">
       {found.slice(0, 5).map(({ line, trouble }) => (
-        <li key={`${line.rule} ${trouble.uid} ${trouble.node}`} className="row" data-bad={line.severity === "error" || undefined}>
+        <li
+          key={`${line.rule} ${trouble.uid} ${trouble.node}`}
+          className="row"
+          data-bad={line.severity === "error" || undefined}
+        >
           <Glyph shape={line.severity === "error" ? "down" : "warn"} />
           <span className="grow">
-            {own ? <Said text={upper(trouble.text)} /> : <><b>{trouble.name}</b>: <Said text={trouble.text} /></>}
+            {own ? (
+              <Said text={upper(trouble.text)} />
+            ) : (
+              <>
+                <b>{trouble.name}</b>: <Said text={trouble.text} />
+              </>
+            )}
             {trouble.cause && <small className="s2 small">{trouble.cause.text}</small>}
           </span>
           <span className="s2 small optional lasting">{lasting(trouble)}</span>
@@ -140,7 +166,12 @@ export function Notes({ of, own }: NotesProps) {
 }
 
 /** What a key needs for a path. */
-const scopeOf = (path: string): Scope => (path.includes("/undo") || path.startsWith("/v1/replicas/") ? "write" : /^\/v1\/(systems|backups)\//.test(path) ? "operate" : "admin");
+const scopeOf = (path: string): Scope =>
+  path.includes("/undo") || path.startsWith("/v1/replicas/")
+    ? "write"
+    : /^\/v1\/(systems|backups)\//.test(path)
+      ? "operate"
+      : "admin";
 const VERBS: [RegExp, (found: string[]) => string][] = [
   [/ event undo /, () => "Undo"],
   [/ service (\w+) (\S+)$/, ([, verb, unit]) => `${upper(verb!)} ${unit}`],
@@ -165,12 +196,28 @@ export function Remedy({ steps, isBad }: { steps: Step[]; isBad?: boolean }) {
   const [isCopied, setCopied] = useState(false);
   const command = steps.map((step) => step.command).join(" && ");
   if (steps.every((step) => step.post)) {
-    const action = steps.reduceRight<Action | undefined>((then, step) => ({ label: labelOf(steps), command, method: "POST", path: step.post!, scope: scopeOf(step.post!), isJob: true, then }), undefined)!;
+    const action = steps.reduceRight<Action | undefined>(
+      (next, step) => ({
+        label: labelOf(steps),
+        command,
+        method: "POST",
+        path: step.post!,
+        scope: scopeOf(step.post!),
+        isJob: true,
+        next,
+      }),
+      undefined,
+    )!;
     return <Do action={action} look={isBad ? "s pri" : "s"} />;
   }
   const host = steps.find((step) => step.host)?.host;
   return (
-    <button type="button" className="btn s" title={host ? `Run as root on ${host}: ${command}` : command} onClick={() => void navigator.clipboard?.writeText(command).then(() => setCopied(true))}>
+    <button
+      type="button"
+      className="btn s"
+      title={host ? `Run as root on ${host}: ${command}` : command}
+      onClick={() => void navigator.clipboard?.writeText(command).then(() => setCopied(true))}
+    >
       {isCopied ? "Copied" : host ? `Copy for ${host}` : "Copy command"}
     </button>
   );

@@ -11,7 +11,7 @@ import { some } from "../words";
 import { Lines } from "./ask";
 import { Bar } from "./bits";
 import { smoothScreen } from "./downscale";
-import { Keypad, useKeystrokes, type Tap } from "./keypad";
+import { Keypad, type Tap, useKeystrokes } from "./keypad";
 
 const AGAIN_MS = 1_000;
 const AGAIN_MS_MAX = 10_000;
@@ -43,12 +43,18 @@ function channelTo(system: string, ended: (reason: string) => void) {
     channel.readyState = "open";
     channel.onopen?.();
   };
-  const attached = link.terminal(system, { open, bytes: (data) => channel.onmessage?.({ data }), end }, { screen: true });
+  const attached = link.terminal(
+    system,
+    { open, bytes: (data) => channel.onmessage?.({ data }), end },
+    { screen: true },
+  );
   return channel;
 }
 
 /** What lies over the page has to be in the element that is shown in full screen, if there is one. */
-const useOverlay = () => ({ target: useSyncExternalStore(onFullScreen, () => document.fullscreenElement as HTMLElement | null) ?? undefined });
+const useOverlay = () => ({
+  target: useSyncExternalStore(onFullScreen, () => document.fullscreenElement as HTMLElement | null) ?? undefined,
+});
 function onFullScreen(changed: () => void): () => void {
   document.addEventListener("fullscreenchange", changed);
   return () => document.removeEventListener("fullscreenchange", changed);
@@ -57,9 +63,19 @@ function onFullScreen(changed: () => void): () => void {
 const LAYOUTS = Object.entries(TABLES).map(([value, [label]]) => ({ value, label }));
 /** Keys that browsers or hosts keep for themselves. */
 const KEYS: [label: string, code: string, ...modifiers: string[]][] = [
-  ["Esc", "Escape"], ["Tab", "Tab"], ["Windows", "MetaLeft"], ["Alt+Tab", "Tab", "AltLeft"], ["Alt+F4", "F4", "AltLeft"], ["Print Screen", "PrintScreen"],
+  ["Esc", "Escape"],
+  ["Tab", "Tab"],
+  ["Windows", "MetaLeft"],
+  ["Alt+Tab", "Tab", "AltLeft"],
+  ["Alt+F4", "F4", "AltLeft"],
+  ["Print Screen", "PrintScreen"],
   ...Array.from({ length: 12 }, (_, at): [string, string] => [`F${at + 1}`, `F${at + 1}`]),
-  ...Array.from({ length: 6 }, (_, at): [string, string, ...string[]] => [`Ctrl+Alt+F${at + 1}`, `F${at + 1}`, "ControlLeft", "AltLeft"]),
+  ...Array.from({ length: 6 }, (_, at): [string, string, ...string[]] => [
+    `Ctrl+Alt+F${at + 1}`,
+    `F${at + 1}`,
+    "ControlLeft",
+    "AltLeft",
+  ]),
 ];
 
 export default function Screen({ system }: { system: string }) {
@@ -71,7 +87,10 @@ export default function Screen({ system }: { system: string }) {
   const [pasted, setPasted] = useState<string>();
   const { state: connection } = useLink();
   const isOpen = connection === "open";
-  const focus = useCallback(() => (layout ? typing.current?.focus({ preventScroll: true }) : viewer.current?.focus()), [layout]);
+  const focus = useCallback(
+    () => (layout ? typing.current?.focus({ preventScroll: true }) : viewer.current?.focus()),
+    [layout],
+  );
   const isPhone = useIsPhone();
   // On a phone, the focus would open its keyboard, which covers the keys.
   const focusNow = useRef<() => void>(undefined);
@@ -116,14 +135,20 @@ export default function Screen({ system }: { system: string }) {
   // Several keys can be tapped before the next render, and only the first one gets the held modifiers.
   const [held, setHeld] = useState<string[]>([]);
   const heldNow = useRef(held);
-  const hold = (next: string[]) => setHeld((heldNow.current = next));
-  const tap: Tap = useCallback((code, own = []) => {
-    const modifiers = [...new Set([...heldNow.current, ...own])];
-    if (heldNow.current.length) hold([]);
-    for (const modifier of modifiers) viewer.current?.sendKey(0, modifier, true);
-    viewer.current?.sendKey(0, code);
-    for (const modifier of [...modifiers].reverse()) viewer.current?.sendKey(0, modifier, false);
+  const hold = useCallback((next: string[]) => {
+    heldNow.current = next;
+    setHeld(next);
   }, []);
+  const tap: Tap = useCallback(
+    (code, own = []) => {
+      const modifiers = [...new Set([...heldNow.current, ...own])];
+      if (heldNow.current.length) hold([]);
+      for (const modifier of modifiers) viewer.current?.sendKey(0, modifier, true);
+      viewer.current?.sendKey(0, code);
+      for (const modifier of [...modifiers].reverse()) viewer.current?.sendKey(0, modifier, false);
+    },
+    [hold],
+  );
   const choose = (next: string) => {
     saveLayout(system, next);
     setLayout(next);
@@ -148,7 +173,15 @@ export default function Screen({ system }: { system: string }) {
     <>
       {!isPhone && (
         <div className="console-head tools">
-          <button type="button" className="btn s" disabled={!isReady} onClick={() => (tap("Delete", ["ControlLeft", "AltLeft"]), focus())}>
+          <button
+            type="button"
+            className="btn s"
+            disabled={!isReady}
+            onClick={() => {
+              tap("Delete", ["ControlLeft", "AltLeft"]);
+              focus();
+            }}
+          >
             Ctrl+Alt+Del
           </button>
           <Menu position="bottom-start" portalProps={overlay}>
@@ -159,7 +192,13 @@ export default function Screen({ system }: { system: string }) {
             </Menu.Target>
             <Menu.Dropdown className="key-menu">
               {KEYS.map(([label, code, ...modifiers]) => (
-                <Menu.Item key={label} onClick={() => (tap(code, modifiers), focus())}>
+                <Menu.Item
+                  key={label}
+                  onClick={() => {
+                    tap(code, modifiers);
+                    focus();
+                  }}
+                >
                   {label}
                 </Menu.Item>
               ))}
@@ -173,7 +212,11 @@ export default function Screen({ system }: { system: string }) {
         </div>
       )}
       <div className="tty">
-        <div ref={box} className="tty-box" onPointerUpCapture={(event) => (event.pointerType === "touch" ? undefined : focus())} />
+        <div
+          ref={box}
+          className="tty-box"
+          onPointerUpCapture={(event) => (event.pointerType === "touch" ? undefined : focus())}
+        />
         {layout && <Typing field={typing} layout={layout} tap={tap} />}
         {state && (
           <div className="tty-state" role="status">
@@ -187,13 +230,26 @@ export default function Screen({ system }: { system: string }) {
           isReady={isReady}
           layout={layout || layoutFor(navigator.language)}
           held={held}
-          toggle={(modifier) => hold(held.includes(modifier) ? held.filter((one) => one !== modifier) : [...held, modifier])}
+          toggle={(modifier) =>
+            hold(held.includes(modifier) ? held.filter((one) => one !== modifier) : [...held, modifier])
+          }
           openKeyboard={layout ? focus : undefined}
         >
           {layouts}
         </Keypad>
       )}
-      {pasted !== undefined && <Paste from={pasted} layout={layout} tap={tap} isReady={isReady} close={() => (setPasted(undefined), focus())} />}
+      {pasted !== undefined && (
+        <Paste
+          from={pasted}
+          layout={layout}
+          tap={tap}
+          isReady={isReady}
+          close={() => {
+            setPasted(undefined);
+            focus();
+          }}
+        />
+      )}
     </>
   );
 }
@@ -204,11 +260,20 @@ const MODIFIERS = ["Shift", "Control", "Alt", "Meta", "AltGraph", "CapsLock"];
  * Takes what is typed as characters, and presses the keys that have them in the guest's layout. A text field gets accents, input methods and the
  * keyboards of phones right, which single key events do not.
  */
-function Typing({ field, layout, tap }: { field: React.RefObject<HTMLTextAreaElement | null>; layout: string; tap: Tap }) {
+function Typing({
+  field,
+  layout,
+  tap,
+}: {
+  field: React.RefObject<HTMLTextAreaElement | null>;
+  layout: string;
+  tap: Tap;
+}) {
   // A modifier that is pressed alone, like the Windows key.
   const alone = useRef("");
   const take = (text: HTMLTextAreaElement) => {
-    for (const letter of lettersOf(text.value)) for (const { code, modifiers } of strokesFor(layout, letter) ?? []) tap(code, modifiers);
+    for (const letter of lettersOf(text.value))
+      for (const { code, modifiers } of strokesFor(layout, letter) ?? []) tap(code, modifiers);
     text.value = "";
   };
   const press = (event: React.KeyboardEvent) => {
@@ -220,7 +285,9 @@ function Typing({ field, layout, tap }: { field: React.RefObject<HTMLTextAreaEle
     event.stopPropagation();
     alone.current = MODIFIERS.includes(key) ? code : "";
     if (alone.current) return;
-    const held = [ctrlKey && "ControlLeft", altKey && "AltLeft", metaKey && "MetaLeft", shiftKey && "ShiftLeft"].filter((one) => one !== false);
+    const held = [ctrlKey && "ControlLeft", altKey && "AltLeft", metaKey && "MetaLeft", shiftKey && "ShiftLeft"].filter(
+      (one) => one !== false,
+    );
     // Ctrl+Z is where the guest has its Z.
     tap((key.length === 1 && strokesFor(layout, key.toLowerCase())?.[0]?.code) || code, held);
   };
@@ -246,19 +313,40 @@ function Typing({ field, layout, tap }: { field: React.RefObject<HTMLTextAreaEle
 }
 
 /** Types a text as keys, for guests that have no clipboard, like at their login. A single line of the clipboard is typed at once. */
-function Paste({ from, layout, tap, isReady, close }: { from: string; layout: string; tap: Tap; isReady: boolean; close: () => void }) {
+function Paste({
+  from,
+  layout,
+  tap,
+  isReady,
+  close,
+}: {
+  from: string;
+  layout: string;
+  tap: Tap;
+  isReady: boolean;
+  close: () => void;
+}) {
   const [text, setText] = useState(from);
   const [guest, setGuest] = useState(() => layout || layoutFor(navigator.language));
   const letters = lettersOf(text);
   const missing = missingIn(guest, text);
-  const [done, setDone] = useKeystrokes({ letters, layout: guest, tap, isReady, finished: close }, !!layout && !!from && !/[\r\n]/.test(from) && !missingIn(layout, from).length);
+  const [done, setDone] = useKeystrokes(
+    { letters, layout: guest, tap, isReady, finished: close },
+    !!layout && !!from && !/[\r\n]/.test(from) && !missingIn(layout, from).length,
+  );
   const isBusy = done !== undefined;
   return (
     <Modal opened onClose={close} title={<b>Paste as keystrokes</b>} size={520} centered portalProps={useOverlay()}>
       <div className="stack">
         <p className="s2">The text is typed into the guest. Click into the right window of the guest first.</p>
         <Lines label="Text" value={text} set={setText} />
-        <NativeSelect label="Keyboard layout of the guest" value={guest} onChange={(event) => setGuest(event.target.value)} data={LAYOUTS} disabled={isBusy} />
+        <NativeSelect
+          label="Keyboard layout of the guest"
+          value={guest}
+          onChange={(event) => setGuest(event.target.value)}
+          data={LAYOUTS}
+          disabled={isBusy}
+        />
         {missing.length > 0 && <p className="warn small">This layout lacks {missing.slice(0, 20).join(" ")}</p>}
         {isBusy ? (
           <>
@@ -273,7 +361,12 @@ function Paste({ from, layout, tap, isReady, close }: { from: string; layout: st
             </div>
           </>
         ) : (
-          <button type="button" className="btn pri" disabled={!letters.length || !!missing.length || !isReady} onClick={() => setDone(0)}>
+          <button
+            type="button"
+            className="btn pri"
+            disabled={!letters.length || !!missing.length || !isReady}
+            onClick={() => setDone(0)}
+          >
             Type {some(letters.length, "character")}
           </button>
         )}

@@ -8,9 +8,9 @@ import { shutdown, start } from "../actions";
 import { link } from "../api/link";
 import { useClock } from "../api/live";
 import { statusOf, type Thing } from "../api/shapes";
-import { inPlace, inTurn, pictureOf, shownOf, type Picture } from "../screens";
-import { isOff, systemLook } from "../states";
 import { shortened } from "../log";
+import { inPlace, inTurn, type Picture, pictureOf, shownOf } from "../screens";
+import { isOff, systemLook } from "../states";
 import { plain, span, upper } from "../words";
 import { outputPath } from "./console";
 import { Do, isInDialog, isTyping } from "./do";
@@ -28,7 +28,13 @@ export default function Screens({ systems, silent }: { systems: Thing[]; silent:
   const { at, set } = size;
   const places = useRef(new Map<string, number>());
   const score = useScore();
-  const troubles = useMemo(() => new Map((score?.lines ?? []).flatMap((line) => line.troubles.map((one): [string, string] => [one.uid, one.text]))), [score]);
+  const troubles = useMemo(
+    () =>
+      new Map(
+        (score?.lines ?? []).flatMap((line) => line.troubles.map((one): [string, string] => [one.uid, one.text])),
+      ),
+    [score],
+  );
   const ordered = inPlace(places.current, systems, new Set(troubles.keys()), silent);
   const box = useRef<HTMLUListElement>(null);
   useEffect(() => {
@@ -41,7 +47,9 @@ export default function Screens({ systems, silent }: { systems: Thing[]; silent:
       const way = { ArrowRight: 1, ArrowLeft: -1, ArrowDown: columns, ArrowUp: -columns }[event.key];
       if (!way) return;
       event.preventDefault();
-      tiles[Math.max(0, Math.min(tiles.length - 1, tiles.indexOf(document.activeElement as HTMLElement) + way))]?.focus();
+      tiles[
+        Math.max(0, Math.min(tiles.length - 1, tiles.indexOf(document.activeElement as HTMLElement) + way))
+      ]?.focus();
     };
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
@@ -49,7 +57,13 @@ export default function Screens({ systems, silent }: { systems: Thing[]; silent:
   return (
     <ul className="tiles" ref={box} style={{ "--tile": `${size.width}px` } as React.CSSProperties} aria-label="Screens">
       {ordered.map((system) => (
-        <Tile key={system.uid} system={system} isSilent={silent.has(system.node)} trouble={troubles.get(system.uid)} width={size.picture} />
+        <Tile
+          key={system.uid}
+          system={system}
+          isSilent={silent.has(system.node)}
+          trouble={troubles.get(system.uid)}
+          width={size.picture}
+        />
       ))}
     </ul>
   );
@@ -84,22 +98,50 @@ const Tile = memo(function Tile({ system, isSilent, trouble, width }: TileProps)
   const load = stats.cpu_percent === undefined ? "" : `${Math.round(stats.cpu_percent / (spec.cpus || 1))}%`;
   return (
     <li className="tile" ref={box} data-look={shape}>
-      <Link to="/systems/$name" params={{ name }} search={{ console: spec.type === "container" ? undefined : "screen" }} aria-label={`${name}, ${word}`}>
+      <Link
+        to="/systems/$name"
+        params={{ name }}
+        search={{ console: spec.type === "container" ? undefined : "screen" }}
+        aria-label={`${name}, ${word}`}
+      >
         <View system={system} isSeen={isSeen && !isSilent} width={width} />
       </Link>
       <span className="row tile-tools">
-        <Link to="/systems/$name" params={{ name }} search={{ console: spec.type === "container" ? undefined : "screen" }} className="btn s pri">
+        <Link
+          to="/systems/$name"
+          params={{ name }}
+          search={{ console: spec.type === "container" ? undefined : "screen" }}
+          className="btn s pri"
+        >
           <IconDeviceDesktop size={14} stroke={1.75} /> Open
         </Link>
-        <Link to="/systems/$name/console" params={{ name }} className="btn s pri" aria-label={`Console of ${name}`} title="Console">
+        <Link
+          to="/systems/$name/console"
+          params={{ name }}
+          className="btn s pri"
+          aria-label={`Console of ${name}`}
+          title="Console"
+        >
           <IconTerminal2 size={14} stroke={1.75} />
         </Link>
-        {isOff(system) ? <Do action={start(name)} label={<IconPlayerPlay size={14} stroke={1.75} />} look="s pri" /> : <Do action={shutdown(name)} label={<IconPower size={14} stroke={1.75} />} look="s pri" />}
+        {isOff(system) ? (
+          <Do action={start(name)} label={<IconPlayerPlay size={14} stroke={1.75} />} look="s pri" />
+        ) : (
+          <Do action={shutdown(name)} label={<IconPower size={14} stroke={1.75} />} look="s pri" />
+        )}
       </span>
       <span className="row tile-name">
         <Glyph shape={shape} />
         <b className="ell">{name}</b>
-        <span className="small ell end" title={trouble}>{shape === "runs" ? load : trouble && glyph !== "down" ? upper(trouble) : glyph === "down" && since ? `${word} for ${span(Date.now() - since)}` : word}</span>
+        <span className="small ell end" title={trouble}>
+          {shape === "runs"
+            ? load
+            : trouble && glyph !== "down"
+              ? upper(trouble)
+              : glyph === "down" && since
+                ? `${word} for ${span(Date.now() - since)}`
+                : word}
+        </span>
       </span>
     </li>
   );
@@ -111,10 +153,21 @@ function View({ system, isSeen, width }: { system: Thing; isSeen: boolean; width
   const client = useQueryClient();
   const every = { enabled: isSeen, refetchInterval: EVERY_MS, retry: false, staleTime: EVERY_MS };
   const key = ["screen", system.uid, width];
-  const screen = useQuery({ ...every, enabled: isSeen && shown === "screen", queryKey: key, queryFn: () => inTurn(() => pictureOf(system, width, client.getQueryData<Picture>(key))) });
-  const log = useQuery({ ...every, enabled: isSeen && shown === "log", queryKey: ["screen", system.uid, "log"], queryFn: () => inTurn(() => link.get<{ lines: string[] }>(outputPath(system, LINES))) });
+  const screen = useQuery({
+    ...every,
+    enabled: isSeen && shown === "screen",
+    queryKey: key,
+    queryFn: () => inTurn(() => pictureOf(system, width, client.getQueryData<Picture>(key))),
+  });
+  const log = useQuery({
+    ...every,
+    enabled: isSeen && shown === "log",
+    queryKey: ["screen", system.uid, "log"],
+    queryFn: () => inTurn(() => link.get<{ lines: string[] }>(outputPath(system, LINES))),
+  });
   if (shown === "nothing") return <span className="screen s3">Off</span>;
-  if (shown === "log") return <pre className="screen">{(log.data?.lines ?? []).map((line) => shortened(plain(line))).join("\n")}</pre>;
+  if (shown === "log")
+    return <pre className="screen">{(log.data?.lines ?? []).map((line) => shortened(plain(line))).join("\n")}</pre>;
   return <span className="screen">{screen.data && <Shot picture={screen.data} />}</span>;
 }
 

@@ -2,13 +2,23 @@
 
 import { SegmentedControl } from "@mantine/core";
 import { useEffect, useState, useSyncExternalStore } from "react";
-import { forgetSteps, linesOf, scriptOf, stepsNow, subscribeSteps, titleOf, type Form, type Step } from "../script";
+import { type Form, forgetSteps, linesOf, type Step, scriptOf, stepsNow, subscribeSteps, titleOf } from "../script";
 import { Tick, Time } from "./bits";
 
 /** A line of the script: comments are dimmed, commands bold, and variables coloured. */
 function Line({ text }: { text: string }) {
   if (text.startsWith("#")) return <span className="s3">{text}</span>;
-  return text.split(/(^acpctl(?: --yes)?(?: [a-z][\w-]*){1,2}|^curl|\$\{?\w+\}?)/).map((piece, at) => (at % 2 === 0 ? piece : piece.startsWith("$") ? <span key={at} className="busy">{piece}</span> : <b key={at}>{piece}</b>));
+  return text.split(/(^acpctl(?: --yes)?(?: [a-z][\w-]*){1,2}|^curl|\$\{?\w+\}?)/).map((piece, at) =>
+    at % 2 === 0 ? (
+      piece
+    ) : piece.startsWith("$") ? (
+      <span key={at} className="busy">
+        {piece}
+      </span>
+    ) : (
+      <b key={at}>{piece}</b>
+    ),
+  );
 }
 
 export default function Script() {
@@ -24,6 +34,7 @@ export default function Script() {
   const marked = linesOf(pointed, text, form);
   const file = form === "yaml" ? "changes.yaml" : "changes.sh";
   const copy = () => void navigator.clipboard?.writeText(text).then(() => setCopied(true));
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a changed script has not been copied yet
   useEffect(() => {
     setCopied(false);
   }, [text]);
@@ -37,20 +48,31 @@ export default function Script() {
     if (event.key.toLowerCase() === "c" && !event.ctrlKey && !event.metaKey) return copy();
     if (!step) return;
     const ticks = [...event.currentTarget.querySelectorAll<HTMLElement>(".tick")];
-    ticks[Math.max(0, Math.min(ticks.length - 1, ticks.indexOf(document.activeElement as HTMLElement) + step))]?.focus();
+    ticks[
+      Math.max(0, Math.min(ticks.length - 1, ticks.indexOf(document.activeElement as HTMLElement) + step))
+    ]?.focus();
     event.preventDefault();
   };
-  if (!steps.length) return <p className="nothing">Your changes appear here as commands, which you can run again or keep in Git.</p>;
+  if (!steps.length)
+    return <p className="nothing">Your changes appear here as commands, which you can run again or keep in Git.</p>;
   return (
+    // biome-ignore lint/a11y/noStaticElementInteractions: handles the keys of the controls inside
     <div className="script" onKeyDown={onKey}>
       <div>
         <p className="s2">Run them again on another cluster, or keep them in Git.</p>
         <p className="row s2 small script-count">
-          This tab <span className="end">{chosen.length} of {steps.length} steps</span>
+          This tab{" "}
+          <span className="end">
+            {chosen.length} of {steps.length} steps
+          </span>
         </p>
         <ul className="lines">
           {steps.map((step, at) => (
-            <li key={`${step.ms} ${at}`} onPointerEnter={() => setPointed(step)} onPointerLeave={() => setPointed(undefined)}>
+            <li
+              key={`${step.ms} ${at}`}
+              onPointerEnter={() => setPointed(step)}
+              onPointerLeave={() => setPointed(undefined)}
+            >
               <label className="row top-aligned">
                 <Tick checked={isChosen(at)} change={() => turn(at)} />
                 <span className="s3">
@@ -72,7 +94,16 @@ export default function Script() {
         </p>
       </div>
       <div className="stack">
-        <SegmentedControl aria-label="Format" value={form} onChange={(value) => setForm(value as Form)} data={[{ value: "shell", label: "Shell" }, { value: "curl", label: "curl" }, { value: "yaml", label: "YAML" }]} />
+        <SegmentedControl
+          aria-label="Format"
+          value={form}
+          onChange={(value) => setForm(value as Form)}
+          data={[
+            { value: "shell", label: "Shell" },
+            { value: "curl", label: "curl" },
+            { value: "yaml", label: "YAML" },
+          ]}
+        />
         <pre className="cmd" tabIndex={0}>
           {text.split("\n").map((line, at, { length }) => (
             <span key={at} data-marked={marked.has(line) || undefined}>
@@ -86,7 +117,11 @@ export default function Script() {
             {isCopied ? "Copied" : "Copy"}
           </button>
           {typeof navigator.share === "function" && (
-            <button type="button" className="btn phone" onClick={() => void navigator.share({ title: file, text }).catch(() => {})}>
+            <button
+              type="button"
+              className="btn phone"
+              onClick={() => void navigator.share({ title: file, text }).catch(() => {})}
+            >
               Share
             </button>
           )}

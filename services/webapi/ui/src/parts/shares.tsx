@@ -6,7 +6,7 @@ import { useNow, useOthers } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { offered, preferred } from "../choices";
 import { readSize, size } from "../words";
-import { ask, AskButton, More, type Question } from "./ask";
+import { AskButton, ask, More, type Question } from "./ask";
 import { Head } from "./bits";
 
 /** Where shares can lie: the node itself has to see their files. */
@@ -19,7 +19,11 @@ const larger = (share: Thing): Question =>
     fields: { room: { label: "Size", value: size(share.spec.size_bytes) } },
     make: ({ room }) => {
       const bytes = readSize(room);
-      return !bytes ? "Enter a size like 20 GiB." : bytes < share.spec.size_bytes ? "Enter a larger size: shares cannot shrink." : declare("share", undefined, { size_bytes: bytes }, share);
+      return !bytes
+        ? "Enter a size like 20 GiB."
+        : bytes < share.spec.size_bytes
+          ? "Enter a larger size: shares cannot shrink."
+          : declare("share", undefined, { size_bytes: bytes }, share);
     },
   });
 
@@ -30,10 +34,18 @@ export function Shares() {
   const newShare = ask({
     title: "New share",
     about: "A directory that several systems use at the same time.",
-    fields: { name: { label: "Name" }, pool: { label: "Pool", choices: pools, value: preferred(pools) }, room: { label: "Size", hint: "empty: as much as the pool has" } },
+    fields: {
+      name: { label: "Name" },
+      pool: { label: "Pool", choices: pools, value: preferred(pools) },
+      room: { label: "Size", hint: "empty: as much as the pool has" },
+    },
     make: ({ name, pool, room }) => {
       const bytes = readSize(room);
-      return !name ? "Enter a name." : room && !bytes ? "Enter a size like 20 GiB." : create("share", name, { pool, size_bytes: bytes });
+      return !name
+        ? "Enter a name."
+        : room && !bytes
+          ? "Enter a size like 20 GiB."
+          : create("share", name, { pool, size_bytes: bytes });
     },
   });
   return (
@@ -44,8 +56,21 @@ export function Shares() {
           <li key={share.uid} className="row" style={{ minHeight: 40 }}>
             <IconFolderShare size={16} stroke={1.75} className={share.reason ? "icon warn" : "icon s3"} />
             <b>{share.name}</b>
-            <span className={share.reason ? "warn ell grow" : "s2 ell grow"}>{share.reason || `${share.spec.size_bytes ? `${size(share.spec.size_bytes)} ` : ""}in ${share.spec.pool}`}</span>
-            <More look="quiet s" questions={[share.spec.size_bytes && larger(share), { title: "Delete", about: "The files are kept in the pool.", make: () => remove("share", share.name), danger: true }]} />
+            <span className={share.reason ? "warn ell grow" : "s2 ell grow"}>
+              {share.reason || `${share.spec.size_bytes ? `${size(share.spec.size_bytes)} ` : ""}in ${share.spec.pool}`}
+            </span>
+            <More
+              look="quiet s"
+              questions={[
+                share.spec.size_bytes && larger(share),
+                {
+                  title: "Delete",
+                  about: "The files are kept in the pool.",
+                  make: () => remove("share", share.name),
+                  danger: true,
+                },
+              ]}
+            />
           </li>
         ))}
       </ul>

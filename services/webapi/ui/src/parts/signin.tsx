@@ -21,7 +21,19 @@ export function SignIn() {
   if (!setup && state !== "signed-out") return null;
   const title = setup ? "Set your password" : "Sign in";
   return (
-    <Modal key={title} opened onClose={() => {}} withCloseButton={false} centered size={440} padding={28} zIndex={250} attributes={{ content: { "aria-label": title } }} overlayProps={{ backgroundOpacity: 0.9, color: "var(--ground)" }} transitionProps={{ duration: 0 }}>
+    <Modal
+      key={title}
+      opened
+      onClose={() => {}}
+      withCloseButton={false}
+      centered
+      size={440}
+      padding={28}
+      zIndex={250}
+      attributes={{ content: { "aria-label": title } }}
+      overlayProps={{ backgroundOpacity: 0.9, color: "var(--ground)" }}
+      transitionProps={{ duration: 0 }}
+    >
       <div className="stack form">
         <div className="row" style={{ gap: 12 }}>
           <Ring heard={[true, true, true, true, true]} grey size={36} />
@@ -30,7 +42,17 @@ export function SignIn() {
             <p className="s2 small ell">on {location.hostname}</p>
           </div>
         </div>
-        {setup ? <Setup secret={setup} close={() => (setSetup(undefined), void link.reconnect())} /> : <Methods />}
+        {setup ? (
+          <Setup
+            secret={setup}
+            close={() => {
+              setSetup(undefined);
+              void link.reconnect();
+            }}
+          />
+        ) : (
+          <Methods />
+        )}
       </div>
     </Modal>
   );
@@ -51,7 +73,13 @@ function Setup({ secret, close }: { secret: string; close: () => void }) {
 }
 
 function Methods() {
-  const { data, isFetched } = useQuery({ queryKey: ["providers"], queryFn: readProviders, retry: false, gcTime: 0, refetchInterval: ({ state }) => !state.data && PROVIDERS_AGAIN_MS });
+  const { data, isFetched } = useQuery({
+    queryKey: ["providers"],
+    queryFn: readProviders,
+    retry: false,
+    gcTime: 0,
+    refetchInterval: ({ state }) => !state.data && PROVIDERS_AGAIN_MS,
+  });
   const { alert, attempt } = useAttempt(link.refused);
   const [wantsKey, setWantsKey] = useState<boolean>();
   // The session exists, and the form still shows the recovery codes.
@@ -81,7 +109,8 @@ function Methods() {
             {isKey ? "Use a password" : "Use an API key"}
           </button>
           <p className="s2 small">
-            No access? Run <code className="mono">acpctl web</code> as root on a node. It prints a link that signs you in once.
+            No access? Run <code className="mono">acpctl web</code> as root on a node. It prints a link that signs you
+            in once.
           </p>
         </>
       )}
@@ -104,7 +133,16 @@ function KeyForm() {
   });
   return (
     <form onSubmit={submit} className="stack form">
-      <TextInput type="password" autoFocus data-autofocus label="API key" placeholder="acpk." value={typed} onChange={(event) => setTyped(event.target.value)} autoComplete="current-password" />
+      <TextInput
+        type="password"
+        autoFocus
+        data-autofocus
+        label="API key"
+        placeholder="acpk."
+        value={typed}
+        onChange={(event) => setTyped(event.target.value)}
+        autoComplete="current-password"
+      />
       {alert}
       <button type="submit" className="btn pri big" disabled={busy || !typed.trim()}>
         {busy ? "Signing in" : "Sign in"}

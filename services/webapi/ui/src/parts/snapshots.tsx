@@ -6,12 +6,13 @@ import * as actions from "../actions";
 import { useLink, useOthers } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { hasVolumes, isOff } from "../states";
-import { ask, AskButton, YES_NO, type Question } from "./ask";
+import { AskButton, ask, type Question, YES_NO } from "./ask";
 import { Time } from "./bits";
 import { RollbackEffects } from "./effects";
 
 /** Suggests a name, like `before-21-dec`. */
-export const nextName = (): string => `before-${new Date().toLocaleDateString("en-GB", { day: "numeric", month: "short" }).toLowerCase().replace(/\W+/g, "-")}`;
+export const nextName = (): string =>
+  `before-${new Date().toLocaleDateString("en-GB", { day: "numeric", month: "short" }).toLowerCase().replace(/\W+/g, "-")}`;
 
 /** How a snapshot affects the system. */
 export const snapshotAbout = ({ spec }: Thing): string =>
@@ -23,15 +24,35 @@ const taking = (system: Thing, taken: string[]): Question =>
   ask({
     title: "Take snapshot",
     about: snapshotAbout(system),
-    fields: { as: { label: "Name", value: nextName() }, days: { label: "Delete after, in days", hint: "empty: never" }, memory: { label: "Include the memory, so that the guest can continue from here", value: "no", choices: YES_NO, only: () => !isOff(system) && system.spec.type !== "container" } },
-    make: ({ as, days, memory }) => (!as ? "Enter a name." : taken.includes(as) ? `Snapshot ${as} exists already.` : days && !/^[1-9]\d*$/.test(days) ? "Enter a number of days, like 7." : actions.snapshot(system.name, as, Number(days) || undefined, memory === "yes" && !isOff(system))),
+    fields: {
+      as: { label: "Name", value: nextName() },
+      days: { label: "Delete after, in days", hint: "empty: never" },
+      memory: {
+        label: "Include the memory, so that the guest can continue from here",
+        value: "no",
+        choices: YES_NO,
+        only: () => !isOff(system) && system.spec.type !== "container",
+      },
+    },
+    make: ({ as, days, memory }) =>
+      !as
+        ? "Enter a name."
+        : taken.includes(as)
+          ? `Snapshot ${as} exists already.`
+          : days && !/^[1-9]\d*$/.test(days)
+            ? "Enter a number of days, like 7."
+            : actions.snapshot(system.name, as, Number(days) || undefined, memory === "yes" && !isOff(system)),
   });
 
 /** Copies of the disks as they are now, or as of a snapshot. A clone needs a snapshot, which a container without disks cannot have. */
 export function copies(system: Thing, from?: string): Question[] {
   const { name } = system;
   const isContainer = system.spec.type === "container";
-  const effect = !isContainer ? "It is ready at once" : from ? "The disks are copied" : `${name} is paused while its disks are copied`;
+  const effect = !isContainer
+    ? "It is ready at once"
+    : from
+      ? "The disks are copied"
+      : `${name} is paused while its disks are copied`;
   const clone = ask({
     title: "Clone",
     about: `Creates a system like ${name}, with the disks ${from ? `as of snapshot ${from}` : "as they are now"}. ${effect}, and either system can be deleted later.`,
@@ -68,7 +89,15 @@ export function useSnapshots(system: string): Snapshot[] | undefined {
   return all
     ?.flatMap(({ uid, places: [place] }) => {
       if (place?.status.system !== system) return [];
-      const { snapshot: name, taken_ms: taken, until_ms: until, allocated_bytes: bytes, consistency, schedule, reason } = place.status;
+      const {
+        snapshot: name,
+        taken_ms: taken,
+        until_ms: until,
+        allocated_bytes: bytes,
+        consistency,
+        schedule,
+        reason,
+      } = place.status;
       return [{ uid, name, taken, until, bytes, consistency, schedule, reason: reason ?? "" }];
     })
     .sort((a, b) => b.taken - a.taken);
@@ -79,11 +108,26 @@ export function TakeSnapshot({ system, isShort, not }: { system: Thing; isShort?
   const question = taking(system, useSnapshots(system.name)?.map((one) => one.name) ?? []);
   if (!actions.may(useLink().identity?.scope, "operate")) return null;
   if (!isShort) return <AskButton question={question} look="s" />;
-  const label = <><IconCamera size={15} stroke={1.75} className="icon optional" /> Snapshot</>;
-  return not ? <button type="button" className="btn" disabled title={not}>{label}</button> : <AskButton question={question}>{label}</AskButton>;
+  const label = (
+    <>
+      <IconCamera size={15} stroke={1.75} className="icon optional" /> Snapshot
+    </>
+  );
+  return not ? (
+    <button type="button" className="btn" disabled title={not}>
+      {label}
+    </button>
+  ) : (
+    <AskButton question={question}>{label}</AskButton>
+  );
 }
 
-export const deletion = (system: string, name: string): Question => ({ title: "Delete", about: `${system} cannot be reverted to ${name} any more.`, make: () => actions.deleteSnapshot(system, name), danger: true });
+export const deletion = (system: string, name: string): Question => ({
+  title: "Delete",
+  about: `${system} cannot be reverted to ${name} any more.`,
+  make: () => actions.deleteSnapshot(system, name),
+  danger: true,
+});
 
 /** Snapshots that the page of a system lists. */
 const LISTED = 3;
@@ -107,7 +151,13 @@ export function NewestSnapshots({ system, all }: { system: Thing; all: Snapshot[
         };
         return (
           <li key={uid} className="row part">
-            <Link to="/systems/$name/snapshots" params={{ name: system.name }} search={{ show: name }} className="ell" title={name}>
+            <Link
+              to="/systems/$name/snapshots"
+              params={{ name: system.name }}
+              search={{ show: name }}
+              className="ell"
+              title={name}
+            >
               {name}
             </Link>
             <span className={reason ? "warn small ell grow" : "s3 small taken"} title={reason || undefined}>

@@ -30,13 +30,33 @@ export function Spark({ kind, name, field, width, least = 0 }: Props) {
     return () => clearTimeout(timer);
   }, []);
   const path = `/v1/series/${kind}/${encodeURIComponent(name)}?from=-1h&points=${POINTS}`;
-  const { data } = useQuery({ queryKey: [path], queryFn: () => link.get<Partial<Series>>(path), enabled: isSettled, refetchInterval: EVERY_MS, staleTime: EVERY_MS, gcTime: EVERY_MS, retry: false });
+  const { data } = useQuery({
+    queryKey: [path],
+    queryFn: () => link.get<Partial<Series>>(path),
+    enabled: isSettled,
+    refetchInterval: EVERY_MS,
+    staleTime: EVERY_MS,
+    gcTime: EVERY_MS,
+    retry: false,
+  });
   const all = data?.fields?.find((one) => !field || one.name === field)?.average ?? [];
   // As in charts, the curve of a young object begins with its first value.
-  const values = all.slice(Math.max(0, Math.min(all.findIndex((one) => one !== null), all.length - POINTS_MIN)));
+  const values = all.slice(
+    Math.max(
+      0,
+      Math.min(
+        all.findIndex((one) => one !== null),
+        all.length - POINTS_MIN,
+      ),
+    ),
+  );
   const top = Math.max(least, ...values.map((one) => one ?? 0)) || 1;
   const step = width / Math.max(1, values.length - 1);
-  const points = values.map((one, at) => (one === null ? "" : `${values[at - 1] == null ? "M" : "L"}${(at * step).toFixed(1)} ${(HEIGHT - 2 - (Math.max(0, one) / top) * (HEIGHT - 4)).toFixed(1)}h0`));
+  const points = values.map((one, at) =>
+    one === null
+      ? ""
+      : `${values[at - 1] == null ? "M" : "L"}${(at * step).toFixed(1)} ${(HEIGHT - 2 - (Math.max(0, one) / top) * (HEIGHT - 4)).toFixed(1)}h0`,
+  );
   return (
     <svg className="spark" width={width} height={HEIGHT} aria-hidden>
       <path d={points.join("")} />

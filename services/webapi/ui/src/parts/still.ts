@@ -14,7 +14,10 @@ export function useStill<Item extends object>(items: Item[], keyOf: (item: Item)
   const [isOver, setOver] = useState(false);
   const timer = useRef<number>(undefined);
   const last = useRef<{ items: (Item & { isGone?: boolean })[]; view: string }>({ items, view });
-  const still: (Item & { isGone?: boolean })[] = useMemo(() => (isOver && last.current.view === view ? keepPlaces(last.current.items, items, keyOf) : items), [items, isOver, view, keyOf]);
+  const still: (Item & { isGone?: boolean })[] = useMemo(
+    () => (isOver && last.current.view === view ? keepPlaces(last.current.items, items, keyOf) : items),
+    [items, isOver, view, keyOf],
+  );
   last.current = { items: still, view };
   useEffect(() => () => clearTimeout(timer.current), []);
   const releaseAfter = (ms: number) => {
@@ -25,6 +28,12 @@ export function useStill<Item extends object>(items: Item[], keyOf: (item: Item)
     setOver(true);
     releaseAfter(RESTED_MS);
   };
-  const pointer = { onPointerEnter: hold, onPointerMove: hold, onPointerDown: hold, onWheel: hold, onPointerLeave: () => releaseAfter(LEFT_MS) };
+  const pointer = {
+    onPointerEnter: hold,
+    onPointerMove: hold,
+    onPointerDown: hold,
+    onWheel: hold,
+    onPointerLeave: () => releaseAfter(LEFT_MS),
+  };
   return { items: still, pointer };
 }

@@ -3,10 +3,10 @@
 import { Link } from "@tanstack/react-router";
 import { useMemo } from "react";
 import { undo } from "../actions";
-import { useAt } from "../at";
 import { nameOf, useDeclared, useLog, useMembers } from "../api/live";
 import type { Entry } from "../api/shapes";
-import { canUndo, specChanges, tell, type Change, type Told } from "../story";
+import { useAt } from "../at";
+import { type Change, canUndo, specChanges, type Told, tell } from "../story";
 import { browserSince, upper } from "../words";
 import { Time } from "./bits";
 import { Do } from "./do";
@@ -15,7 +15,11 @@ import { Do } from "./do";
 export function useNames(): (uid: string) => string | undefined {
   const members = useMembers();
   const { entries } = useLog();
-  const users = useDeclared("users", 60_000, entries.some(({ action }) => action?.type === "account" || action?.kind === "user")).items;
+  const users = useDeclared(
+    "users",
+    60_000,
+    entries.some(({ action }) => action?.type === "account" || action?.kind === "user"),
+  ).items;
   return useMemo(() => {
     const names = new Map<string, string>();
     for (const { action } of entries) if (action?.type === "create") names.set(action.uid, action.name);
@@ -55,7 +59,15 @@ export function who({ actor }: Entry): string {
 }
 
 /** `plain`: all lines are about one object, whose name is said elsewhere. */
-export function Lines({ lines, end, plain }: { plain?: boolean; lines: Line[]; end?: (line: Line) => React.ReactNode }) {
+export function Lines({
+  lines,
+  end,
+  plain,
+}: {
+  plain?: boolean;
+  lines: Line[];
+  end?: (line: Line) => React.ReactNode;
+}) {
   return (
     <ol className="story">
       {lines.map(({ entry, told, changes }) => (
@@ -64,7 +76,13 @@ export function Lines({ lines, end, plain }: { plain?: boolean; lines: Line[]; e
           <div className="grow">
             <Link to="/events" search={{ at: entry.index }} className="ell" style={{ display: "block" }}>
               {entry.refused && <span className="warn">Refused: </span>}
-              {plain ? upper(told.what) : <><b>{told.subject}</b> {told.what}</>}
+              {plain ? (
+                upper(told.what)
+              ) : (
+                <>
+                  <b>{told.subject}</b> {told.what}
+                </>
+              )}
             </Link>
             <div className="s3 small ell">
               {who(entry)}

@@ -22,7 +22,12 @@ import { copies, TakeSnapshot } from "./snapshots";
 import { Lines, Undo, useStory } from "./story";
 import { Tags } from "./tags";
 
-const asked = (action: actions.Action, danger = false): Question => ({ title: action.label, about: action.ask?.about, make: () => action, danger });
+const asked = (action: actions.Action, danger = false): Question => ({
+  title: action.label,
+  about: action.ask?.about,
+  make: () => action,
+  danger,
+});
 
 /** The menu of a system. */
 function questions(system: Thing): (Question | false)[] {
@@ -58,12 +63,27 @@ function deletion(system: Thing): Question {
       </>
     ),
     fields: { typed: { label: `Type ${name} to confirm` } },
-    make: ({ typed }) => (typed !== name ? "Type the name to confirm." : isOff(system) ? actions.remove("system", name) : actions.removeRunning(name)),
+    make: ({ typed }) =>
+      typed !== name
+        ? "Type the name to confirm."
+        : isOff(system)
+          ? actions.remove("system", name)
+          : actions.removeRunning(name),
   });
 }
 
 /** `isMended`: another button, which fixes a problem, is the primary one. */
-export function SystemActions({ system, silent, isMended, hasSnapshot }: { system: Thing; silent: ReadonlySet<string>; isMended?: boolean; hasSnapshot?: boolean }) {
+export function SystemActions({
+  system,
+  silent,
+  isMended,
+  hasSnapshot,
+}: {
+  system: Thing;
+  silent: ReadonlySet<string>;
+  isMended?: boolean;
+  hasSnapshot?: boolean;
+}) {
   const { name, state } = system;
   const members = useMembers();
   // The buttons stay while a job runs: one of them shows its result.
@@ -78,11 +98,19 @@ export function SystemActions({ system, silent, isMended, hasSnapshot }: { syste
   const immovable = quiet ?? restoring ?? obstacle(actions.moveTo(name, ""));
   return (
     <>
-      {isOff(system) && !isAtWork && <Do action={actions.start(name)} icon={IconPlayerPlay} look={isMended ? "" : "pri"} not={quiet ?? (isLost && system.spec.floating ? NO_QUORUM : undefined)} />}
+      {isOff(system) && !isAtWork && (
+        <Do
+          action={actions.start(name)}
+          icon={IconPlayerPlay}
+          look={isMended ? "" : "pri"}
+          not={quiet ?? (isLost && system.spec.floating ? NO_QUORUM : undefined)}
+        />
+      )}
       {state === "paused" && <Do action={actions.resume(name)} icon={IconPlayerPlay} look="pri" not={quiet} />}
       {isUp && <Do action={actions.shutdown(name)} icon={IconPower} not={quiet} />}
       {isUp && <Do action={actions.restart(name)} icon={IconRefresh} not={quiet} />}
-      {members.length > 1 && system.spec.type !== "container" &&
+      {members.length > 1 &&
+        system.spec.type !== "container" &&
         (immovable ? (
           <button type="button" className="btn" disabled title={immovable}>
             <IconArrowRight size={15} stroke={1.75} className="icon optional" /> Move
@@ -92,7 +120,9 @@ export function SystemActions({ system, silent, isMended, hasSnapshot }: { syste
             <IconArrowRight size={15} stroke={1.75} className="icon optional" /> Move
           </Link>
         ))}
-      {hasSnapshot && <TakeSnapshot system={system} isShort not={down ?? (isMoving ? "The system is being migrated." : restoring)} />}
+      {hasSnapshot && (
+        <TakeSnapshot system={system} isShort not={down ?? (isMoving ? "The system is being migrated." : restoring)} />
+      )}
       <More questions={questions(system)} />
     </>
   );
@@ -109,8 +139,21 @@ export function Load({ system }: { system: Thing }) {
     <div className="loads">
       {series && cpu && memory ? (
         <>
-          <Chart small title="CPU" series={series} lines={[{ values: cpu, colour: "var(--ok)" }]} top={100 * (spec.cpus || 1)} say={(value) => `${Math.round(value / (spec.cpus || 1))}%`} />
-          <Chart small {...memoryChart(system, memory)} series={series} lines={[{ values: memory, colour: "var(--ok)" }]} say={size} />
+          <Chart
+            small
+            title="CPU"
+            series={series}
+            lines={[{ values: cpu, colour: "var(--ok)" }]}
+            top={100 * (spec.cpus || 1)}
+            say={(value) => `${Math.round(value / (spec.cpus || 1))}%`}
+          />
+          <Chart
+            small
+            {...memoryChart(system, memory)}
+            series={series}
+            lines={[{ values: memory, colour: "var(--ok)" }]}
+            say={size}
+          />
         </>
       ) : (
         <>
@@ -150,7 +193,10 @@ const LAST_LINES = 4;
 function LastLines({ system }: { system: Thing }) {
   const isNow = useAt() === undefined;
   const { data } = useAsked<{ lines?: string[] }>(outputPath(system, 3 * LAST_LINES), 5_000, isNow);
-  const lines = (data?.lines ?? []).map((line) => shortened(plain(line))).filter((line) => line.trim()).slice(-LAST_LINES);
+  const lines = (data?.lines ?? [])
+    .map((line) => shortened(plain(line)))
+    .filter((line) => line.trim())
+    .slice(-LAST_LINES);
   if (!isNow || !lines.length) return null;
   return (
     <section className="sec">
@@ -172,7 +218,11 @@ export function SystemPanel({ system, silent }: { system: Thing; silent: Readonl
         <Sentence system={system} silent={silent} />
       </p>
       <Tags thing={system} />
-      {system.reason && <p className="warn small wrapped"><Said text={upper(system.reason)} /></p>}
+      {system.reason && (
+        <p className="warn small wrapped">
+          <Said text={upper(system.reason)} />
+        </p>
+      )}
       <div className="row wrap panel-actions">
         {system.state === "running" && (
           <Link to="/systems/$name" params={{ name: system.name }} className="btn pri">
@@ -184,7 +234,12 @@ export function SystemPanel({ system, silent }: { system: Thing; silent: Readonl
       <Load system={system} />
       <LastLines system={system} />
       <section className="sec">
-        <Head title="Hardware" beside={networks.length ? `${networks.length > 1 ? "networks" : "network"} ${listed(networks)}` : "no network"} />
+        <Head
+          title="Hardware"
+          beside={
+            networks.length ? `${networks.length > 1 ? "networks" : "network"} ${listed(networks)}` : "no network"
+          }
+        />
         <Parts system={system} />
       </section>
       <section className="sec">

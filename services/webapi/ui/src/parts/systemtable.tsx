@@ -1,17 +1,21 @@
 //! The table of systems: virtual rows, sorting, selection, and the keys that work in it.
 
+// biome-ignore-all lint/a11y/useSemanticElements: virtual rows are positioned one by one, which a table does not allow
+// biome-ignore-all lint/a11y/useFocusableInteractive: the table has one focus, and the arrow keys choose a row
+// biome-ignore-all lint/a11y/useKeyWithClickEvents: the table handles the keys of all rows
+
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useCallback, useEffect, useMemo, useRef } from "react";
 import { useAsked, useIsPhone } from "../api/live";
-import { nodeOf, paths, toThing, type Json, type List, type Thing } from "../api/shapes";
+import { type Json, type List, nodeOf, paths, type Thing, toThing } from "../api/shapes";
 import { copiesOf } from "../backups";
 import { parse } from "../filter";
-import { addressOf, nextSort, rowKey, type Group, type Grouping, type Row } from "../rows";
-import { systemLook, type Look } from "../states";
+import { memoryShare } from "../memory";
+import { addressOf, type Group, type Grouping, nextSort, type Row, rowKey } from "../rows";
+import { type Look, systemLook } from "../states";
 import { notesOf } from "../tags";
 import { size, some } from "../words";
-import { memoryShare } from "../memory";
 import { Bar, Marked, NodeLink, Tick, Time } from "./bits";
 import { isInDialog, isTyping } from "./do";
 import { Glyph } from "./glyph";
@@ -53,7 +57,19 @@ function useBackupTimes(): Map<string, number> {
   }, [data]);
 }
 
-export function SystemTable({ rows: all, isWhole, grouping, where, sort, sortBy, silent, selected: chosen, select, show, open }: Props) {
+export function SystemTable({
+  rows: all,
+  isWhole,
+  grouping,
+  where,
+  sort,
+  sortBy,
+  silent,
+  selected: chosen,
+  select,
+  show,
+  open,
+}: Props) {
   // Unless the groups are nodes, each row names its node.
   const isFlat = grouping !== "node";
   const { items: rows, pointer } = useStill(all, rowKey, [where, sort, grouping, isWhole].join("|"));
@@ -65,6 +81,7 @@ export function SystemTable({ rows: all, isWhole, grouping, where, sort, sortBy,
   const isPhone = useIsPhone();
   // Heights are measured anew when a group is at another place.
   const groups = useMemo(() => rows.flatMap((row, at) => ("group" in row ? at : [])).join(), [rows]);
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a new function makes the virtualizer measure again
   const getItemKey = useCallback((at: number) => at, [groups, isPhone]);
   const virtual = useVirtualizer({
     getItemKey,
@@ -73,7 +90,10 @@ export function SystemTable({ rows: all, isWhole, grouping, where, sort, sortBy,
     estimateSize: (at) => ("group" in rows[at]! ? GROUP : isPhone ? ROW_PHONE : ROW),
     overscan: 12,
   });
-  const systems = useMemo(() => [...new Set(rows.flatMap((row) => ("system" in row && !row.isGone ? [row.system] : [])))], [rows]);
+  const systems = useMemo(
+    () => [...new Set(rows.flatMap((row) => ("system" in row && !row.isGone ? [row.system] : [])))],
+    [rows],
+  );
   const toggle = useCallback(
     (uid: string) => {
       const next = new Set(selected);
@@ -95,7 +115,8 @@ export function SystemTable({ rows: all, isWhole, grouping, where, sort, sortBy,
         open(next?.name);
         virtual.scrollToIndex(rows.findIndex((row) => "system" in row && row.system === next));
       } else if (event.key === " " && here && !(event.target as HTMLElement).closest("button, a")) toggle(here.uid);
-      else if (event.key === "Enter" && here && !(event.target as HTMLElement).closest("button, a")) void navigate({ to: "/systems/$name", params: { name: here.name } });
+      else if (event.key === "Enter" && here && !(event.target as HTMLElement).closest("button, a"))
+        void navigate({ to: "/systems/$name", params: { name: here.name } });
       else if (event.key === "t" && here) void navigate({ to: "/systems/$name/console", params: { name: here.name } });
       else if (event.key === "Escape" && !show && selected.size) select(new Set());
       else return;
@@ -108,10 +129,23 @@ export function SystemTable({ rows: all, isWhole, grouping, where, sort, sortBy,
   const isAll = systems.length > 0 && systems.every((one) => selected.has(one.uid));
   const columns = COLUMNS.filter((title) => isFlat || title !== "Node");
   return (
-    <div className={isFlat ? "systems flat" : "systems"} data-backups={backups.size > 0 || undefined} role="table" aria-label="Systems" aria-rowcount={systems.length} aria-busy={!isWhole} inert={!isWhole}>
+    <div
+      className={isFlat ? "systems flat" : "systems"}
+      data-backups={backups.size > 0 || undefined}
+      role="table"
+      aria-label="Systems"
+      aria-rowcount={systems.length}
+      aria-busy={!isWhole}
+      inert={!isWhole}
+    >
       <div className="systems-row systems-head" role="row">
         <span role="columnheader">
-          <Tick label="Select all" checked={isAll} partly={!isAll && selected.size > 0} change={() => select(new Set(isAll ? [] : systems.map((one) => one.uid)))} />
+          <Tick
+            label="Select all"
+            checked={isAll}
+            partly={!isAll && selected.size > 0}
+            change={() => select(new Set(isAll ? [] : systems.map((one) => one.uid)))}
+          />
         </span>
         <span role="columnheader">
           <span className="hidden">Status</span>
@@ -120,7 +154,12 @@ export function SystemTable({ rows: all, isWhole, grouping, where, sort, sortBy,
           const column = title.toLowerCase();
           const order = sort === column ? "ascending" : sort === `-${column}` ? "descending" : undefined;
           return (
-            <span key={title} role="columnheader" aria-sort={order} className={ON_PHONES.includes(title) ? "" : "optional"}>
+            <span
+              key={title}
+              role="columnheader"
+              aria-sort={order}
+              className={ON_PHONES.includes(title) ? "" : "optional"}
+            >
               <button type="button" className="sorts" onClick={() => sortBy(nextSort(sort, column))}>
                 {title} <span aria-hidden>{order && (order === "ascending" ? "↑" : "↓")}</span>
               </button>
@@ -139,7 +178,22 @@ export function SystemTable({ rows: all, isWhole, grouping, where, sort, sortBy,
             if ("group" in row) return <GroupRow key={rowKey(row)} row={row} place={place} isNode={!isFlat} />;
             if (row.isGone) return <GoneRow key={rowKey(row)} name={row.system.name} place={place} />;
             const { system } = row;
-            return <SystemRow key={rowKey(row)} system={system} look={systemLook(system, silent)} place={place} words={words} backup={backups.get(system.name)} hasCurve={!isPhone} isFlat={isFlat} isShown={system.name === show} isSelected={selected.has(system.uid)} toggle={toggle} open={open} />;
+            return (
+              <SystemRow
+                key={rowKey(row)}
+                system={system}
+                look={systemLook(system, silent)}
+                place={place}
+                words={words}
+                backup={backups.get(system.name)}
+                hasCurve={!isPhone}
+                isFlat={isFlat}
+                isShown={system.name === show}
+                isSelected={selected.has(system.uid)}
+                toggle={toggle}
+                open={open}
+              />
+            );
           })}
         </div>
       </div>
@@ -153,7 +207,9 @@ function GroupRow({ row, place, isNode }: { row: Group; place: React.CSSProperti
     <div className="systems-group" style={place} role="row">
       <span role="rowheader">
         {isNode ? <NodeLink name={row.group} /> : <b>{row.group}</b>}
-        <span className="s3 small">{row.shown.length === row.all ? some(row.all, "system") : `${row.shown.length} of ${row.all}`}</span>
+        <span className="s3 small">
+          {row.shown.length === row.all ? some(row.all, "system") : `${row.shown.length} of ${row.all}`}
+        </span>
         {down > 0 && (
           <Link to="/systems" search={{ where: "state=down" }} className="bad small">
             {down} down
@@ -196,12 +252,31 @@ interface RowProps {
   open: (name: string | undefined) => void;
 }
 
-function SystemRow({ system, look, place, words, backup, hasCurve, isFlat, isShown, isSelected, toggle, open }: RowProps) {
+function SystemRow({
+  system,
+  look,
+  place,
+  words,
+  backup,
+  hasCurve,
+  isFlat,
+  isShown,
+  isSelected,
+  toggle,
+  open,
+}: RowProps) {
   const { spec, stats } = system;
   const { description } = notesOf(system);
   const runs = look.word === "Running";
   return (
-    <div className="systems-row" role="row" style={place} data-shown={isShown || undefined} data-selected={isSelected || undefined} onClick={() => open(isShown ? undefined : system.name)}>
+    <div
+      className="systems-row"
+      role="row"
+      style={place}
+      data-shown={isShown || undefined}
+      data-selected={isSelected || undefined}
+      onClick={() => open(isShown ? undefined : system.name)}
+    >
       <span role="cell" onClick={(event) => event.stopPropagation()}>
         <Tick label={`Select ${system.name}`} checked={isSelected} change={() => toggle(system.uid)} />
       </span>
@@ -210,12 +285,33 @@ function SystemRow({ system, look, place, words, backup, hasCurve, isFlat, isSho
       </span>
       <span role="cell" className="ell">
         <Link to="/systems/$name" params={{ name: system.name }} onClick={(event) => event.stopPropagation()}>
-          <b><Marked text={system.name} words={words} /></b>
+          <b>
+            <Marked text={system.name} words={words} />
+          </b>
         </Link>
-        {description && <span className="s3 small optional described" title={description}><Marked text={description} words={words} /></span>}
+        {description && (
+          <span className="s3 small optional described" title={description}>
+            <Marked text={description} words={words} />
+          </span>
+        )}
       </span>
       <span role="cell" className="ell">
-        <span className={look.glyph === "down" ? "bad" : ["paused", "warn"].includes(look.glyph) ? "warn" : look.glyph === "busy" ? "busy" : "s2"}>{look.word}</span> <span className="s3" title={system.reason}>{system.reason}</span>
+        <span
+          className={
+            look.glyph === "down"
+              ? "bad"
+              : ["paused", "warn"].includes(look.glyph)
+                ? "warn"
+                : look.glyph === "busy"
+                  ? "busy"
+                  : "s2"
+          }
+        >
+          {look.word}
+        </span>{" "}
+        <span className="s3" title={system.reason}>
+          {system.reason}
+        </span>
       </span>
       <span role="cell" className="optional ell">
         <TagList thing={system} words={words} />
@@ -226,15 +322,23 @@ function SystemRow({ system, look, place, words, backup, hasCurve, isFlat, isSho
         </span>
       )}
       <span role="cell" className="optional row num s2 gauge" title={some(spec.cpus, "CPU")}>
-        {runs && hasCurve && <Spark kind="system" name={system.name} field="cpu_percent" width={52} least={25 * (spec.cpus || 1)} />}
-        <span className="end">{runs && stats.cpu_percent !== undefined ? `${Math.round(stats.cpu_percent / (spec.cpus || 1))}%` : ""}</span>
+        {runs && hasCurve && (
+          <Spark kind="system" name={system.name} field="cpu_percent" width={52} least={25 * (spec.cpus || 1)} />
+        )}
+        <span className="end">
+          {runs && stats.cpu_percent !== undefined ? `${Math.round(stats.cpu_percent / (spec.cpus || 1))}%` : ""}
+        </span>
       </span>
       <span role="cell" className="optional row gauge">
         {runs && memoryShare(system) !== undefined && <Bar part={memoryShare(system)!} />}
         <span className={runs ? "num s2 end" : "num s3 end"}>{size(spec.memory_bytes)}</span>
       </span>
-      <span role="cell" className="optional num s2 ell"><Marked text={addressOf(system) ?? ""} words={words} /></span>
-      <span role="cell" className="backed-up s3">{backup ? <Time ms={backup} /> : "–"}</span>
+      <span role="cell" className="optional num s2 ell">
+        <Marked text={addressOf(system) ?? ""} words={words} />
+      </span>
+      <span role="cell" className="backed-up s3">
+        {backup ? <Time ms={backup} /> : "–"}
+      </span>
     </div>
   );
 }

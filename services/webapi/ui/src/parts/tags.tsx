@@ -3,8 +3,8 @@
 import { IconNote, IconPencil, IconX } from "@tabler/icons-react";
 import { useEffect, useState } from "react";
 import { change } from "../actions";
-import { useAt } from "../at";
 import type { Json, Thing } from "../api/shapes";
+import { useAt } from "../at";
 import { notesOf, tagPatch, tagWords } from "../tags";
 import { Marked } from "./bits";
 import { isTyping, useObstacle, useRun } from "./do";
@@ -19,7 +19,8 @@ export function Tags({ thing, hasKey }: { thing: Thing; hasKey?: boolean }) {
   const save = (notes: Json) => void run(change(thing, notes));
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
-      if (!hasKey || isFixed || event.key !== "T" || event.ctrlKey || event.metaKey || event.altKey || isTyping(event)) return;
+      if (!hasKey || isFixed || event.key !== "T" || event.ctrlKey || event.metaKey || event.altKey || isTyping(event))
+        return;
       event.preventDefault();
       setEdited("tag");
     };
@@ -35,14 +36,25 @@ export function Tags({ thing, hasKey }: { thing: Thing; hasKey?: boolean }) {
         <span key={name} className="tag">
           {words[at]}
           {!isFixed && (
-            <button type="button" aria-label={`Remove tag ${name}`} disabled={busy} onClick={() => save({ notes: { tags: { [name]: null } } })}>
+            <button
+              type="button"
+              aria-label={`Remove tag ${name}`}
+              disabled={busy}
+              onClick={() => save({ notes: { tags: { [name]: null } } })}
+            >
               <IconX size={11} stroke={2} />
             </button>
           )}
         </span>
       ))}
       {edited === "tag" ? (
-        <Entry label="New tag" hint="prod or rack=12" value="" save={(text) => (text ? save(tagPatch(text)) : close())} close={close} />
+        <Entry
+          label="New tag"
+          hint="prod or rack=12"
+          value=""
+          save={(text) => (text ? save(tagPatch(text)) : close())}
+          close={close}
+        />
       ) : (
         !isFixed && (
           <button type="button" className="tag add" onClick={() => setEdited("tag")}>
@@ -51,13 +63,25 @@ export function Tags({ thing, hasKey }: { thing: Thing; hasKey?: boolean }) {
         )
       )}
       {edited === "description" ? (
-        <Entry label="Description" hint="What others should know" value={description} save={(text) => (text === description ? close() : save({ notes: { description: text || null } }))} close={close} />
+        <Entry
+          label="Description"
+          hint="What others should know"
+          value={description}
+          save={(text) => (text === description ? close() : save({ notes: { description: text || null } }))}
+          close={close}
+        />
       ) : (
         (description || !isFixed) && (
           <span className="row s2 wrapped">
             {description && <IconNote size={15} stroke={1.75} className="icon s3" />} {description}
             {!isFixed && (
-              <button type="button" className="s3" aria-label="Edit description" title="Edit description" onClick={() => setEdited("description")}>
+              <button
+                type="button"
+                className="s3"
+                aria-label="Edit description"
+                title="Edit description"
+                onClick={() => setEdited("description")}
+              >
                 {description ? <IconPencil size={14} stroke={1.75} /> : <span className="tag add">+ description</span>}
               </button>
             )}
@@ -91,7 +115,19 @@ function Entry({ label, hint, value, save, close }: EntryProps) {
     event.preventDefault();
     event.stopPropagation();
   };
-  return <input autoFocus aria-label={label} placeholder={hint} value={text} size={Math.max(16, text.length)} onChange={(event) => setText(event.target.value)} onKeyDown={onKey} spellCheck={false} autoComplete="off" />;
+  return (
+    <input
+      autoFocus
+      aria-label={label}
+      placeholder={hint}
+      value={text}
+      size={Math.max(16, text.length)}
+      onChange={(event) => setText(event.target.value)}
+      onKeyDown={onKey}
+      spellCheck={false}
+      autoComplete="off"
+    />
+  );
 }
 
 /** The tags in a list. */

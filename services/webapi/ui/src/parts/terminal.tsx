@@ -15,9 +15,27 @@ const AGAIN_MS_MAX = 10_000;
 
 /** The console's colours are the same in both themes, as a screen's are. */
 const COLOURS = {
-  background: "#0a0d0e", foreground: "#edf1f2", cursor: "#edf1f2", cursorAccent: "#0a0d0e", selectionBackground: "#3a474d",
-  black: "#1c2428", red: "#ff8069", green: "#4fc4a7", yellow: "#efb34d", blue: "#70b7f7", magenta: "#bda4f7", cyan: "#6fd0d8", white: "#b0bcc1",
-  brightBlack: "#8b989e", brightRed: "#ff9d8a", brightGreen: "#7fd8c1", brightYellow: "#f5c97c", brightBlue: "#99cbfa", brightMagenta: "#d0bffa", brightCyan: "#97dfe5", brightWhite: "#ffffff",
+  background: "#0a0d0e",
+  foreground: "#edf1f2",
+  cursor: "#edf1f2",
+  cursorAccent: "#0a0d0e",
+  selectionBackground: "#3a474d",
+  black: "#1c2428",
+  red: "#ff8069",
+  green: "#4fc4a7",
+  yellow: "#efb34d",
+  blue: "#70b7f7",
+  magenta: "#bda4f7",
+  cyan: "#6fd0d8",
+  white: "#b0bcc1",
+  brightBlack: "#8b989e",
+  brightRed: "#ff9d8a",
+  brightGreen: "#7fd8c1",
+  brightYellow: "#f5c97c",
+  brightBlue: "#99cbfa",
+  brightMagenta: "#d0bffa",
+  brightCyan: "#97dfe5",
+  brightWhite: "#ffffff",
 };
 
 /** Time for the earlier output to arrive, before a console counts as blank. */
@@ -51,8 +69,16 @@ export default function Terminal({ system, isShell, node, blank, leave }: Props)
   left.current = leave;
 
   const screen = useRef<Screen>(undefined);
+  // biome-ignore lint/correctness/useExhaustiveDependencies: each system starts with an empty terminal
   useEffect(() => {
-    const terminal = new Screen({ fontFamily: '"Hyperlegible Mono", monospace', fontSize: 13, lineHeight: 1.2, scrollback: LINES, theme: COLOURS, cursorBlink: false });
+    const terminal = new Screen({
+      fontFamily: '"Hyperlegible Mono", monospace',
+      fontSize: 13,
+      lineHeight: 1.2,
+      scrollback: LINES,
+      theme: COLOURS,
+      cursorBlink: false,
+    });
     const fit = new FitAddon();
     terminal.loadAddon(fit);
     terminal.open(box.current!);
@@ -77,6 +103,7 @@ export default function Terminal({ system, isShell, node, blank, leave }: Props)
     };
   }, [system]);
 
+  // biome-ignore lint/correctness/useExhaustiveDependencies: attaches again after a migration, and for a new shell
   useEffect(() => {
     const terminal = screen.current;
     if (!terminal || !isOpen) {
@@ -128,13 +155,27 @@ export default function Terminal({ system, isShell, node, blank, leave }: Props)
       {isBlank && !state && (
         <div className="tty-blank" role="status">
           <p>{blank} Enter shows a prompt, but also runs a command that is already typed.</p>
-          <button type="button" className="btn s" onClick={() => (screen.current?.input("\r"), screen.current?.focus())}>
+          <button
+            type="button"
+            className="btn s"
+            onClick={() => {
+              screen.current?.input("\r");
+              screen.current?.focus();
+            }}
+          >
             Send Enter
           </button>
         </div>
       )}
       {isOver && (
-        <button type="button" className="btn s tty-state" onClick={() => (setEnded(ended + 1), screen.current?.focus())}>
+        <button
+          type="button"
+          className="btn s tty-state"
+          onClick={() => {
+            setEnded(ended + 1);
+            screen.current?.focus();
+          }}
+        >
           New shell
         </button>
       )}

@@ -15,5 +15,16 @@ export function useTileSize() {
 
 export function TileSize() {
   const { at, set } = useTileSize();
-  return <input type="range" className="optional" aria-label="Size of the tiles" title="Size of the tiles: + and -" min={0} max={SIZES.length - 1} value={at} onChange={(event) => set(Number(event.target.value))} />;
+  return (
+    <input
+      type="range"
+      className="optional"
+      aria-label="Size of the tiles"
+      title="Size of the tiles: + and -"
+      min={0}
+      max={SIZES.length - 1}
+      value={at}
+      onChange={(event) => set(Number(event.target.value))}
+    />
+  );
 }

@@ -2,11 +2,11 @@
 
 import { useNavigate } from "@tanstack/react-router";
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
-import { useAt } from "../at";
 import { readOlder, useClock, useLink, useLog, useQuorum } from "../api/live";
 import type { Entry } from "../api/shapes";
-import { count, some, span } from "../words";
+import { useAt } from "../at";
 import { stepsNow, subscribeSteps } from "../script";
+import { count, some, span } from "../words";
 import { JobCounts } from "./jobs";
 import { useScore } from "./score";
 
@@ -24,13 +24,21 @@ export function useTravel(): (at: number | undefined) => void {
 }
 
 /** The newest entry that is not after this time. */
-const entryAt = (entries: Entry[], time: number): Entry | undefined => entries.find((entry) => (entry.time_ms ?? 0) <= time);
+const entryAt = (entries: Entry[], time: number): Entry | undefined =>
+  entries.find((entry) => (entry.time_ms ?? 0) <= time);
 
 function ScriptButton({ open }: { open: () => void }) {
   const steps = useSyncExternalStore(subscribeSteps, stepsNow).length;
   if (!steps) return null;
   return (
-    <button type="button" className="jobs-link mono" aria-haspopup="dialog" title="Your changes as a script: Shift S" aria-label={`Your changes as a script, ${some(steps, "step")}`} onClick={open}>
+    <button
+      type="button"
+      className="jobs-link mono"
+      aria-haspopup="dialog"
+      title="Your changes as a script: Shift S"
+      aria-label={`Your changes as a script, ${some(steps, "step")}`}
+      onClick={open}
+    >
       &gt;_ {steps}
     </button>
   );
@@ -46,7 +54,9 @@ export function Timeline({ jobs, script }: { jobs?: { isOpen: boolean; toggle: (
   const [width, setWidth] = useState(800);
   const { state } = useLink();
   const quorum = useQuorum();
-  const troubles = (useScore()?.lines ?? []).flatMap((line) => line.troubles.map((one) => ({ since: one.since_ms, isBad: line.severity === "error" })));
+  const troubles = (useScore()?.lines ?? []).flatMap((line) =>
+    line.troubles.map((one) => ({ since: one.since_ms, isBad: line.severity === "error" })),
+  );
 
   useEffect(() => {
     if (!line.current) return;
@@ -56,9 +66,11 @@ export function Timeline({ jobs, script }: { jobs?: { isOpen: boolean; toggle: (
   }, []);
   const oldest = entries.at(-1);
   // Of a young cluster it shows the whole life.
-  const whole = complete && oldest?.index === 1 ? Math.min(DAY_MS, Math.max(HOUR_MS, now - (oldest.time_ms ?? 0))) : DAY_MS;
+  const whole =
+    complete && oldest?.index === 1 ? Math.min(DAY_MS, Math.max(HOUR_MS, now - (oldest.time_ms ?? 0))) : DAY_MS;
   useEffect(() => {
-    if (complete && oldest && oldest.index > 1 && entries.length < 5_000 && (oldest.time_ms ?? 0) > Date.now() - DAY_MS) void readOlder().catch(() => {});
+    if (complete && oldest && oldest.index > 1 && entries.length < 5_000 && (oldest.time_ms ?? 0) > Date.now() - DAY_MS)
+      void readOlder().catch(() => {});
   }, [complete, oldest, entries.length]);
 
   const bars = useMemo(() => {
@@ -72,7 +84,10 @@ export function Timeline({ jobs, script }: { jobs?: { isOpen: boolean; toggle: (
   const most = Math.max(8, ...bars);
   const step = STEPS.find((one) => whole / one <= TICKS_MAX)!;
   const midnight = new Date(now - whole).setHours(0, 0, 0, 0);
-  const hours = Array.from({ length: TICKS_MAX + 1 }, (_, at) => midnight + (Math.ceil((now - whole - midnight) / step) + at) * step).filter((time) => time < now - whole / 24);
+  const hours = Array.from(
+    { length: TICKS_MAX + 1 },
+    (_, at) => midnight + (Math.ceil((now - whole - midnight) / step) + at) * step,
+  ).filter((time) => time < now - whole / 24);
   const place = (time: number) => Math.max(0, Math.min(1, (time - now + whole) / whole)) * width;
   const chosen = at === undefined ? undefined : (entries.find((entry) => entry.index <= at)?.time_ms ?? now - whole);
 
@@ -97,6 +112,7 @@ export function Timeline({ jobs, script }: { jobs?: { isOpen: boolean; toggle: (
       <svg
         ref={line}
         className="line"
+        // biome-ignore lint/a11y/noNoninteractiveElementToInteractiveRole: the drawing is the slider, and handles its keys
         role="slider"
         tabIndex={0}
         aria-label="Time that is shown"
@@ -114,12 +130,31 @@ export function Timeline({ jobs, script }: { jobs?: { isOpen: boolean; toggle: (
         {bars.map((n, bar) => {
           const height = n ? 2 + (n / most) * 17 : 0;
           const isLater = chosen !== undefined && (bar / BARS) * width > place(chosen);
-          return n ? <rect key={bar} x={(bar * width) / BARS} y={25 - height} width={Math.max(1, width / BARS - 1.6)} height={height} rx="1" fill={isLater ? "var(--line2)" : "var(--ink3)"} /> : null;
+          return n ? (
+            <rect
+              key={bar}
+              x={(bar * width) / BARS}
+              y={25 - height}
+              width={Math.max(1, width / BARS - 1.6)}
+              height={height}
+              rx="1"
+              fill={isLater ? "var(--line2)" : "var(--ink3)"}
+            />
+          ) : null;
         })}
         <path d={`M0 26.5H${width}`} stroke="var(--line2)" />
-        {troubles.filter(({ since }) => since > now - whole).map(({ since, isBad }, at) => (
-          <path key={at} d={isBad ? "m-3 -3 6 6m0-6-6 6" : "M0-4 4 3H-4Z"} transform={`translate(${place(since)} 5)`} fill={isBad ? "none" : "var(--warn)"} stroke={isBad ? "var(--bad)" : "none"} strokeWidth="1.8" />
-        ))}
+        {troubles
+          .filter(({ since }) => since > now - whole)
+          .map(({ since, isBad }, at) => (
+            <path
+              key={at}
+              d={isBad ? "m-3 -3 6 6m0-6-6 6" : "M0-4 4 3H-4Z"}
+              transform={`translate(${place(since)} 5)`}
+              fill={isBad ? "none" : "var(--warn)"}
+              stroke={isBad ? "var(--bad)" : "none"}
+              strokeWidth="1.8"
+            />
+          ))}
         {hours.map((time) => (
           <g key={time}>
             <path d={`M${place(time)} 26v5`} stroke="var(--line2)" />
@@ -153,7 +188,14 @@ export function Timeline({ jobs, script }: { jobs?: { isOpen: boolean; toggle: (
         ) : (
           <>
             <svg width="8" height="8" aria-hidden>
-              <circle cx="4" cy="4" r={quorum?.degraded || state !== "open" ? 3 : 4} fill={state === "open" && !quorum?.degraded ? "var(--ok)" : "none"} stroke={state !== "open" ? "var(--off)" : quorum?.degraded ? "var(--warn)" : "none"} strokeWidth="1.6" />
+              <circle
+                cx="4"
+                cy="4"
+                r={quorum?.degraded || state !== "open" ? 3 : 4}
+                fill={state === "open" && !quorum?.degraded ? "var(--ok)" : "none"}
+                stroke={state !== "open" ? "var(--off)" : quorum?.degraded ? "var(--warn)" : "none"}
+                strokeWidth="1.6"
+              />
             </svg>
             <b>{state !== "open" ? "Offline" : quorum?.degraded ? "No quorum" : "Live"}</b>
             <span className="s3 num">entry {count(newest)}</span>

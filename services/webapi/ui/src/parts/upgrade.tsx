@@ -5,7 +5,7 @@ import { changeUpgrade, rollBackUpgrade, skipUpgrade, startUpgrade, type Upgrade
 import { link } from "../api/link";
 import { useNow, useOthers } from "../api/live";
 import { upper, when } from "../words";
-import { ask, AskButton, YES_NO, type Question } from "./ask";
+import { AskButton, ask, type Question, YES_NO } from "./ask";
 import { Failed, Head, NodeLink, Waiting } from "./bits";
 import { Do } from "./do";
 import type { Maintenance } from "./reboot";
@@ -25,18 +25,34 @@ interface Plan {
   obstacles: string[];
 }
 
-const STATES = { running: "is running", waiting: "is waiting", paused: "is paused", aborted: "was aborted", done: "is done" };
+const STATES = {
+  running: "is running",
+  waiting: "is waiting",
+  paused: "is paused",
+  aborted: "was aborted",
+  done: "is done",
+};
 const STEPS: Record<Maintenance["step"], string> = {
-  install: "installing packages", migrate: "migrating systems", stop: "shutting down systems", down: "rebooting", check: "starting services", restore: "bringing back systems",
+  install: "installing packages",
+  migrate: "migrating systems",
+  stop: "shutting down systems",
+  down: "rebooting",
+  check: "starting services",
+  restore: "bringing back systems",
 };
 const titleOf = ({ work: { version, back, host } }: Upgrade): string =>
   version ? `${back ? "rollback of" : "upgrade to"} ${version}` : host ? "update of the hosts" : "rolling reboot";
 const inOrder = ({ nodes }: Upgrade) => Object.entries(nodes).sort(([, one], [, other]) => one.order - other.order);
-const requestOf = ({ acp, host, reboot }: Record<"acp" | "host" | "reboot", string>): UpgradeRequest => ({ keep_version: acp === "no", host: host === "yes", reboot });
+const requestOf = ({ acp, host, reboot }: Record<"acp" | "host" | "reboot", string>): UpgradeRequest => ({
+  keep_version: acp === "no",
+  host: host === "yes",
+  reboot,
+});
 
 const START: Question = ask({
   title: "Upgrade",
-  about: "One node after the other installs the newest packages that apt offers. The upgrade pauses if a new error appears.",
+  about:
+    "One node after the other installs the newest packages that apt offers. The upgrade pauses if a new error appears.",
   fields: {
     acp: { label: "Upgrade ACP", value: "yes", choices: YES_NO },
     host: { label: "Install the updates of the hosts", value: "no", choices: YES_NO },
@@ -50,16 +66,34 @@ const START: Question = ask({
 function Effects({ request }: { request: UpgradeRequest }) {
   const path = "/v1/upgrade/plan";
   const { data, error } = useQuery({
-    queryKey: [path, request], queryFn: async () => (await link.call<Plan>("POST", path, request)).body, retry: false, staleTime: Infinity, gcTime: 0,
+    queryKey: [path, request],
+    queryFn: async () => (await link.call<Plan>("POST", path, request)).body,
+    retry: false,
+    staleTime: Infinity,
+    gcTime: 0,
   });
   if (error) return <Failed error={error} />;
   if (!data) return <Waiting rows={2} />;
-  const waiting = inOrder(data.upgrade).filter(([, node]) => node.state === "waiting").map(([name]) => name);
+  const waiting = inOrder(data.upgrade)
+    .filter(([, node]) => node.state === "waiting")
+    .map(([name]) => name);
   return (
     <ul className="lines">
-      {data.obstacles.map((text) => <li key={text} className="warn plan-line">{text}</li>)}
-      <li className="plan-line">{waiting.length ? `${upper(titleOf(data.upgrade))}, in this order: ${waiting.join(", ")}` : "All nodes are up to date."}</li>
-      {data.effects.map((text) => <li key={text} className="plan-line">{upper(text)}</li>)}
+      {data.obstacles.map((text) => (
+        <li key={text} className="warn plan-line">
+          {text}
+        </li>
+      ))}
+      <li className="plan-line">
+        {waiting.length
+          ? `${upper(titleOf(data.upgrade))}, in this order: ${waiting.join(", ")}`
+          : "All nodes are up to date."}
+      </li>
+      {data.effects.map((text) => (
+        <li key={text} className="plan-line">
+          {upper(text)}
+        </li>
+      ))}
     </ul>
   );
 }
@@ -71,7 +105,11 @@ export function Upgrades() {
   const isHeld = upgrade?.state === "running" || upgrade?.state === "paused";
   return (
     <section className="sec">
-      <Head title="Upgrade" beside="ACP and the hosts, node by node" more={!isHeld && <AskButton question={START} look="s" />} />
+      <Head
+        title="Upgrade"
+        beside="ACP and the hosts, node by node"
+        more={!isHeld && <AskButton question={START} look="s" />}
+      />
       {upgrade && <Progress upgrade={upgrade} />}
     </section>
   );
@@ -87,7 +125,10 @@ function Progress({ upgrade }: { upgrade: Upgrade }) {
       <div className="row wrap">
         <span className={`grow wrapped ${state === "paused" ? "warn" : ""}`}>
           The {titleOf(upgrade)} {STATES[state]}
-          {reason && `: ${reason}`}. <span className="s3">Started by {upgrade.by}, {when(upgrade.started_ms)}.</span>
+          {reason && `: ${reason}`}.{" "}
+          <span className="s3">
+            Started by {upgrade.by}, {when(upgrade.started_ms)}.
+          </span>
         </span>
         {isActive && <Do action={changeUpgrade("pause")} look="s" />}
         {state === "paused" && <Do action={changeUpgrade("resume")} look="s" />}
@@ -95,17 +136,26 @@ function Progress({ upgrade }: { upgrade: Upgrade }) {
         {reversible && state !== "running" && <Do action={rollBackUpgrade(reversible)} look="s" />}
       </div>
       <ul className="lines">
-        {inOrder(upgrade).filter(([, node]) => state !== "done" || node.state !== "done").map(([name, node]) => {
-          const step = (of.node?.find((one) => one.name === name)?.spec.maintenance as Maintenance | undefined)?.step;
-          const text = node.state === "working" && step ? STEPS[step] : node.state === "watching" ? "watching for new errors" : node.state;
-          return (
-            <li key={name} className="row" style={{ minHeight: 40 }}>
-              <NodeLink name={name} />
-              <span className={`grow ${node.state === "failed" ? "warn" : "s2"}`}>{text}</span>
-              {isOpen && node.state !== "done" && node.state !== "skipped" && <Do action={skipUpgrade(name)} look="quiet s" />}
-            </li>
-          );
-        })}
+        {inOrder(upgrade)
+          .filter(([, node]) => state !== "done" || node.state !== "done")
+          .map(([name, node]) => {
+            const step = (of.node?.find((one) => one.name === name)?.spec.maintenance as Maintenance | undefined)?.step;
+            const text =
+              node.state === "working" && step
+                ? STEPS[step]
+                : node.state === "watching"
+                  ? "watching for new errors"
+                  : node.state;
+            return (
+              <li key={name} className="row" style={{ minHeight: 40 }}>
+                <NodeLink name={name} />
+                <span className={`grow ${node.state === "failed" ? "warn" : "s2"}`}>{text}</span>
+                {isOpen && node.state !== "done" && node.state !== "skipped" && (
+                  <Do action={skipUpgrade(name)} look="quiet s" />
+                )}
+              </li>
+            );
+          })}
       </ul>
     </>
   );

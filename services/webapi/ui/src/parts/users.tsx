@@ -5,11 +5,11 @@ import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { declare, endSession, linkUser, may, remove, resetUser, SCOPES } from "../actions";
 import type { Answer } from "../api/link";
-import { useAsked, useDeclared, useLink, useLacksAccount } from "../api/live";
+import { useAsked, useDeclared, useLacksAccount, useLink } from "../api/live";
 import { setupUrl } from "../api/session";
-import { paths, toThing, type Declared, type Json, type Key, type List, type Session } from "../api/shapes";
+import { type Declared, type Json, type Key, type List, paths, type Session, toThing } from "../api/shapes";
 import { listed, some } from "../words";
-import { ask, AskButton, listOf, More, type Field, type Question } from "./ask";
+import { AskButton, ask, type Field, listOf, More, type Question } from "./ask";
 import { Failed, Head, Said, Time, Waiting } from "./bits";
 import { Command, Do } from "./do";
 import { ScopeBars, ScopeHeads } from "./keys";
@@ -17,7 +17,8 @@ import { Panel } from "./page";
 
 /** The provider of users with a password. */
 export const LOCAL = "local";
-export const providerOf = ({ spec }: Declared): string | undefined => (spec.provider === LOCAL ? undefined : (spec.provider ?? undefined));
+export const providerOf = ({ spec }: Declared): string | undefined =>
+  spec.provider === LOCAL ? undefined : (spec.provider ?? undefined);
 /** An empty list removes its field from a spec. */
 export const optionalList = (text = ""): string[] | undefined => (listOf(text).length ? listOf(text) : undefined);
 
@@ -27,7 +28,11 @@ const fieldsOf = (spec: Json): Record<string, Field> => ({
   scope: { label: "Scope", choices: [{ value: "", label: "only from grants" }, ...SCOPES], value: spec.may },
   groups: { label: "Groups, separated by commas", hint: "optional", value: spec.groups?.join(",") },
 });
-const specOf = ({ display, scope, groups }: Json): Json => ({ display: display || undefined, may: scope || undefined, groups: optionalList(groups) });
+const specOf = ({ display, scope, groups }: Json): Json => ({
+  display: display || undefined,
+  may: scope || undefined,
+  groups: optionalList(groups),
+});
 
 const newUser = (providers: string[], isFirst: boolean): Question =>
   ask<string>({
@@ -36,14 +41,20 @@ const newUser = (providers: string[], isFirst: boolean): Question =>
     fields: {
       name: { label: "Name", hint: "anna" },
       ...fieldsOf({ may: isFirst ? "admin" : "read" }),
-      provider: { label: "Signs in with", choices: [{ value: LOCAL, label: "a password" }, ...providers], value: LOCAL, only: () => providers.length > 0 },
+      provider: {
+        label: "Signs in with",
+        choices: [{ value: LOCAL, label: "a password" }, ...providers],
+        value: LOCAL,
+        only: () => providers.length > 0,
+      },
       login: { label: "Login at the provider", hint: "anna@example.org", only: isExternal },
     },
     make: (values) => {
       const { name = "", provider, login } = values;
-      if (isExternal(values)) return login ? declare("user", name, { ...specOf(values), provider, login }) : "Enter the login.";
+      if (isExternal(values))
+        return login ? declare("user", name, { ...specOf(values), provider, login }) : "Enter the login.";
       const made = declare("user", name, specOf(values));
-      return typeof made === "string" ? made : { ...made, then: resetUser(name) };
+      return typeof made === "string" ? made : { ...made, next: resetUser(name) };
     },
   });
 
@@ -58,7 +69,12 @@ function questionsOf(user: Declared, keys: Key[], isMe: boolean): (Question | fa
   const effect = `${own}${name} is signed out everywhere.${owned.length ? ` ${some(owned.length, "API key stops", "API keys stop")} working: ${listed(owned, 20)}.` : ""}`;
   const isLocal = !providerOf(user);
   return [
-    ask<string>({ title: "Edit user", about: <b>{name}</b>, fields: fieldsOf(spec), make: (values) => set(specOf(values)) }),
+    ask<string>({
+      title: "Edit user",
+      about: <b>{name}</b>,
+      fields: fieldsOf(spec),
+      make: (values) => set(specOf(values)),
+    }),
     user.status?.state === "unlinked" &&
       ask<string>({
         title: "Link user",
@@ -66,11 +82,29 @@ function questionsOf(user: Declared, keys: Key[], isMe: boolean): (Question | fa
         fields: { login: { label: "Login at the provider", hint: "anna@example.org" } },
         make: ({ login }) => (login?.trim() ? linkUser(name, login.trim()) : "Enter the login."),
       }),
-    isLocal && { title: "Reset password", about: `${own}Removes the password of ${name}, ends all sessions, and creates a link that sets a new password.`, make: () => resetUser(name) },
-    isLocal && !!user.status?.second_factor && { title: "Reset second factor", about: `Removes the second factor and the recovery codes of ${name}. The password stays.`, make: () => resetUser(name, true) },
+    isLocal && {
+      title: "Reset password",
+      about: `${own}Removes the password of ${name}, ends all sessions, and creates a link that sets a new password.`,
+      make: () => resetUser(name),
+    },
+    isLocal &&
+      !!user.status?.second_factor && {
+        title: "Reset second factor",
+        about: `Removes the second factor and the recovery codes of ${name}. The password stays.`,
+        make: () => resetUser(name, true),
+      },
     spec.disabled
-      ? { title: "Enable user", about: `${name} can sign in again, and the API keys of this user work again.`, make: () => set({ disabled: false }, "Enable") }
-      : { title: "Disable user", about: `${effect} You can enable the user again.`, danger: true, make: () => set({ disabled: true }, "Disable") },
+      ? {
+          title: "Enable user",
+          about: `${name} can sign in again, and the API keys of this user work again.`,
+          make: () => set({ disabled: false }, "Enable"),
+        }
+      : {
+          title: "Disable user",
+          about: `${effect} You can enable the user again.`,
+          danger: true,
+          make: () => set({ disabled: true }, "Disable"),
+        },
     { title: "Delete user", about: effect, danger: true, make: () => remove("user", name) },
   ];
 }
@@ -83,15 +117,23 @@ export function Users({ shown, again }: { shown: string | undefined; again: () =
   const isAdmin = may(identity?.scope, "admin");
   const isFirst = useLacksAccount();
   const [setup, setSetup] = useState<{ url: string; isOwn: boolean }>();
-  const done = ({ body }: Answer<Json>) => (body?.secret && setSetup({ url: setupUrl(body.secret), isOwn: identity?.kind !== "user" && (users?.length ?? 0) < 2 }), again());
+  const done = ({ body }: Answer<Json>) => {
+    body?.secret &&
+      setSetup({ url: setupUrl(body.secret), isOwn: identity?.kind !== "user" && (users?.length ?? 0) < 2 });
+    again();
+  };
   return (
     <section>
       <div className="row wraps">
         <h1 className="say grow">{!users ? "Users" : users.length ? some(users.length, "user") : "No users yet"}</h1>
-        {isAdmin && users && <AskButton question={newUser(providers, isFirst)} look={isFirst ? "pri" : ""} done={done} />}
+        {isAdmin && users && (
+          <AskButton question={newUser(providers, isFirst)} look={isFirst ? "pri" : ""} done={done} />
+        )}
       </div>
       <p className="s2 small" style={{ marginBottom: 8 }}>
-        {users?.length === 0 ? "With an account you sign in with a password, and the events show your name." : "Each scope includes those to its left."}
+        {users?.length === 0
+          ? "With an account you sign in with a password, and the events show your name."
+          : "Each scope includes those to its left."}
       </p>
       {!users && (error ? <Failed error={error} retry={retry} /> : <Waiting rows={3} />)}
       {!!users?.length && (
@@ -117,9 +159,33 @@ export function Users({ shown, again }: { shown: string | undefined; again: () =
                       </Link>
                     </td>
                     <ScopeBars scope={scope} />
-                    <td className="optional">{providerOf(user) ? <span className="s3">by {providerOf(user)}</span> : hasCode ? "app" : <span className={state === "active" ? "warn" : "s3"}>none</span>}</td>
-                    <td>{state && state !== "active" ? <span className={state === "suspended" || state === "unlinked" ? "warn" : "s3"}>{state}</span> : last ? <Time ms={last} /> : <span className="s3">never</span>}</td>
-                    <td className="r">{isAdmin && <More questions={questionsOf(user, keys, user.uid === identity?.user)} look="s quiet" done={done} />}</td>
+                    <td className="optional">
+                      {providerOf(user) ? (
+                        <span className="s3">by {providerOf(user)}</span>
+                      ) : hasCode ? (
+                        "app"
+                      ) : (
+                        <span className={state === "active" ? "warn" : "s3"}>none</span>
+                      )}
+                    </td>
+                    <td>
+                      {state && state !== "active" ? (
+                        <span className={state === "suspended" || state === "unlinked" ? "warn" : "s3"}>{state}</span>
+                      ) : last ? (
+                        <Time ms={last} />
+                      ) : (
+                        <span className="s3">never</span>
+                      )}
+                    </td>
+                    <td className="r">
+                      {isAdmin && (
+                        <More
+                          questions={questionsOf(user, keys, user.uid === identity?.user)}
+                          look="s quiet"
+                          done={done}
+                        />
+                      )}
+                    </td>
                   </tr>
                 );
               })}
@@ -128,9 +194,18 @@ export function Users({ shown, again }: { shown: string | undefined; again: () =
         </div>
       )}
       {setup && (
-        <Modal opened onClose={() => setSetup(undefined)} closeOnClickOutside={false} title={<b>Setup link</b>} size={460} centered>
+        <Modal
+          opened
+          onClose={() => setSetup(undefined)}
+          closeOnClickOutside={false}
+          title={<b>Setup link</b>}
+          size={460}
+          centered
+        >
           <div className="stack">
-            <p className="s2">Anyone with this link can set the user's password. It works once, for a day, and is shown only now.</p>
+            <p className="s2">
+              Anyone with this link can set the user's password. It works once, for a day, and is shown only now.
+            </p>
             <Command text={setup.url} />
             {setup.isOwn && (
               <a className="btn pri" href={setup.url}>
@@ -160,7 +235,11 @@ export function UserPanel({ name, close }: { name: string; close: () => void }) 
   return (
     <Panel title={`Access of ${name}`} close={close}>
       <AccessReason name={name} />
-      {spec?.login && <p className="s2 wrapped">Login at {spec.provider}: {spec.login}</p>}
+      {spec?.login && (
+        <p className="s2 wrapped">
+          Login at {spec.provider}: {spec.login}
+        </p>
+      )}
       {status?.groups?.length > 0 && <p className="s2 wrapped">Groups: {status.groups.join(", ")}</p>}
       <Link to="/events" search={{ by: name }} className="btn">
         Show events
@@ -177,24 +256,32 @@ export function Sessions({ owner, again }: { owner?: { name: string; uid: string
   const { data, error, refetch } = useAsked<List<Session>>("/v1/sessions?limit=1000");
   const { identity } = useLink();
   const [isAll, setAll] = useState(false);
-  const sessions = (data?.items ?? []).filter(({ user }) => !owner || user === owner.name).sort((a, b) => b.started_ms - a.started_ms);
+  const sessions = (data?.items ?? [])
+    .filter(({ user }) => !owner || user === owner.name)
+    .sort((a, b) => b.started_ms - a.started_ms);
   if (data && !sessions.length) return null;
   return (
     <section className="sec">
       <Head title="Sessions" />
       {!data && (error ? <Failed error={error} retry={() => void refetch()} /> : <Waiting rows={2} />)}
       <ul className="lines">
-        {sessions.slice(0, isAll ? undefined : SESSIONS_SHOWN).map(({ uid, user, method, from, started_ms: started, ends_ms: ends }) => (
-          <li key={uid} className="row entry">
-            <span className="grow wrapped">
-              <b>{user}</b> from {from}
-              <small className="s3 small">
-                {method} · since <Time ms={started} /> · until <Time ms={ends} />
-              </small>
-            </span>
-            {uid === identity?.session?.id ? <span className="s3 small">this browser</span> : <Do action={endSession(uid)} look="s" done={again} />}
-          </li>
-        ))}
+        {sessions
+          .slice(0, isAll ? undefined : SESSIONS_SHOWN)
+          .map(({ uid, user, method, from, started_ms: started, ends_ms: ends }) => (
+            <li key={uid} className="row entry">
+              <span className="grow wrapped">
+                <b>{user}</b> from {from}
+                <small className="s3 small">
+                  {method} · since <Time ms={started} /> · until <Time ms={ends} />
+                </small>
+              </span>
+              {uid === identity?.session?.id ? (
+                <span className="s3 small">this browser</span>
+              ) : (
+                <Do action={endSession(uid)} look="s" done={again} />
+              )}
+            </li>
+          ))}
       </ul>
       {!isAll && sessions.length > SESSIONS_SHOWN && (
         <button type="button" className="btn s" onClick={() => setAll(true)}>

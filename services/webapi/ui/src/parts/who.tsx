@@ -13,7 +13,11 @@ function AccountItem() {
   const isUser = useLink().identity?.kind === "user";
   const lacksAccount = useLacksAccount();
   if (!isUser && !lacksAccount) return null;
-  return <Menu.Item onClick={() => void navigate({ to: isUser ? "/account" : "/access" })}>{isUser ? "Your account" : "Create your user account"}</Menu.Item>;
+  return (
+    <Menu.Item onClick={() => void navigate({ to: isUser ? "/account" : "/access" })}>
+      {isUser ? "Your account" : "Create your user account"}
+    </Menu.Item>
+  );
 }
 
 /** `short`: without words, for the top of a phone. */
@@ -38,16 +42,26 @@ export function Who({ short }: { short?: boolean }) {
         )}
       </Menu.Target>
       <Menu.Dropdown>
-        {short && <Menu.Label>{name}, {identity?.scope}</Menu.Label>}
+        {short && (
+          <Menu.Label>
+            {name}, {identity?.scope}
+          </Menu.Label>
+        )}
         <AccountItem />
         <Menu.Label>Theme</Menu.Label>
         {(["auto", "dark", "light"] as const).map((scheme) => (
-          <Menu.Item key={scheme} onClick={() => setColorScheme(scheme)} rightSection={scheme === colorScheme ? "✓" : ""}>
+          <Menu.Item
+            key={scheme}
+            onClick={() => setColorScheme(scheme)}
+            rightSection={scheme === colorScheme ? "✓" : ""}
+          >
             {{ auto: "System setting", dark: "Dark", light: "Light" }[scheme]}
           </Menu.Item>
         ))}
         <Menu.Divider />
-        {short && may(identity?.scope, "operate") && <Menu.Item onClick={() => void navigate({ to: "/changes" })}>Your changes as a script</Menu.Item>}
+        {short && may(identity?.scope, "operate") && (
+          <Menu.Item onClick={() => void navigate({ to: "/changes" })}>Your changes as a script</Menu.Item>
+        )}
         <Menu.Item onClick={() => void link.signOut()}>Sign out</Menu.Item>
       </Menu.Dropdown>
     </Menu>

@@ -5,7 +5,7 @@ import { useMembers, useOthers } from "../api/live";
 import type { Thing } from "../api/shapes";
 import { nextOpening, WEEKDAYS } from "../windows";
 import { flagTime, span } from "../words";
-import { ask, AskButton, listOf, More, type Field, type Question } from "./ask";
+import { AskButton, ask, type Field, listOf, More, type Question } from "./ask";
 import { Head } from "./bits";
 
 const TASKS = ["updates", "reboots", "balance"];
@@ -14,14 +14,25 @@ const TASKS = ["updates", "reboots", "balance"];
 const windowQuestion = (nodes: string[], window?: Thing): Question =>
   ask({
     title: window ? "Edit" : "Add window",
-    about: "Hosts are updated and rebooted one at a time. A reboot shuts down the pinned systems of the host, and starts them again.",
+    about:
+      "Hosts are updated and rebooted one at a time. A reboot shuts down the pinned systems of the host, and starts them again.",
     fields: {
       ...(window ? {} : { name: { label: "Name", hint: "night" } }),
       at: { label: "Start, in UTC", hint: "02:00", value: window?.spec.at ?? "02:00" },
       hours: { label: "Length in hours", value: String((window?.spec.for_s ?? 14_400) / 3_600) },
-      days: { label: "Days; none means every day", choices: WEEKDAYS, many: true, value: (window?.spec.days ?? []).join(",") },
+      days: {
+        label: "Days; none means every day",
+        choices: WEEKDAYS,
+        many: true,
+        value: (window?.spec.days ?? []).join(","),
+      },
       does: { label: "Tasks", choices: TASKS, many: true, value: (window?.spec.does ?? []).join(",") },
-      on: { label: "Nodes; none means all nodes", choices: [...new Set([...nodes, ...(window?.spec.nodes ?? [])])], many: true, value: (window?.spec.nodes ?? []).join(",") },
+      on: {
+        label: "Nodes; none means all nodes",
+        choices: [...new Set([...nodes, ...(window?.spec.nodes ?? [])])],
+        many: true,
+        value: (window?.spec.nodes ?? []).join(","),
+      },
     } as Record<"name" | "at" | "hours" | "days" | "does" | "on", Field>,
     make: ({ name, at, hours, days, does, on }) => {
       const seconds = Math.round(Number(hours) * 3_600);
@@ -29,15 +40,39 @@ const windowQuestion = (nodes: string[], window?: Thing): Question =>
       if (!/^([01]\d|2[0-3]):[0-5]\d$/.test(at)) return "Enter a start like 02:00.";
       if (!(seconds >= 60 && seconds <= 86_400)) return "Enter a length of at most 24 hours.";
       if (!does) return "Select at least one task.";
-      return declare("window", name, { at, for_s: seconds, days: days ? listOf(days) : undefined, does: listOf(does), nodes: on ? listOf(on) : undefined }, window);
+      return declare(
+        "window",
+        name,
+        {
+          at,
+          for_s: seconds,
+          days: days ? listOf(days) : undefined,
+          does: listOf(does),
+          nodes: on ? listOf(on) : undefined,
+        },
+        window,
+      );
     },
   });
 
 function questions(nodes: string[], window: Thing): Question[] {
   const pause = window.spec.paused
     ? { title: "Resume", about: "The window opens again at its times.", make: () => change(window, { paused: false }) }
-    : { title: "Pause", about: "The window stays closed. A node that has begun its turn finishes it.", make: () => change(window, { paused: true }) };
-  return [windowQuestion(nodes, window), pause, { title: "Delete", about: "A node that has begun its turn finishes it.", make: () => remove("window", window.name), danger: true }];
+    : {
+        title: "Pause",
+        about: "The window stays closed. A node that has begun its turn finishes it.",
+        make: () => change(window, { paused: true }),
+      };
+  return [
+    windowQuestion(nodes, window),
+    pause,
+    {
+      title: "Delete",
+      about: "A node that has begun its turn finishes it.",
+      make: () => remove("window", window.name),
+      danger: true,
+    },
+  ];
 }
 
 function state({ spec }: Thing): string {
@@ -51,14 +86,24 @@ export function Windows() {
   if (!windows) return null;
   return (
     <section className="sec">
-      <Head title="Maintenance windows" beside="updates, reboots, balance" more={<AskButton question={windowQuestion(nodes)} look="s" />} />
+      <Head
+        title="Maintenance windows"
+        beside="updates, reboots, balance"
+        more={<AskButton question={windowQuestion(nodes)} look="s" />}
+      />
       <ul className="lines">
         {windows.map((window) => {
           const { at, for_s: seconds, days, does, nodes: own } = window.spec;
           return (
             <li key={window.uid} className="row" style={{ minHeight: 40 }}>
               <b>{window.name}</b>
-              <span className="grow wrapped s2">{[`${days?.join(", ") ?? "daily"} at ${at} UTC for ${flagTime(seconds)}`, does.join(", ") + (own ? ` on ${own.join(", ")}` : ""), state(window)].join(" · ")}</span>
+              <span className="grow wrapped s2">
+                {[
+                  `${days?.join(", ") ?? "daily"} at ${at} UTC for ${flagTime(seconds)}`,
+                  does.join(", ") + (own ? ` on ${own.join(", ")}` : ""),
+                  state(window),
+                ].join(" · ")}
+              </span>
               <More look="quiet s" questions={questions(nodes, window)} />
             </li>
           );

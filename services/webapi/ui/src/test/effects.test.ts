@@ -11,20 +11,23 @@ const FUNCTIONS = ["ArrowFunctionExpression", "FunctionExpression", "FunctionDec
 const isNode = (value: unknown): value is Node => typeof value === "object" && value !== null && "type" in value;
 
 /** Visits a node and all nodes below it, except below those for which `enter` answers `false`. */
-function walk(node: Node, enter: (node: Node) => boolean | void): void {
+function walk(node: Node, enter: (node: Node) => unknown): void {
   if (enter(node) === false) return;
-  for (const value of Object.values(node)) for (const child of Array.isArray(value) ? value : [value]) if (isNode(child)) walk(child, enter);
+  for (const value of Object.values(node))
+    for (const child of Array.isArray(value) ? value : [value]) if (isNode(child)) walk(child, enter);
 }
 
 /** Whether React may call what the function returns. */
 function isSafe(effect: Node): boolean {
   if (!FUNCTIONS.includes(effect.type)) return false;
   const body = effect.body as Node;
-  if (body.type !== "BlockStatement") return FUNCTIONS.includes(body.type) || (body.type === "UnaryExpression" && body.operator === "void");
+  if (body.type !== "BlockStatement")
+    return FUNCTIONS.includes(body.type) || (body.type === "UnaryExpression" && body.operator === "void");
   let isGood = true;
   walk(body, (node) => {
     if (FUNCTIONS.includes(node.type)) return false;
-    if (node.type === "ReturnStatement" && node.argument && !FUNCTIONS.includes((node.argument as Node).type)) isGood = false;
+    if (node.type === "ReturnStatement" && node.argument && !FUNCTIONS.includes((node.argument as Node).type))
+      isGood = false;
   });
   return isGood;
 }
@@ -38,8 +41,13 @@ function faults(name: string, source: string): string[] {
   };
   walk(parseSync(name, source).program as unknown as Node, (node) => {
     const callee = node.callee as Node | undefined;
-    if (node.type === "CallExpression" && HOOKS.includes(String(callee?.name ?? (callee?.property as Node | undefined)?.name))) check((node.arguments as Node[])[0]);
-    if (node.type === "JSXAttribute" && (node.name as Node).name === "ref") check((node.value as { expression?: Node } | undefined)?.expression, true);
+    if (
+      node.type === "CallExpression" &&
+      HOOKS.includes(String(callee?.name ?? (callee?.property as Node | undefined)?.name))
+    )
+      check((node.arguments as Node[])[0]);
+    if (node.type === "JSXAttribute" && (node.name as Node).name === "ref")
+      check((node.value as { expression?: Node } | undefined)?.expression, true);
   });
   return found;
 }
@@ -55,5 +63,9 @@ test("the mistake is found wherever it can be made", () => {
   expect(count("React.useLayoutEffect(() => { if (!isOpen) return setState(1); return () => {}; })")).toBe(1);
   expect(count("useEffect(observe, [])")).toBe(1);
   expect(count("<li ref={(item) => item?.scrollIntoView()} />")).toBe(1);
-  expect(count("useEffect(() => { list.scrollIntoView(); return () => list.forEach((one) => { return one.end(); }); }); useEffect(() => () => end()); <li ref={box} />")).toBe(0);
+  expect(
+    count(
+      "useEffect(() => { list.scrollIntoView(); return () => list.forEach((one) => { return one.end(); }); }); useEffect(() => () => end()); <li ref={box} />",
+    ),
+  ).toBe(0);
 });

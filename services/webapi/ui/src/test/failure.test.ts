@@ -1,8 +1,12 @@
 import { expect, test } from "vitest";
 import type { Quorum } from "../api/shapes";
-import { downOf, fates, outcomeOf, votersWithout, type Outcome } from "../failure";
+import { downOf, fates, type Outcome, outcomeOf, votersWithout } from "../failure";
 
-const outcome: Outcome = { change: "lose n1", goes: [{ system: "web", to: "n2" }], stays: [{ systems: ["db", "mail"], why: "pinned", may_wait: true }] };
+const outcome: Outcome = {
+  change: "lose n1",
+  goes: [{ system: "web", to: "n2" }],
+  stays: [{ systems: ["db", "mail"], why: "pinned", may_wait: true }],
+};
 
 test("systems of a node that fails restart elsewhere or stay down", () => {
   expect(outcomeOf([outcome], "n1")).toBe(outcome);
@@ -10,7 +14,13 @@ test("systems of a node that fails restart elsewhere or stay down", () => {
   expect(downOf(outcome)).toBe(2);
   const { comes, glyphOn } = fates(outcome, "n1");
   expect([...comes("n2")]).toEqual(["web"]);
-  expect([glyphOn("n1", "web"), glyphOn("n1", "db"), glyphOn("n1", "off"), glyphOn("n2", "web"), glyphOn("n2", "other")]).toEqual(["unknown", "down", undefined, "busy", undefined]);
+  expect([
+    glyphOn("n1", "web"),
+    glyphOn("n1", "db"),
+    glyphOn("n1", "off"),
+    glyphOn("n2", "web"),
+    glyphOn("n2", "other"),
+  ]).toEqual(["unknown", "down", undefined, "busy", undefined]);
 });
 
 test("the quorum without a node counts the voters that are heard", () => {

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { toThing } from "../api/shapes";
-import { matches, parse, suggest, wrong, type Fields } from "../filter";
+import { type Fields, matches, parse, suggest, wrong } from "../filter";
 import { fieldNames, fieldsOf } from "../systems";
 
 const GIB = 1024 ** 3;
@@ -29,7 +29,13 @@ test("a name's characters are no pattern but the star", () => {
 });
 
 test("a bare word is looked for in names, addresses, images and tags", () => {
-  const all: Fields[] = [...systems, { name: "intraweb" }, { name: "shop", image: ["web-base"] }, { name: "mail", address: ["10.0.0.7"] }, { name: "api", tag: ["Web"] }];
+  const all: Fields[] = [
+    ...systems,
+    { name: "intraweb" },
+    { name: "shop", image: ["web-base"] },
+    { name: "mail", address: ["10.0.0.7"] },
+    { name: "api", tag: ["Web"] },
+  ];
   const found = (filter: string) => all.filter((one) => matches(parse(filter), one)).map((one) => one.name);
   expect(found("web")).toEqual(["web-1", "web-2", "intraweb", "shop", "api"]);
   expect(found("0.0.7")).toEqual(["mail"]);
@@ -38,9 +44,18 @@ test("a bare word is looked for in names, addresses, images and tags", () => {
 });
 
 test("tags are found by name, by value and by any part", () => {
-  const shop = toThing({ kind: "system", name: "shop", uid: "s", spec: { notes: { tags: { prod: "", rack: "12", state: "old" } } } });
+  const shop = toThing({
+    kind: "system",
+    name: "shop",
+    uid: "s",
+    spec: { notes: { tags: { prod: "", rack: "12", state: "old" } } },
+  });
   const holds = (filter: string) => matches(parse(filter), fieldsOf(shop, new Set()));
-  expect(["prod", "ro", "rack=1", "tag=prod,test", "tag!=old", "rack>=10", "rack=12", "tag.state=old"].filter((filter) => !holds(filter))).toEqual(["rack=1"]);
+  expect(
+    ["prod", "ro", "rack=1", "tag=prod,test", "tag!=old", "rack>=10", "rack=12", "tag.state=old"].filter(
+      (filter) => !holds(filter),
+    ),
+  ).toEqual(["rack=1"]);
   expect(["tag=pro", "rack>=13", "prod=x", "state=old"].filter(holds)).toEqual([]);
   const mistake = (filter: string) => wrong(parse(filter), fieldNames([shop], parse(filter)));
   expect([mistake("rack>=10"), mistake("colour=red")?.split(".")[0]]).toEqual([undefined, "Unknown field colour"]);
@@ -60,5 +75,7 @@ test("each suggestion says how many it leaves", () => {
     { text: "web-* node!=n2", label: "n2", leaves: 1 },
   ]);
   expect(suggest("st", systems, ["name", "state"])).toEqual([{ text: "state=", label: "state=" }]);
-  expect(suggest("state=running,st", systems, [])).toEqual([{ text: "state=running,stopped", label: "stopped", leaves: 2 }]);
+  expect(suggest("state=running,st", systems, [])).toEqual([
+    { text: "state=running,stopped", label: "stopped", leaves: 2 },
+  ]);
 });

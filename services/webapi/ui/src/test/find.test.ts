@@ -2,7 +2,15 @@ import { expect, test } from "vitest";
 import { restart, shutdown } from "../actions";
 import { find, findMoves, type Target } from "../find";
 
-const systems = ["web-1", "web-10", "db"].map((name): Target => ({ name, beside: "running", to: `/systems/${name}`, actions: [shutdown(name), restart(name)], also: [] }));
+const systems = ["web-1", "web-10", "db"].map(
+  (name): Target => ({
+    name,
+    beside: "running",
+    to: `/systems/${name}`,
+    actions: [shutdown(name), restart(name)],
+    also: [],
+  }),
+);
 const labels = (text: string) => find(text, systems).map((one) => one.label);
 
 test("a name alone is opened, and nothing is done to it", () => {
@@ -16,7 +24,15 @@ test("a verb and a name are done, in any order", () => {
 });
 
 test("a system is moved to the node that was typed, or to one of the others", () => {
-  const moves = (text: string) => findMoves(text, [{ name: "db-10", node: "n1" }, { name: "db-1", node: "n1" }], ["n1", "n2", "n3"]).map((one) => one.label);
+  const moves = (text: string) =>
+    findMoves(
+      text,
+      [
+        { name: "db-10", node: "n1" },
+        { name: "db-1", node: "n1" },
+      ],
+      ["n1", "n2", "n3"],
+    ).map((one) => one.label);
   expect(moves("move db-1 n3")).toEqual(["Move db-1 to n3", "Move db-10 to n3"]);
   expect(moves("n2 db-10 migr")).toEqual(["Move db-10 to n2"]);
   expect(moves("move db-10")).toEqual(["Move db-10 to n2", "Move db-10 to n3"]);

@@ -49,7 +49,10 @@ test("a new sign-in keeps the page, unless it is that of another user", async ()
   const reload = vi.fn();
   vi.stubGlobal("location", { protocol: "https:", host: "n1", reload });
   const link = new Link();
-  const signIn = (user: string) => (vi.stubGlobal("fetch", async () => Response.json({ user })), link.reconnect());
+  const signIn = (user: string) => {
+    vi.stubGlobal("fetch", async () => Response.json({ user }));
+    return link.reconnect();
+  };
   await signIn("tom");
   await signIn("tom");
   expect(Socket.all.map((socket) => socket.readyState)).toEqual([3, 0]);
@@ -70,7 +73,9 @@ test("a server that has gone without a word is given up, and looked for again", 
   }
   expect(link.state).toBe("open");
   const heard = Date.now();
-  const refused = expect(link.call("POST", "/v1/systems/web/start")).rejects.toThrow("Check whether the action was completed");
+  const refused = expect(link.call("POST", "/v1/systems/web/start")).rejects.toThrow(
+    "Check whether the action was completed",
+  );
   await vi.advanceTimersByTimeAsync(12_000);
   await refused;
   expect([link.state, link.since]).toEqual(["lost", heard]);
@@ -83,7 +88,11 @@ test("why a watch tells nothing is told", async () => {
   const link = new Link();
   await link.connect();
   const told: unknown[] = [];
-  link.watch("/v1/jobs/1/watch", (...event) => told.push(event), () => {});
+  link.watch(
+    "/v1/jobs/1/watch",
+    (...event) => told.push(event),
+    () => {},
+  );
   Socket.all[0]!.open();
   const problem = { status: 404, title: "NotFound" };
   Socket.all[0]!.say({ id: 1, end: problem });
@@ -96,7 +105,8 @@ test("a long answer comes in pieces, also if a character is cut in two", async (
   Socket.all[0]!.open();
   const answer = link.get("/v1/events");
   const body = new TextEncoder().encode(`{"name":"Gr\u00f6\u00dfe"}`);
-  for (const piece of [body.slice(0, 12), body.slice(12)]) Socket.all[0]!.onmessage({ data: new Uint8Array([0, 0, 0, 1, ...piece]).buffer });
+  for (const piece of [body.slice(0, 12), body.slice(12)])
+    Socket.all[0]!.onmessage({ data: new Uint8Array([0, 0, 0, 1, ...piece]).buffer });
   Socket.all[0]!.say({ id: 1, status: 200, headers: {}, in_pieces: true });
   expect(await answer).toEqual({ name: "Gr\u00f6\u00dfe" });
 });

@@ -12,12 +12,23 @@ test("the next run is the start of the next period", () => {
 });
 
 test("intervals and retention are said in words", () => {
-  expect([often(900), often(3_600), often(7_200), retention("daily=7,weekly=4"), retention("8")]).toEqual(["every 15 min", "every hour", "every 2 hours", "7 daily, 4 weekly", "8"]);
+  expect([often(900), often(3_600), often(7_200), retention("daily=7,weekly=4"), retention("8")]).toEqual([
+    "every 15 min",
+    "every hour",
+    "every 2 hours",
+    "7 daily, 4 weekly",
+    "8",
+  ]);
 });
 
 test("a bare word in a schedule selects only the system of that name", () => {
-  const schedule = (name: string, systems: string, backup?: string) => toThing({ kind: "schedule", name, spec: { systems, backup, every_s: 60 } });
-  const of = backupSchedules([schedule("exact", "web", "nas"), schedule("star", "*web", "nas"), schedule("snapshots", "*")]);
+  const schedule = (name: string, systems: string, backup?: string) =>
+    toThing({ kind: "schedule", name, spec: { systems, backup, every_s: 60 } });
+  const of = backupSchedules([
+    schedule("exact", "web", "nas"),
+    schedule("star", "*web", "nas"),
+    schedule("snapshots", "*"),
+  ]);
   const names = (name: string) => of(toThing({ kind: "system", name, spec: {} })).map((one) => one.name);
   expect([names("web"), names("intraweb"), names("db")]).toEqual([["exact", "star"], ["star"], []]);
 });
@@ -29,11 +40,18 @@ test("snapshots that follow each other closely keep their distance on the axis",
 });
 
 test("a new filter names the systems that it adds and removes", () => {
-  const systems = [toThing({ name: "shop", spec: { notes: { tags: { prod: "" } } } }), toThing({ name: "lab", spec: {} })];
+  const systems = [
+    toThing({ name: "shop", spec: { notes: { tags: { prod: "" } } } }),
+    toThing({ name: "lab", spec: {} }),
+  ];
   expect(selectionChange(systems, "tag=prod", "lab")).toEqual({ added: ["lab"], removed: ["shop"] });
   expect(selectionChange(systems, "tag=prod", "*")).toEqual({ added: ["lab"], removed: [] });
 });
 
 test("a schedule for replicas is not described as one for snapshots", () => {
-  expect([{ replicate: ["n2", "n3"] }, { backup: "nas" }, {}].map(purpose)).toEqual(["replicas on n2 and n3", "backups in nas", "snapshots"]);
+  expect([{ replicate: ["n2", "n3"] }, { backup: "nas" }, {}].map(purpose)).toEqual([
+    "replicas on n2 and n3",
+    "backups in nas",
+    "snapshots",
+  ]);
 });

@@ -3,7 +3,13 @@ import { toThing } from "../api/shapes";
 import { inPlace, inTurn, shownOf } from "../screens";
 
 const system = (name: string, state: string, more: object = {}, intent = "on") =>
-  toThing({ kind: "system", name, uid: name, spec: { node: "n1", ...more }, slots: [{ reporter: "hypervisor@n1", facet: "status", age_ms: 0, data: { state, intent } }] });
+  toThing({
+    kind: "system",
+    name,
+    uid: name,
+    spec: { node: "n1", ...more },
+    slots: [{ reporter: "hypervisor@n1", facet: "status", age_ms: 0, data: { state, intent } }],
+  });
 
 test("a tile shows the screen, and a log where there is none", () => {
   expect(shownOf(system("a", "running"))).toBe("screen");
@@ -14,15 +20,20 @@ test("a tile shows the screen, and a log where there is none", () => {
 
 test("problems come first, and tiles keep their places", () => {
   const places = new Map<string, number>();
-  const order = (...systems: ReturnType<typeof system>[]) => inPlace(places, systems, new Set(["d"]), new Set()).map(({ name }) => name).join("");
+  const order = (...systems: ReturnType<typeof system>[]) =>
+    inPlace(places, systems, new Set(["d"]), new Set())
+      .map(({ name }) => name)
+      .join("");
   expect(order(system("a", "running"), system("b", "failed"), system("d", "running"))).toBe("bda");
-  expect(order(system("a", "failed"), system("b", "running"), system("c", "failed"), system("d", "running"))).toBe("bdac");
+  expect(order(system("a", "failed"), system("b", "running"), system("c", "failed"), system("d", "running"))).toBe(
+    "bdac",
+  );
 });
 
 test("four pictures are fetched at the same time", async () => {
   let [now, most] = [0, 0];
   const fetch = async () => {
-    most = Math.max(most, (now += 1));
+    most = Math.max(most, ++now);
     await Promise.resolve();
     now -= 1;
   };

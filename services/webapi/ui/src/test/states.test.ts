@@ -1,9 +1,19 @@
 import { expect, test } from "vitest";
-import { named, statusOf, toThing, type Member, type Quorum } from "../api/shapes";
+import { type Member, named, type Quorum, statusOf, toThing } from "../api/shapes";
 import { heardVoters, isOff, memberLook, systemLook } from "../states";
 
 const system = (state: string, intent: string, trouble = "") =>
-  toThing({ kind: "system", name: "web", uid: "u", version: 3, spec: { node: "n1" }, slots: [{ reporter: "hypervisor@n1", facet: "status", age_ms: 5, data: { state, intent, reason: "", trouble } }] }, 1000);
+  toThing(
+    {
+      kind: "system",
+      name: "web",
+      uid: "u",
+      version: 3,
+      spec: { node: "n1" },
+      slots: [{ reporter: "hypervisor@n1", facet: "status", age_ms: 5, data: { state, intent, reason: "", trouble } }],
+    },
+    1000,
+  );
 
 test("a system is down only if it ought to run", () => {
   expect(systemLook(system("running", "on")).glyph).toBe("runs");
@@ -21,16 +31,27 @@ test("what a silent node said last is not shown as if it were so now", () => {
 
 test("an object has a place on each of its nodes, with what was measured there", () => {
   const slot = (reporter: string, facet: string, data: object) => ({ reporter, facet, age_ms: 5, data });
-  const slots = [slot("storage@n1", "status", { state: "ready" }), slot("storage@n1", "stats", { free_bytes: 1 }), slot("storage@n2", "status", { state: "failed", reason: "no such directory" })];
+  const slots = [
+    slot("storage@n1", "status", { state: "ready" }),
+    slot("storage@n1", "stats", { free_bytes: 1 }),
+    slot("storage@n2", "status", { state: "failed", reason: "no such directory" }),
+  ];
   const pool = toThing({ kind: "pool", name: "fast", uid: "u", slots }, 1000);
-  expect(pool.places.map(({ node, state, stats, heard }) => [node, state, stats, heard])).toEqual([["n1", "ready", { free_bytes: 1 }, 995], ["n2", "failed", {}, 995]]);
+  expect(pool.places.map(({ node, state, stats, heard }) => [node, state, stats, heard])).toEqual([
+    ["n1", "ready", { free_bytes: 1 }, 995],
+    ["n2", "failed", {}, 995],
+  ]);
   expect([pool.state, pool.reason]).toEqual(["failed", "no such directory"]);
 });
 
 test("a system that started elsewhere does not say why its lost node could not start it", () => {
   const slot = (node: string, data: object) => ({ reporter: `hypervisor@${node}`, facet: "status", age_ms: 5, data });
-  const slots = [slot("n1", { state: "failed", reason: "its disks cannot be opened" }), slot("n2", { state: "running", reason: "" })];
-  const web = (node: string) => toThing({ kind: "system", name: "web", uid: "u", version: 3, spec: { node }, slots }, 1000);
+  const slots = [
+    slot("n1", { state: "failed", reason: "its disks cannot be opened" }),
+    slot("n2", { state: "running", reason: "" }),
+  ];
+  const web = (node: string) =>
+    toThing({ kind: "system", name: "web", uid: "u", version: 3, spec: { node }, slots }, 1000);
   expect([web("n2").state, web("n2").reason, statusOf(web("n2")).state]).toEqual(["running", "", "running"]);
   expect([web("n1").state, web("n1").reason]).toEqual(["failed", "its disks cannot be opened"]);
 });

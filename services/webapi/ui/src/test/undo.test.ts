@@ -3,7 +3,8 @@ import { remove } from "../actions";
 import type { Entry } from "../api/shapes";
 import { canUndo } from "../story";
 
-const log = (...actions: object[]) => actions.map((action, at) => ({ index: at + 1, action: { kind: "network", uid: "id", ...action } }) as Entry);
+const log = (...actions: object[]) =>
+  actions.map((action, at) => ({ index: at + 1, action: { kind: "network", uid: "id", ...action } }) as Entry);
 const update = (patch: object, kind = "network") => ({ type: "update", kind, patch });
 const offers = (entries: Entry[]) => entries.map((entry) => canUndo(entry, undefined, entries));
 
