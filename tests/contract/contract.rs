@@ -98,7 +98,7 @@ fn every_method_that_a_key_may_call_declares_its_target() {
 /// The pages contain their own copy, so only the verbs that they use are written: others need no new pages.
 #[test]
 fn the_verbs_of_the_web_interface_are_up_to_date() {
-    let actions = include_str!("../../services/webapi/ui/src/actions.ts");
+    let actions = include_str!("../../services/webapi/ui/src/api/actions.ts");
     let methods = acp_wire_api::all().into_iter().flat_map(|interface| interface.methods);
     let lines = methods.filter_map(|method| {
         let verb = method.verb.filter(|verb| actions.contains(&format!("\"{}\"", verb.id)))?;
@@ -112,7 +112,7 @@ fn the_verbs_of_the_web_interface_are_up_to_date() {
         ))
     });
     let text = format!("{{\n{}\n}}\n", lines.collect::<Vec<_>>().join(",\n"));
-    compare("services/webapi/ui/src/verbs.json", &text);
+    compare("services/webapi/ui/src/api/verbs.json", &text);
 }
 
 #[test]

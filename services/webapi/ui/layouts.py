@@ -1,4 +1,4 @@
-"""Writes `src/layouts.ts` from xkeyboard-config: the characters of each key, which pasting text and typing into a guest's screen need.
+"""Writes `src/features/systems/layouts.ts` from xkeyboard-config: the characters of each key, which pasting text and typing into a guest's screen need.
 
 Needs Debian's libxkbcommon0 and xkb-data: `python3 layouts.py`.
 """
@@ -59,4 +59,4 @@ text += f"/** Names of keys, as browsers give them. */\nexport const KEYS = {jso
 text += "/** Name of each layout, and for each key its characters: plain, with Shift, with AltGr, with both. Accents for the next character are combining characters. */\n"
 text += "export const TABLES: Record<string, [name: string, keys: string]> = {\n"
 text += "".join(f"  {json.dumps(layout)}: [{json.dumps(name)}, {json.dumps(keys)}],\n" for layout, (name, keys) in tables.items()) + "};\n"
-pathlib.Path(__file__).parent.joinpath("src/layouts.ts").write_text(text)
+pathlib.Path(__file__).parent.joinpath("src/features/systems/layouts.ts").write_text(text)

@@ -10,6 +10,8 @@ const HERE = import.meta.dirname;
 const ARCHIVE = join(HERE, "..", "ui.tar");
 const BLOCK = 512;
 const SIZE_MAX = 1_000_000;
+/** Compressed bytes of the scripts and styles that `index.html` names. */
+const FIRST_LOAD_MAX = 300_000;
 /** Folders that are made from the sources. */
 const MADE = ["node_modules", "dist"];
 
@@ -53,13 +55,17 @@ function entry(name, content) {
 }
 
 const dist = join(HERE, "dist");
+const page = readFileSync(join(dist, "index.html"), "utf8");
+let firstLoad = 0;
 const packed = files(dist).map((path) => {
   const content = readFileSync(path);
   if (path.endsWith(".woff2")) return entry(relative(dist, path), content);
   const options = {
     params: { [constants.BROTLI_PARAM_QUALITY]: 11, [constants.BROTLI_PARAM_SIZE_HINT]: content.length },
   };
-  return entry(`${relative(dist, path)}.br`, brotliCompressSync(content, options));
+  const compressed = brotliCompressSync(content, options);
+  if (page.includes(`"/${relative(dist, path)}"`)) firstLoad += compressed.length;
+  return entry(`${relative(dist, path)}.br`, compressed);
 });
 const archive = Buffer.concat([
   entry("sources.hash", Buffer.from(`${hashOfSources()}\n`)),
@@ -68,5 +74,9 @@ const archive = Buffer.concat([
 ]);
 if (archive.length > SIZE_MAX)
   throw new Error(`${ARCHIVE} would have ${archive.length} bytes, and may have ${SIZE_MAX}`);
+if (firstLoad > FIRST_LOAD_MAX)
+  throw new Error(`the first load would have ${firstLoad} bytes, and may have ${FIRST_LOAD_MAX}`);
 writeFileSync(ARCHIVE, archive);
-console.log(`${relative(process.cwd(), ARCHIVE)}: ${archive.length} bytes, ${packed.length} files`);
+console.log(
+  `${relative(process.cwd(), ARCHIVE)}: ${archive.length} bytes, ${packed.length} files, first load ${firstLoad} bytes`,
+);

@@ -178,7 +178,7 @@ def lost_scripts(chromium):
         breaks(page, "index", 1)
         page.goto("https://localhost:9943/")
         expect(page.get_by_role("heading", level=1)).to_be_attached()
-        breaks(page, "terminal", 2)
+        breaks(page, "Terminal", 2)
         page.goto("https://localhost:9943/systems/shown")
         expect(page.locator(".xterm")).to_be_visible()
     acpctl("--yes", "system", "delete", "shown", "--force")

@@ -1,25 +1,4 @@
-import "@mantine/core/styles/baseline.css";
-import "@mantine/core/styles/default-css-variables.css";
-import "@mantine/core/styles/global.css";
-import "@mantine/core/styles/UnstyledButton.css";
-import "@mantine/core/styles/Button.css";
-import "@mantine/core/styles/ActionIcon.css";
-import "@mantine/core/styles/CloseButton.css";
-import "@mantine/core/styles/Paper.css";
-import "@mantine/core/styles/Overlay.css";
-import "@mantine/core/styles/ModalBase.css";
-import "@mantine/core/styles/Modal.css";
-import "@mantine/core/styles/Popover.css";
-import "@mantine/core/styles/Menu.css";
-import "@mantine/core/styles/Input.css";
-import "@mantine/core/styles/SegmentedControl.css";
-import "./css/tokens.css";
-import "./css/frame.css";
-import "./css/parts.css";
-import "./css/pages.css";
-import "./css/import.css";
-import "./css/protection.css";
-import "./css/system.css";
+import "./app/styles.css";
 
 import { MantineProvider } from "@mantine/core";
 import { QueryClient, QueryClientProvider } from "@tanstack/react-query";
@@ -29,9 +8,9 @@ import { createRoot } from "react-dom/client";
 import { follow } from "./api/live";
 import { statusOf } from "./api/problem";
 import { enter } from "./api/session";
-import { Guard } from "./parts/guard";
-import { router } from "./router";
-import { theme, variables } from "./theme";
+import { router } from "./app/router";
+import { theme, variables } from "./app/theme";
+import { ErrorBoundary } from "./components/ErrorBoundary";
 
 const ATTEMPTS = 2;
 const client = new QueryClient({
@@ -52,9 +31,9 @@ createRoot(document.getElementById("root")!).render(
   <StrictMode>
     <MantineProvider theme={theme} cssVariablesResolver={variables} defaultColorScheme="auto">
       <QueryClientProvider client={client}>
-        <Guard part="The page">
+        <ErrorBoundary part="The page">
           <RouterProvider router={router} />
-        </Guard>
+        </ErrorBoundary>
       </QueryClientProvider>
     </MantineProvider>
   </StrictMode>,

@@ -1,12 +1,10 @@
 //! What the page knows of the cluster: objects by a watch, members and the quorum by asking, the log by both.
 
-import { useMediaQuery } from "@mantine/hooks";
 import { useQuery } from "@tanstack/react-query";
-import { useEffect, useEffectEvent, useMemo, useRef, useState, useSyncExternalStore } from "react";
-import { useAt } from "../at";
-import { heardVoters } from "../states";
-import { Replica } from "./course";
-import { link } from "./link";
+import { useMemo, useSyncExternalStore } from "react";
+import { useAt } from "../lib/at";
+import { heardVoters } from "../lib/states";
+import { connection } from "./connection";
 import { inWords, type Problem, statusOf } from "./problem";
 import {
   type Cluster,
@@ -18,10 +16,11 @@ import {
   type Member,
   paths,
   type Quorum,
-  type Thing,
-  toThing,
+  type Resource,
+  toResource,
   type Volume,
 } from "./shapes";
+import { Replica } from "./watch";
 
 /** Changes are drawn at most four times a second. */
 const DRAW_MS = 250;
@@ -47,9 +46,9 @@ class Store<T> {
   }
 }
 
-type Objects = { complete: boolean; of: Partial<Record<Kind, Thing[]>> };
+type Objects = { complete: boolean; of: Partial<Record<Kind, Resource[]>> };
 const objects = new Store<Objects>({ complete: false, of: {} });
-const replica = new Replica<Thing>();
+const replica = new Replica<Resource>();
 
 /** Names in the order of their numbers: `web-2` before `web-10`. Comparing keys takes a tenth of what a collator does, of which 20,000 names are a second. */
 const keyOf = ({ name }: { name: string }): string =>
@@ -68,8 +67,8 @@ function drawn(): Objects {
   const of = { ...objects.value.of };
   for (const [kind, isOther] of changed) {
     const before = of[kind];
-    if (before && !isOther) of[kind] = before.map((thing) => replica.items.get(thing.uid) ?? thing);
-    else of[kind] = sorted([...replica.items.values()].filter((thing) => thing.kind === kind));
+    if (before && !isOther) of[kind] = before.map((resource) => replica.items.get(resource.uid) ?? resource);
+    else of[kind] = sorted([...replica.items.values()].filter((resource) => resource.kind === kind));
   }
   changed.clear();
   return { complete: replica.complete, of };
@@ -105,10 +104,10 @@ function takeObject(event: string, data: unknown): void {
   if (untold.value) untold.now(() => undefined);
   if (event === "put") {
     const known = replica.items.get(raw.uid);
-    const thing = toThing(raw);
-    replica.put(raw.uid, thing);
-    changed.set(thing.kind, changed.get(thing.kind) || known?.name !== thing.name);
-    if (thing.kind === "system" && !replica.complete && ++firstSystems === FIRST_SYSTEMS) {
+    const resource = toResource(raw);
+    replica.put(raw.uid, resource);
+    changed.set(resource.kind, changed.get(resource.kind) || known?.name !== resource.name);
+    if (resource.kind === "system" && !replica.complete && ++firstSystems === FIRST_SYSTEMS) {
       objects.now(drawn);
       return;
     }
@@ -145,11 +144,11 @@ function takeEntries(more: Entry[]): void {
 
 /** Reads the newest thousand entries, then follows the log. */
 async function followLog(): Promise<void> {
-  const { items } = await link.get<List<Entry>>("/v1/events?limit=1000");
+  const { items } = await connection.get<List<Entry>>("/v1/events?limit=1000");
   isLogRead = true;
   takeEntries(items);
   const from = (items.at(-1)?.index ?? 0) + 1;
-  link.watch(
+  connection.watch(
     `/v1/events/watch?from=${from}`,
     (event, data) => event === "event" && takeEntries([data as Entry]),
     () => {},
@@ -161,7 +160,7 @@ export async function readOlder(): Promise<void> {
   const oldest = log.value.entries.at(-1)?.index ?? 1;
   if (oldest <= 1) return;
   const from = Math.max(1, oldest - 1000);
-  const { items } = await link.get<List<Entry>>(`/v1/events?from=${from}&limit=${oldest - from}`);
+  const { items } = await connection.get<List<Entry>>(`/v1/events?from=${from}&limit=${oldest - from}`);
   takeEntries(items);
 }
 
@@ -170,40 +169,40 @@ let stop: (() => void) | undefined;
 export function follow(): void {
   const begin = () => {
     stop?.();
-    stop = link.watch(paths.watch(!document.hidden), takeObject, () => replica.begin());
+    stop = connection.watch(paths.watch(!document.hidden), takeObject, () => replica.begin());
   };
   begin();
   document.addEventListener("visibilitychange", begin);
-  document.addEventListener("visibilitychange", () => link.hurry());
-  addEventListener("online", () => link.hurry());
+  document.addEventListener("visibilitychange", () => connection.hurry());
+  addEventListener("online", () => connection.hurry());
   const retry = () => void followLog().catch(() => setTimeout(retry, 2_000));
   retry();
 }
 
-export function useLink() {
-  const state = useSyncExternalStore(link.subscribe, () => link.state);
-  return { state, since: link.since, identity: link.identity };
+export function useConnection() {
+  const state = useSyncExternalStore(connection.subscribe, () => connection.state);
+  return { state, since: connection.since, identity: connection.identity };
 }
 
 /** Since when nothing new is heard, so that what is shown may be old. */
 export function useSilence(): Silence | undefined {
-  const { state, since } = useLink();
+  const { state, since } = useConnection();
   const told = useSyncExternalStore(untold.subscribe, () => untold.value);
-  if (state === "lost") return { since, why: link.obstacle || undefined };
+  if (state === "lost") return { since, why: connection.obstacle || undefined };
   return state === "open" ? told : undefined;
 }
 
-const NONE: Thing[] = [];
+const NONE: Resource[] = [];
 
 /** All objects of a kind, by name: as they are, or as they were declared at the entry that the address names. */
-export function useThings(kind: Kind): { things: Thing[]; ready: boolean } {
+export function useResources(kind: Kind): { resources: Resource[]; ready: boolean } {
   const at = useAt();
   const now = useSyncExternalStore(objects.subscribe, () => objects.value);
   const isDeclared = kind !== "job" && kind !== "volume" && kind !== "service";
   const past = usePast(kind, at !== undefined && isDeclared ? at : undefined);
   return useMemo(() => {
-    if (at !== undefined && isDeclared) return { things: past.data ?? [], ready: past.data !== undefined };
-    return { things: now.of[kind] ?? NONE, ready: now.complete };
+    if (at !== undefined && isDeclared) return { resources: past.data ?? [], ready: past.data !== undefined };
+    return { resources: now.of[kind] ?? NONE, ready: now.complete };
   }, [at, now, past.data, kind, isDeclared]);
 }
 
@@ -211,14 +210,14 @@ export function usePast(kind: Kind, at: number | undefined) {
   return useQuery({
     queryKey: ["past", kind, at],
     queryFn: async () => {
-      const things: Thing[] = [];
+      const resources: Resource[] = [];
       let after = "";
       do {
-        const page: List<Json> = await link.get(paths.past(kind, at!) + after);
-        things.push(...page.items.map((raw) => toThing(raw)));
+        const page: List<Json> = await connection.get(paths.past(kind, at!) + after);
+        resources.push(...page.items.map((raw) => toResource(raw)));
         after = page.next ? `&after=${encodeURIComponent(page.next)}` : "";
       } while (after);
-      return sorted(things);
+      return sorted(resources);
     },
     enabled: at !== undefined,
     staleTime: Infinity,
@@ -231,12 +230,12 @@ export const useLog = (): Log => useSyncExternalStore(log.subscribe, () => log.v
 
 /** Something that is asked for again and again: `every` milliseconds, while the page is seen. */
 export function useAsked<T>(path: string, every = 5_000, enabled = true) {
-  return useQuery({ queryKey: [path], queryFn: () => link.get<T>(path), refetchInterval: every, enabled });
+  return useQuery({ queryKey: [path], queryFn: () => connection.get<T>(path), refetchInterval: every, enabled });
 }
 /** Objects of a kind that not every cluster has, by the word of all nodes; `undefined`: it has no such kind, or was not read yet. */
-export function useOthers(kind: Kind): Thing[] | undefined {
+export function useOthers(kind: Kind): Resource[] | undefined {
   const { data } = useAsked<List<Json>>(paths.all(kind), 5_000);
-  return useMemo(() => data && sorted(data.items.map((raw) => toThing(raw))), [data]);
+  return useMemo(() => data && sorted(data.items.map((raw) => toResource(raw))), [data]);
 }
 /** All users, grants or providers, by name. */
 export function useDeclared(plural: "users" | "grants" | "providers", every = 5_000, enabled = true) {
@@ -245,7 +244,7 @@ export function useDeclared(plural: "users" | "grants" | "providers", every = 5_
 }
 /** Whether an admin has signed in with a key or a link, and there are no users yet. */
 export function useLacksAccount(): boolean {
-  const { identity } = useLink();
+  const { identity } = useConnection();
   const mayLack = identity?.scope === "admin" && identity.kind !== "user";
   return useDeclared("users", 30_000, mayLack).items?.length === 0 && mayLack;
 }
@@ -257,7 +256,7 @@ let lastQuorum: Quorum | undefined;
 /** Only controllers know the quorum. A node that reaches none of them is told so after 30 s, and cannot change the configuration either. */
 async function readQuorum(): Promise<Quorum> {
   try {
-    const quorum = await link.get<Quorum>("/v1/quorum");
+    const quorum = await connection.get<Quorum>("/v1/quorum");
     lastQuorum = { ...quorum, voters: quorum.voters.filter((one) => one.role !== "learner") };
     return lastQuorum;
   } catch (error) {
@@ -275,40 +274,9 @@ export function useMembers(): Member[] {
   return useMemo(() => sorted(data?.items ?? []), [data]);
 }
 
-/** The object of this name. If it is given another one while its page is open, the page goes along. */
-export function useNamed<One extends { name: string; uid: string }>(
-  all: One[],
-  name: string | undefined,
-  go: (name: string) => void,
-): One | undefined {
-  const seen = useRef<One>(undefined);
-  const found = all.find((one) => one.name === name);
-  if (found) seen.current = found;
-  const moved = !found && seen.current?.name === name ? all.find((one) => one.uid === seen.current?.uid) : undefined;
-  const to = moved?.name;
-  const follow = useEffectEvent(go);
-  useEffect(() => {
-    if (to) follow(to);
-  }, [to]);
-  return found ?? moved;
-}
-
 /** Whether each voter is heard, in the order of their names. */
 export function useHeard(): boolean[] {
   const quorum = useQuorum();
   const members = useMembers();
   return quorum ? heardVoters(quorum, members) : [true];
-}
-
-/** Whether the page is as narrow as a phone: as in `css/frame.css`. */
-export const useIsPhone = (): boolean => useMediaQuery("(max-width: 760px)", false, { getInitialValueInEffect: false });
-
-/** The time, so that ages go on counting. */
-export function useClock(every = 1_000): number {
-  const [now, setNow] = useState(Date.now);
-  useEffect(() => {
-    const timer = setInterval(() => setNow(Date.now()), every);
-    return () => clearInterval(timer);
-  }, [every]);
-  return now;
 }

@@ -9,7 +9,7 @@ export interface Problem {
   request_id?: string;
 }
 
-export class Refusal extends Error {
+export class ApiError extends Error {
   constructor(readonly problem: Problem) {
     super(problem.detail || problem.title);
   }
@@ -20,5 +20,5 @@ export function inWords(error: unknown): string {
 }
 
 export function statusOf(error: unknown): number {
-  return error instanceof Refusal ? error.problem.status : 0;
+  return error instanceof ApiError ? error.problem.status : 0;
 }

@@ -1,8 +1,8 @@
 //! Requests to `/session`: signing in, setup links, identity providers, and approving `acpctl login`.
 
-import { link, type Method, problemOf } from "./link";
-import { PAGE, pageSecret } from "./page";
-import { inWords, Refusal } from "./problem";
+import { connection, type Method, problemOf } from "./connection";
+import { PAGE, pageSecret } from "./pageSecret";
+import { ApiError, inWords } from "./problem";
 
 async function request<T>(method: Method, path: string, body?: object, signal?: AbortSignal): Promise<T> {
   const headers = { [PAGE]: pageSecret(), ...(body && { "Content-Type": "application/json" }) };
@@ -11,7 +11,7 @@ async function request<T>(method: Method, path: string, body?: object, signal?: 
       throw new Error("The server does not answer. Try again when it is back.");
     },
   );
-  if (!answer.ok) throw new Refusal(await problemOf(answer));
+  if (!answer.ok) throw new ApiError(await problemOf(answer));
   return answer.status === 204 ? ({} as T) : answer.json();
 }
 
@@ -31,7 +31,7 @@ export interface Enrolment {
   uri: string;
   ticket: string;
 }
-/** Without `needs`, the browser has a new session, which `link.reconnect` starts to use. */
+/** Without `needs`, the browser has a new session, which `connection.reconnect` starts to use. */
 type Outcome = { needs?: undefined; recovery_codes?: string[] } | { needs: "code" } | Enrolment;
 
 export const signIn = (credentials: Credentials) =>
@@ -76,17 +76,17 @@ async function returnFromProvider(query: URLSearchParams): Promise<void> {
   const [authorization, state, error] = [query.get("code"), query.get("state") ?? "", query.get("error")];
   // Anybody can write such an address, so its error is only shown to a tab that went to a provider.
   if (pending && error)
-    return link.askToSignIn(
+    return connection.askToSignIn(
       `${pending.provider} refused the sign-in: ${query.get("error_description") || error}. The redirect URI ${redirectUri()} must be registered there.`,
     );
   if (pending && authorization)
     return signIn({ ticket: pending.ticket, authorization, state }).then(
-      () => link.connect(),
-      (error) => link.askToSignIn(inWords(error)),
+      () => connection.connect(),
+      (error) => connection.askToSignIn(inWords(error)),
     );
   if (authorization || error)
-    link.refused = "This sign-in was started in another tab or at another address. Sign in again here.";
-  return link.connect();
+    connection.refused = "This sign-in was started in another tab or at another address. Sign in again here.";
+  return connection.connect();
 }
 
 /** The secret of the setup link with which the page was opened. */
@@ -101,6 +101,6 @@ export async function enter(): Promise<void> {
   const token = fragment.get("link");
   setupLink = fragment.get("setup") ?? undefined;
   if (token || setupLink) history.replaceState(null, "", location.pathname + location.search);
-  if (token) await signIn({ link: token }).catch((error) => (link.refused = inWords(error)));
-  return link.connect();
+  if (token) await signIn({ link: token }).catch((error) => (connection.refused = inWords(error)));
+  return connection.connect();
 }

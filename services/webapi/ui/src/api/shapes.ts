@@ -35,7 +35,7 @@ export type Kind =
   | "provider";
 
 /** An object on one of its nodes. */
-export interface Place {
+export interface NodeStatus {
   node: string;
   state: string;
   /** Why it is not as it was asked for. */
@@ -47,7 +47,7 @@ export interface Place {
   heard: number;
 }
 
-export interface Thing {
+export interface Resource {
   kind: Kind;
   name: string;
   uid: string;
@@ -58,13 +58,13 @@ export interface Thing {
   /** The node it is asked to be on, or the first that reports it. */
   node: string;
   /** Where it is: a network has a place on each of its nodes, a system one, before those that it had on other nodes. */
-  places: Place[];
+  places: NodeStatus[];
   /** The measurements of its first place. Those of a replica come from the node of its system. */
   stats: Json;
 }
 
-export function toThing(raw: Json, now = Date.now()): Thing {
-  const places: Place[] = [];
+export function toResource(raw: Json, now = Date.now()): Resource {
+  const places: NodeStatus[] = [];
   const stats: Record<string, Json> = {};
   for (const { reporter, facet, data, age_ms: age } of raw.slots ?? []) {
     const node = String(reporter).split("@")[1] ?? "";
@@ -102,10 +102,10 @@ export function toThing(raw: Json, now = Date.now()): Thing {
 const newestStats = (slots: Json[]): Json =>
   slots.filter(({ facet }) => facet === "stats").sort((a, b) => a.age_ms - b.age_ms)[0]?.data;
 
-export const nodeOf = (thing: Thing): string => thing.node;
-export const statusOf = (thing: Thing): Json => thing.places[0]?.status ?? {};
-export const placeOn = (thing: Thing, node: string): Place | undefined =>
-  thing.places.find((place) => place.node === node);
+export const nodeOf = (resource: Resource): string => resource.node;
+export const statusOf = (resource: Resource): Json => resource.places[0]?.status ?? {};
+export const placeOn = (resource: Resource, node: string): NodeStatus | undefined =>
+  resource.places.find((place) => place.node === node);
 
 /** The named parts of a spec, like a system's disks, in the order of their places in the machine. */
 export const named = (parts: Json): Json[] =>

@@ -1,9 +1,9 @@
 //! Uploads of files, which go beside the one connection, because that carries text. Files are sent in parts: an upload that was interrupted
 //! continues with the part that did not arrive, also after signing in again.
 
-import { link } from "./link";
-import { PAGE, pageSecret } from "./page";
-import { type Problem, Refusal, statusOf } from "./problem";
+import { connection } from "./connection";
+import { PAGE, pageSecret } from "./pageSecret";
+import { ApiError, type Problem, statusOf } from "./problem";
 
 export const PART_BYTES = 1 << 20;
 /** Between two attempts to send a part. */
@@ -29,13 +29,13 @@ type Tell = (progress: Progress) => void;
 /** No answer: the connection was lost, or the request was cancelled. */
 class Interrupted extends Error {}
 
-interface Answer {
+interface PartResponse {
   status: number;
   body: unknown;
 }
 
 /** Sends a part of a file. */
-const post = (path: string, body: Blob, signal: AbortSignal | undefined): Promise<Answer> =>
+const post = (path: string, body: Blob, signal: AbortSignal | undefined): Promise<PartResponse> =>
   new Promise((done, failed) => {
     const request = new XMLHttpRequest();
     let timer: number | undefined;
@@ -65,8 +65,8 @@ const post = (path: string, body: Blob, signal: AbortSignal | undefined): Promis
 /** A proxy answers in its own words, and not as JSON. */
 const TOO_LARGE =
   "A proxy in front of the server refuses requests of this size. Raise its limit for request bodies (client_max_body_size in nginx).";
-const refusal = ({ status, body }: Answer): Refusal =>
-  new Refusal({
+const refusal = ({ status, body }: PartResponse): ApiError =>
+  new ApiError({
     title: status === 413 ? TOO_LARGE : `The server answered ${status}.`,
     ...(body as Problem | null),
     status,
@@ -76,12 +76,12 @@ const refusal = ({ status, body }: Answer): Refusal =>
 function connected(signal: AbortSignal | undefined): Promise<void> {
   return new Promise((done) => {
     const look = () => {
-      if (link.state !== "open" && !signal?.aborted) return;
+      if (connection.state !== "open" && !signal?.aborted) return;
       leave();
       signal?.removeEventListener("abort", look);
       done();
     };
-    const leave = link.subscribe(look);
+    const leave = connection.subscribe(look);
     signal?.addEventListener("abort", look);
     look();
   });
@@ -94,7 +94,7 @@ async function insist(
   signal: AbortSignal | undefined,
   waiting: () => void,
   limitedMax = Infinity,
-): Promise<Answer> {
+): Promise<PartResponse> {
   const begun = Date.now();
   for (let attempt = 0, limited = 0; ; attempt += 1) {
     signal?.throwIfAborted();
@@ -126,7 +126,9 @@ async function send(node: string, target: string, file: File, tell: Tell, signal
   let restarts = 0;
   signal?.addEventListener(
     "abort",
-    () => job && void link.call("POST", `/v1/nodes/${encodeURIComponent(node)}/jobs/${job.job}/cancel`).catch(() => {}),
+    () =>
+      job &&
+      void connection.call("POST", `/v1/nodes/${encodeURIComponent(node)}/jobs/${job.job}/cancel`).catch(() => {}),
   );
   for (let offset = 0; offset < file.size; ) {
     const bytes = await readPart(file, offset);

@@ -1,0 +1,391 @@
+//! The frame around every page: the sidebar with quorum and nodes, the timeline, and global keyboard shortcuts.
+
+import { Modal } from "@mantine/core";
+import {
+  IconBell,
+  IconDatabase,
+  IconHistory,
+  IconKey,
+  IconLayoutDashboard,
+  IconSearch,
+  IconServer2,
+  IconShieldCheck,
+  IconStack2,
+  IconTopologyStar3,
+} from "@tabler/icons-react";
+import { Link, Outlet, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
+import { useCallback, useEffect, useState } from "react";
+import { may } from "../api/action";
+import {
+  useAsked,
+  useCluster,
+  useConnection,
+  useHeard,
+  useLog,
+  useMembers,
+  useNow,
+  useOthers,
+  useQuorum,
+  useSilence,
+} from "../api/live";
+import type { Asked, List, Member } from "../api/shapes";
+import { CommandHint, isInDialog, isTyping } from "../components/ActionButton";
+import { Bar, Waiting } from "../components/basics";
+import { ErrorBoundary, onDemand, ScriptErrors } from "../components/ErrorBoundary";
+import { Glyph, Ring, showIcon } from "../components/Glyph";
+import { SignIn } from "../features/access";
+import { useMemberStyle, useScore } from "../features/alarms";
+import { JobCounts, JobsDrawer, Timeline, useJobCounts, useTravel } from "../features/events";
+import { exposedOf } from "../features/protection";
+import { useAt } from "../lib/at";
+import { count, span } from "../lib/format";
+import type { Glyph as Shape } from "../lib/states";
+import { active } from "../lib/troubles";
+import { closePalette, openPalette, Palette } from "./Palette";
+import type { Search } from "./router";
+import { UserMenu } from "./UserMenu";
+
+const NAV = [
+  { to: "/", name: "Overview", icon: IconLayoutDashboard, key: "o" },
+  { to: "/systems", name: "Systems", icon: IconServer2, key: "s" },
+  { to: "/nodes", name: "Nodes", icon: IconStack2, key: "n" },
+  { to: "/storage", name: "Storage", icon: IconDatabase, key: "d" },
+  { to: "/network", name: "Network", icon: IconTopologyStar3, key: "w" },
+  { to: "/protection", name: "Protection", icon: IconShieldCheck, key: "p" },
+  { to: "/events", name: "Events", icon: IconHistory, key: "e" },
+  { to: "/alarms", name: "Alarms", icon: IconBell, key: "a" },
+  { to: "/access", name: "Access", icon: IconKey, key: "k" },
+] as const;
+/** Tabs of phones: what an operator on call needs. The search finds the other pages. */
+const ON_PHONES = ["/", "/systems", "/alarms", "/events"].map((to) => NAV.find((one) => one.to === to)!);
+/** Nodes that have a row in the sidebar; beyond, each is a glyph. */
+const ROWS_MAX = 12;
+
+const Script = onDemand(() => import("./Script"));
+
+export function Frame() {
+  const { identity } = useConnection();
+  const at = useAt();
+  const { wall } = useSearch({ strict: false }) as Search;
+  const [keys, setKeys] = useState(false);
+  const [isJobs, setJobs] = useState(false);
+  const showKeys = useCallback(() => setKeys(true), []);
+  const [isScript, setScript] = useState(false);
+  const mayChange = may(identity?.scope, "operate");
+  const showScript = useCallback(() => mayChange && setScript(true), [mayChange]);
+  const toggleJobs = useCallback(() => setJobs((now) => !now), []);
+  useKeys(showKeys, toggleJobs, showScript);
+  return (
+    <>
+      <a href="#main" className="hidden skip">
+        Skip to content
+      </a>
+      <div className={`app ${at === undefined ? "" : "past"} ${wall ? "wall" : ""}`}>
+        <aside className="side" aria-label="Cluster">
+          <ErrorBoundary part="The sidebar">
+            <Side />
+          </ErrorBoundary>
+        </aside>
+        <Outlet />
+        <ErrorBoundary part="The timeline">
+          <Timeline jobs={{ isOpen: isJobs, toggle: toggleJobs }} script={mayChange ? showScript : undefined} />
+        </ErrorBoundary>
+        {isJobs && (
+          <ErrorBoundary part="The list of jobs" isOver close={toggleJobs}>
+            <JobsDrawer close={toggleJobs} />
+          </ErrorBoundary>
+        )}
+        <Tabs />
+      </div>
+      <ErrorBoundary part="The command preview" isOver>
+        <CommandHint />
+      </ErrorBoundary>
+      <ErrorBoundary part="The search" isOver close={closePalette}>
+        <Palette />
+      </ErrorBoundary>
+      {keys && (
+        <Modal opened onClose={() => setKeys(false)} title={<b>Keyboard shortcuts</b>} size={520}>
+          <Keys />
+        </Modal>
+      )}
+      {isScript && (
+        <ErrorBoundary part="The script" isOver close={() => setScript(false)}>
+          <Modal
+            opened
+            onClose={() => setScript(false)}
+            title={<b className="say">Your changes as a script</b>}
+            size={984}
+            padding={24}
+            centered
+          >
+            <Script fallback={<Waiting rows={6} />} />
+          </Modal>
+        </ErrorBoundary>
+      )}
+      <SignIn />
+      <ScriptErrors />
+    </>
+  );
+}
+
+function useRing() {
+  const quorum = useQuorum();
+  const silence = useSilence();
+  const heard = useHeard();
+  const isLost = !!quorum?.degraded;
+  const shape = heard.join();
+  useEffect(() => {
+    showIcon(
+      shape.split(",").map((one) => one === "true"),
+      !isLost,
+    );
+  }, [shape, isLost]);
+  return { heard, isLost, grey: !!silence || !quorum };
+}
+
+function Side() {
+  const at = useAt();
+  const cluster = useCluster();
+  const { heard, isLost, grey } = useRing();
+  const { of } = useNow();
+  const members = useMembers();
+  const { data: asked } = useAsked<List<Asked>>("/v1/requests", 5_000);
+  const counts: Record<string, number | undefined> = { Systems: of.system?.length, Nodes: members.length };
+  const alarms = useOthers("alarm");
+  const wrong = useActive();
+  const exposed = exposedOf(useScore());
+  const alone = heard.length < 2;
+  const voters = alone
+    ? !cluster?.cluster
+      ? "no cluster"
+      : members.length < 2
+        ? "single-node cluster"
+        : "1 voter"
+    : `${heard.filter(Boolean).length} of ${heard.length} voters`;
+  return (
+    <>
+      <Link to="/" className="brand">
+        <Ring heard={heard} grey={grey} />
+        <span className="grow">
+          <b className="ell">{cluster?.cluster?.name ?? members[0]?.name ?? "ACP"}</b>
+          <small className={isLost ? "warn" : ""}>{grey ? "no connection" : voters}</small>
+        </span>
+      </Link>
+      <nav className="nav" aria-label="Pages">
+        {NAV.filter((one) => one.name !== "Alarms" || alarms).map(({ to, name, icon: Icon }) => (
+          <Link key={to} to={to} activeOptions={{ exact: to === "/", includeSearch: false }}>
+            <Icon size={17} stroke={1.75} />
+            {name}
+            {counts[name] ? <span className="n">{count(counts[name])}</span> : null}
+            {name === "Protection" && exposed > 0 && <span className="n flag">{exposed}</span>}
+            {name === "Alarms" && wrong > 0 && <span className="n flag">{wrong}</span>}
+            {name === "Access" && !!asked?.items.length && <span className="n flag">{asked.items.length}</span>}
+          </Link>
+        ))}
+      </nav>
+      <h2>
+        <span>{at === undefined ? "Nodes" : "Nodes now"}</span>
+        {at === undefined && <span>Memory</span>}
+      </h2>
+      <Members members={members} />
+      <UserMenu />
+    </>
+  );
+}
+
+const RANK: Shape[] = ["down", "warn", "unknown", "parked", "runs"];
+
+/** Dropping the link of a system on a node opens the plan of its migration. */
+function useDrop() {
+  const navigate = useNavigate();
+  const [over, setOver] = useState("");
+  return (node: string) => ({
+    "data-over": over === node || undefined,
+    onDragOver: (event: React.DragEvent) => {
+      if (!event.dataTransfer.types.includes("text/uri-list")) return;
+      event.preventDefault();
+      setOver(node);
+    },
+    onDragLeave: () => setOver(""),
+    onDrop: (event: React.DragEvent) => {
+      event.preventDefault();
+      setOver("");
+      const { pathname = "" } = URL.parse(event.dataTransfer.getData("text/uri-list")) ?? {};
+      const name = /^\/systems\/([^/]+)$/.exec(pathname)?.[1];
+      if (name)
+        void navigate({
+          to: "/systems/$name/move",
+          params: { name: decodeURIComponent(name) },
+          search: { show: node },
+        });
+    },
+  });
+}
+
+function Members({ members }: { members: Member[] }) {
+  const { of } = useNow();
+  const drop = useDrop();
+  const lookOf = useMemberStyle();
+  const trouble = (member: Member) => RANK.indexOf(lookOf(member).glyph);
+  if (members.length > ROWS_MAX)
+    return (
+      <div className="members many">
+        {[...members]
+          .sort((a, b) => trouble(a) - trouble(b))
+          .map((member) => (
+            <Link
+              key={member.uid}
+              to="/nodes/$name"
+              params={{ name: member.name }}
+              title={`${member.name}: ${lookOf(member).word}`}
+              {...drop(member.name)}
+            >
+              <Glyph shape={lookOf(member).glyph} title={member.name} />
+            </Link>
+          ))}
+      </div>
+    );
+  return (
+    <div className="members">
+      {members.map((member) => {
+        const { glyph, word } = lookOf(member);
+        const node = of.node?.find((one) => one.uid === member.uid);
+        const whole = node?.places[0]?.status.memory_bytes;
+        const used = whole ? 1 - node!.stats.memory_available_bytes / whole : undefined;
+        return (
+          <Link
+            key={member.uid}
+            to="/nodes/$name"
+            params={{ name: member.name }}
+            className="member"
+            {...drop(member.name)}
+          >
+            <Glyph shape={glyph} title={word} />
+            <b className="ell">{member.name}</b>
+            {(glyph === "runs" || glyph === "warn") && used !== undefined && !Number.isNaN(used) ? (
+              <>
+                <Bar part={used} />
+                <span className="s3 end num">{Math.round(used * 100)}%</span>
+              </>
+            ) : (
+              <span className="s3" style={{ gridColumn: "3 / 5" }}>
+                {word.toLowerCase()} {glyph !== "parked" && member.for_ms ? span(member.for_ms) : ""}
+              </span>
+            )}
+          </Link>
+        );
+      })}
+    </div>
+  );
+}
+
+/** The number of problems with an active alarm. */
+const useActive = (): number => active(useOthers("alarm") ?? [], useScore()).length;
+
+function Tabs() {
+  const wrong = useActive();
+  const { running, failed } = useJobCounts();
+  return (
+    <nav className="tabs" aria-label="Pages">
+      {running + failed > 0 && (
+        <Link to="/jobs" className="tabs-jobs">
+          <JobCounts />
+        </Link>
+      )}
+      {ON_PHONES.map(({ to, name, icon: Icon }) => (
+        <Link key={to} to={to} activeOptions={{ exact: to === "/", includeSearch: false }}>
+          <Icon size={21} stroke={1.75} />
+          {name}
+          {to === "/alarms" && wrong > 0 && <span className="flag">{wrong}</span>}
+        </Link>
+      ))}
+      <button type="button" onClick={openPalette}>
+        <IconSearch size={21} stroke={1.75} />
+        Search
+      </button>
+    </nav>
+  );
+}
+
+const DAY_MS = 86_400_000;
+
+function useKeys(showKeys: () => void, toggleJobs: () => void, showScript: () => void): void {
+  const navigate = useNavigate();
+  const travel = useTravel();
+  const at = useAt();
+  const { pathname } = useLocation();
+  const { entries } = useLog();
+  // biome-ignore lint/correctness/useExhaustiveDependencies: a `g` that was pressed on another page is forgotten
+  useEffect(() => {
+    let isGo = false;
+    const newest = entries[0]?.index ?? 0;
+    const moved = (index: number | undefined) => travel(!index || index >= newest ? undefined : Math.max(1, index));
+    const aDay = (way: 1 | -1) => {
+      const here = entries.find((one) => one.index <= (at ?? newest))?.time_ms ?? Date.now();
+      moved(entries.find((one) => (one.time_ms ?? 0) <= here + way * DAY_MS)?.index ?? entries.at(-1)?.index);
+    };
+    const onKey = (event: KeyboardEvent) => {
+      if ((event.ctrlKey || event.metaKey) && event.key === "k") {
+        event.preventDefault();
+        return openPalette();
+      }
+      if (
+        event.ctrlKey ||
+        event.metaKey ||
+        event.altKey ||
+        event.defaultPrevented ||
+        isTyping(event) ||
+        isInDialog(event)
+      )
+        return;
+      const page = isGo && [...NAV, { to: "/jobs", key: "j" } as const].find((one) => one.key === event.key);
+      isGo = event.key === "g";
+      if (page) void navigate({ to: page.to });
+      else if (event.key === "/") openPalette();
+      else if (event.key === "?") showKeys();
+      else if (event.key === "J") toggleJobs();
+      else if (event.key === "S") showScript();
+      else if (event.key === "n") void navigate({ to: "/systems/new" });
+      else if (event.key === ",") moved((at ?? newest) - 1);
+      else if (event.key === "." && at !== undefined) moved(at + 1);
+      else if (event.key === "<" || event.key === ";") aDay(-1);
+      else if ((event.key === ">" || event.key === ":") && at !== undefined) aDay(1);
+      else if (event.key === "Escape" && at !== undefined) travel(undefined);
+      else return;
+      event.preventDefault();
+    };
+    addEventListener("keydown", onKey);
+    return () => removeEventListener("keydown", onKey);
+  }, [navigate, travel, at, pathname, entries, showKeys, toggleJobs, showScript]);
+}
+
+function Keys() {
+  const rows = [
+    ["Ctrl K  or  /", "search for objects, pages and actions"],
+    [
+      "g, then o s n d w p e a k j",
+      "overview, systems, nodes, storage, network, protection, events, alarms, access, jobs",
+    ],
+    ["j k  or arrows", "next row, previous row"],
+    ["Space, Enter, Esc", "select, open, back"],
+    ["Shift J, Shift S", "show the jobs, your changes as a script"],
+    ["f, n, t", "filter, new system, console"],
+    [",  .", "one event back or forward in time; with Shift, one day"],
+    ["C, Shift C", "copy the focused action as acpctl, as curl"],
+    ["Ctrl ]", "leave a console, which receives all other keys"],
+  ];
+  return (
+    <table>
+      <tbody>
+        {rows.map(([keys, what]) => (
+          <tr key={keys}>
+            <td>
+              <kbd>{keys}</kbd>
+            </td>
+            <td style={{ whiteSpace: "normal" }}>{what}</td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}

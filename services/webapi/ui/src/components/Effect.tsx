@@ -1,0 +1,69 @@
+//! The effects of a plan: each has an icon, a short sentence, and details below it.
+
+import { type Icon, IconArchive, IconArrowsRightLeft, IconRefresh } from "@tabler/icons-react";
+import type { Resource } from "../api/shapes";
+import { span, when } from "../lib/format";
+import { isOff } from "../lib/states";
+import { Glyph } from "./Glyph";
+
+/** Without an icon, the effect is a warning. */
+export function Effect({
+  icon: Shape,
+  title,
+  children,
+}: {
+  icon?: Icon;
+  title: React.ReactNode;
+  children?: React.ReactNode;
+}) {
+  return (
+    <li>
+      {Shape ? <Shape size={16} stroke={1.75} className="icon s3" /> : <Glyph shape="warn" size={14} />}
+      <span className={Shape ? "wrapped" : "wrapped warn"}>
+        {title}
+        {children && <small className={Shape ? "small s3" : "small"}>{children}</small>}
+      </span>
+    </li>
+  );
+}
+
+const WEEK_MS = 7 * 86_400_000;
+
+/** The effects that a revert and a restore have in common. `children`: further ones. */
+export function RollbackEffects({
+  system,
+  taken,
+  hasMemory,
+  children,
+}: {
+  system: Resource;
+  taken: number;
+  hasMemory?: boolean;
+  children?: React.ReactNode;
+}) {
+  return (
+    <ul className="effects">
+      {(hasMemory || !isOff(system)) && (
+        <Effect
+          icon={IconRefresh}
+          title={isOff(system) ? `${system.name} starts` : `${system.name} stops and starts again`}
+        >
+          {hasMemory ? "the guest continues from that moment" : "it is powered off, not shut down"}
+        </Effect>
+      )}
+      <Effect title={`The disks lose the last ${span(Date.now() - taken)}`}>
+        everything written since {when(taken)}
+      </Effect>
+      <Effect icon={IconArchive} title={`You can undo this until ${when(Date.now() + WEEK_MS)}`}>
+        the snapshot before-revert keeps the current state
+      </Effect>
+      {!system.spec.floating && system.spec.type !== "container" && (
+        <Effect icon={IconArrowsRightLeft} title="It cannot migrate afterwards">
+          until you delete before-revert{hasMemory ? ", this snapshot," : ""} and all other snapshots taken after{" "}
+          {when(taken)}
+        </Effect>
+      )}
+      {children}
+    </ul>
+  );
+}

@@ -1,0 +1,65 @@
+//! Small curves without axes, for the rows of tables.
+
+import { useQuery } from "@tanstack/react-query";
+import { useEffect, useState } from "react";
+import { connection } from "../api/connection";
+import type { Kind, Series } from "../api/shapes";
+
+const HEIGHT = 16;
+const POINTS = 40;
+const POINTS_MIN = 10;
+const EVERY_MS = 60_000;
+/** Rows that scroll past in less time send no request. */
+const SETTLED_MS = 400;
+
+interface Props {
+  kind: Kind;
+  name: string;
+  /** Absent: the first field. */
+  field?: string;
+  width: number;
+  /** The scale reaches this value at least, so that noise looks flat. */
+  least?: number;
+}
+
+/** The last hour of a measurement. It stays empty without a monitor. */
+export function Spark({ kind, name, field, width, least = 0 }: Props) {
+  const [isSettled, setSettled] = useState(false);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(true), SETTLED_MS);
+    return () => clearTimeout(timer);
+  }, []);
+  const path = `/v1/series/${kind}/${encodeURIComponent(name)}?from=-1h&points=${POINTS}`;
+  const { data } = useQuery({
+    queryKey: [path],
+    queryFn: () => connection.get<Partial<Series>>(path),
+    enabled: isSettled,
+    refetchInterval: EVERY_MS,
+    staleTime: EVERY_MS,
+    gcTime: EVERY_MS,
+    retry: false,
+  });
+  const all = data?.fields?.find((one) => !field || one.name === field)?.average ?? [];
+  // As in charts, the curve of a young object begins with its first value.
+  const values = all.slice(
+    Math.max(
+      0,
+      Math.min(
+        all.findIndex((one) => one !== null),
+        all.length - POINTS_MIN,
+      ),
+    ),
+  );
+  const top = Math.max(least, ...values.map((one) => one ?? 0)) || 1;
+  const step = width / Math.max(1, values.length - 1);
+  const points = values.map((one, at) =>
+    one === null
+      ? ""
+      : `${values[at - 1] == null ? "M" : "L"}${(at * step).toFixed(1)} ${(HEIGHT - 2 - (Math.max(0, one) / top) * (HEIGHT - 4)).toFixed(1)}h0`,
+  );
+  return (
+    <svg className="spark" width={width} height={HEIGHT} aria-hidden>
+      <path d={points.join("")} />
+    </svg>
+  );
+}

@@ -1,0 +1,110 @@
+//! The account of the signed-in user: password, second factor, sessions and keys.
+
+import { Modal } from "@mantine/core";
+import { useQueryClient } from "@tanstack/react-query";
+import { Link } from "@tanstack/react-router";
+import { useState } from "react";
+import { connection, type Identity } from "../../api/connection";
+import { useAsked, useConnection } from "../../api/live";
+import type { Declared } from "../../api/shapes";
+import { Page } from "../../app/Page";
+import { Failed, Head, Waiting } from "../../components/basics";
+import { Keys } from "./Keys";
+import { PasswordForm } from "./PasswordForm";
+import { AccessReason, providerOf, Sessions } from "./Users";
+
+const TITLES = { password: "Change password", "second factor": "Set up second factor" };
+
+export function AccountPage() {
+  const { identity } = useConnection();
+  return (
+    <Page title="Your account" isNow>
+      {!identity ? (
+        <Waiting rows={6} />
+      ) : identity.kind === "user" ? (
+        <Account identity={identity} />
+      ) : (
+        <div className="nothing">
+          <h1 className="say">You are not signed in as a user</h1>
+          <p>An API key or a sign-in link has no account.</p>
+          <Link to="/access" className="btn">
+            Show users
+          </Link>
+        </div>
+      )}
+    </Page>
+  );
+}
+
+function Account({ identity: { name, user: uid } }: { identity: Identity }) {
+  const { data: user, error, refetch } = useAsked<Declared>(`/v1/users/${encodeURIComponent(name)}`);
+  const client = useQueryClient();
+  const again = () => void client.invalidateQueries();
+  const [change, setChange] = useState<keyof typeof TITLES>();
+  const hasCode = !!user?.status?.second_factor;
+  const button = (what: keyof typeof TITLES) => (
+    <button type="button" className="btn s" aria-haspopup="dialog" onClick={() => setChange(what)}>
+      {TITLES[what]}
+    </button>
+  );
+  const close = () => {
+    setChange(undefined);
+    again();
+  };
+  return (
+    <div className="account">
+      <h1 className="say">{user?.spec.display ? `${user.spec.display} (${name})` : name}</h1>
+      <AccessReason name={name} />
+      <section className="sec">
+        <Head title="Sign-in" />
+        {!user ? (
+          error ? (
+            <Failed error={error} retry={() => void refetch()} />
+          ) : (
+            <Waiting rows={2} />
+          )
+        ) : providerOf(user) ? (
+          <p className="s2">You sign in with {providerOf(user)}. Change your password and second factor there.</p>
+        ) : (
+          <ul className="lines">
+            <li className="row entry">
+              <b className="grow">Password</b>
+              {button("password")}
+            </li>
+            <li className="row entry">
+              <span className="grow">
+                <b>Second factor</b>
+                {hasCode ? (
+                  <small className="s3 small">Authenticator app. To replace it, ask an admin to reset it.</small>
+                ) : (
+                  <small className="warn small">none</small>
+                )}
+              </span>
+              {!hasCode && button("second factor")}
+            </li>
+          </ul>
+        )}
+      </section>
+      <Sessions owner={{ name, uid: uid! }} again={again} />
+      <Keys owner={uid} again={again} />
+      {change && (
+        <Modal opened onClose={close} closeOnClickOutside={false} title={<b>{TITLES[change]}</b>} size={440} centered>
+          <PasswordForm
+            label={change === "password" ? TITLES.password : "Continue"}
+            user={name}
+            change={change}
+            hasCode={hasCode}
+            signedIn={() => void connection.reconnect()}
+            done={close}
+          >
+            <p className="s2">
+              {change === "password"
+                ? "Your other sessions end. Your API keys stay valid."
+                : "Confirm that it is you first."}
+            </p>
+          </PasswordForm>
+        </Modal>
+      )}
+    </div>
+  );
+}

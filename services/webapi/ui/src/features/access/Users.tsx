@@ -1,0 +1,294 @@
+//! Users and their sessions.
+
+import { Modal } from "@mantine/core";
+import { Link } from "@tanstack/react-router";
+import { useState } from "react";
+import { may, SCOPES } from "../../api/action";
+import { declare, endSession, linkUser, remove, resetUser } from "../../api/actions";
+import type { ApiResponse } from "../../api/connection";
+import { useAsked, useConnection, useDeclared, useLacksAccount } from "../../api/live";
+import { setupUrl } from "../../api/session";
+import { type Declared, type Json, type Key, type List, paths, type Session, toResource } from "../../api/shapes";
+import { Panel } from "../../app/Page";
+import { ActionButton, Command } from "../../components/ActionButton";
+import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
+import { ask, type Field, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
+import { listed, some } from "../../lib/format";
+import { ScopeBars, ScopeHeads } from "./Keys";
+
+/** The provider of users with a password. */
+export const LOCAL = "local";
+export const providerOf = ({ spec }: Declared): string | undefined =>
+  spec.provider === LOCAL ? undefined : (spec.provider ?? undefined);
+/** An empty list removes its field from a spec. */
+export const optionalList = (text = ""): string[] | undefined => (listOf(text).length ? listOf(text) : undefined);
+
+const isExternal = ({ provider }: Json): boolean => !!provider && provider !== LOCAL;
+const fieldsOf = (spec: Json): Record<string, Field> => ({
+  display: { label: "Full name", hint: "optional", value: spec.display },
+  scope: { label: "Scope", choices: [{ value: "", label: "only from grants" }, ...SCOPES], value: spec.may },
+  groups: { label: "Groups, separated by commas", hint: "optional", value: spec.groups?.join(",") },
+});
+const specOf = ({ display, scope, groups }: Json): Json => ({
+  display: display || undefined,
+  may: scope || undefined,
+  groups: optionalList(groups),
+});
+
+const newUser = (providers: string[], isFirst: boolean): Question =>
+  ask<string>({
+    title: isFirst ? "Create your user account" : "Add user",
+    about: "A user with a password gets a link to set it.",
+    fields: {
+      name: { label: "Name", hint: "anna" },
+      ...fieldsOf({ may: isFirst ? "admin" : "read" }),
+      provider: {
+        label: "Signs in with",
+        choices: [{ value: LOCAL, label: "a password" }, ...providers],
+        value: LOCAL,
+        only: () => providers.length > 0,
+      },
+      login: { label: "Login at the provider", hint: "anna@example.org", only: isExternal },
+    },
+    make: (values) => {
+      const { name = "", provider, login } = values;
+      if (isExternal(values))
+        return login ? declare("user", name, { ...specOf(values), provider, login }) : "Enter the login.";
+      const made = declare("user", name, specOf(values));
+      return typeof made === "string" ? made : { ...made, next: resetUser(name) };
+    },
+  });
+
+function questionsOf(user: Declared, keys: Key[], isMe: boolean): (Question | false)[] {
+  const { name, spec } = user;
+  const set = (fields: Json, label = "Save") => {
+    const made = declare("user", name, fields, toResource({ ...user, kind: "user" }));
+    return typeof made === "string" ? made : { ...made, label };
+  };
+  const owned = keys.filter((key) => key.owner === user.uid).map((key) => key.name);
+  const own = isMe ? "This is your own account. " : "";
+  const effect = `${own}${name} is signed out everywhere.${owned.length ? ` ${some(owned.length, "API key stops", "API keys stop")} working: ${listed(owned, 20)}.` : ""}`;
+  const isLocal = !providerOf(user);
+  return [
+    ask<string>({
+      title: "Edit user",
+      about: <b>{name}</b>,
+      fields: fieldsOf(spec),
+      make: (values) => set(specOf(values)),
+    }),
+    user.status?.state === "unlinked" &&
+      ask<string>({
+        title: "Link user",
+        about: `The provider of ${name} has another issuer now. The next person who signs in there with this login becomes ${name}, and gets the API keys.`,
+        fields: { login: { label: "Login at the provider", hint: "anna@example.org" } },
+        make: ({ login }) => (login?.trim() ? linkUser(name, login.trim()) : "Enter the login."),
+      }),
+    isLocal && {
+      title: "Reset password",
+      about: `${own}Removes the password of ${name}, ends all sessions, and creates a link that sets a new password.`,
+      make: () => resetUser(name),
+    },
+    isLocal &&
+      !!user.status?.second_factor && {
+        title: "Reset second factor",
+        about: `Removes the second factor and the recovery codes of ${name}. The password stays.`,
+        make: () => resetUser(name, true),
+      },
+    spec.disabled
+      ? {
+          title: "Enable user",
+          about: `${name} can sign in again, and the API keys of this user work again.`,
+          make: () => set({ disabled: false }, "Enable"),
+        }
+      : {
+          title: "Disable user",
+          about: `${effect} You can enable the user again.`,
+          danger: true,
+          make: () => set({ disabled: true }, "Disable"),
+        },
+    { title: "Delete user", about: effect, danger: true, make: () => remove("user", name) },
+  ];
+}
+
+export function Users({ shown, again }: { shown: string | undefined; again: () => void }) {
+  const { items: users, error, retry } = useDeclared("users");
+  const providers = (useDeclared("providers").items ?? []).map((one) => one.name).filter((name) => name !== LOCAL);
+  const keys = useAsked<List<Key>>(paths.keys).data?.items ?? [];
+  const { identity } = useConnection();
+  const isAdmin = may(identity?.scope, "admin");
+  const isFirst = useLacksAccount();
+  const [setup, setSetup] = useState<{ url: string; isOwn: boolean }>();
+  const done = ({ body }: ApiResponse<Json>) => {
+    body?.secret &&
+      setSetup({ url: setupUrl(body.secret), isOwn: identity?.kind !== "user" && (users?.length ?? 0) < 2 });
+    again();
+  };
+  return (
+    <section>
+      <div className="row wraps">
+        <h1 className="say grow">{!users ? "Users" : users.length ? some(users.length, "user") : "No users yet"}</h1>
+        {isAdmin && users && (
+          <FormButton question={newUser(providers, isFirst)} look={isFirst ? "pri" : ""} done={done} />
+        )}
+      </div>
+      <p className="s2 small" style={{ marginBottom: 8 }}>
+        {users?.length === 0
+          ? "With an account you sign in with a password, and the events show your name."
+          : "Each scope includes those to its left."}
+      </p>
+      {!users && (error ? <Failed error={error} retry={retry} /> : <Waiting rows={3} />)}
+      {!!users?.length && (
+        <div className="scroll" tabIndex={0}>
+          <table className="keys">
+            <thead>
+              <tr>
+                <th>User</th>
+                <ScopeHeads />
+                <th className="optional">Second factor</th>
+                <th>Last sign-in</th>
+                <td />
+              </tr>
+            </thead>
+            <tbody>
+              {users.map((user) => {
+                const { state, scope, second_factor: hasCode, signed_in_ms: last } = user.status ?? {};
+                return (
+                  <tr key={user.uid} data-shown={user.name === shown || undefined}>
+                    <td className="ell name">
+                      <Link to="/access" search={{ show: user.name }}>
+                        <b>{user.name}</b> <span className="s3 optional">{user.spec.display}</span>
+                      </Link>
+                    </td>
+                    <ScopeBars scope={scope} />
+                    <td className="optional">
+                      {providerOf(user) ? (
+                        <span className="s3">by {providerOf(user)}</span>
+                      ) : hasCode ? (
+                        "app"
+                      ) : (
+                        <span className={state === "active" ? "warn" : "s3"}>none</span>
+                      )}
+                    </td>
+                    <td>
+                      {state && state !== "active" ? (
+                        <span className={state === "suspended" || state === "unlinked" ? "warn" : "s3"}>{state}</span>
+                      ) : last ? (
+                        <Time ms={last} />
+                      ) : (
+                        <span className="s3">never</span>
+                      )}
+                    </td>
+                    <td className="r">
+                      {isAdmin && (
+                        <More
+                          questions={questionsOf(user, keys, user.uid === identity?.user)}
+                          look="s quiet"
+                          done={done}
+                        />
+                      )}
+                    </td>
+                  </tr>
+                );
+              })}
+            </tbody>
+          </table>
+        </div>
+      )}
+      {setup && (
+        <Modal
+          opened
+          onClose={() => setSetup(undefined)}
+          closeOnClickOutside={false}
+          title={<b>Setup link</b>}
+          size={460}
+          centered
+        >
+          <div className="stack">
+            <p className="s2">
+              Anyone with this link can set the user's password. It works once, for a day, and is shown only now.
+            </p>
+            <Command text={setup.url} />
+            {setup.isOwn && (
+              <a className="btn pri" href={setup.url}>
+                Set password now
+              </a>
+            )}
+          </div>
+        </Modal>
+      )}
+    </section>
+  );
+}
+
+/** The server's explanation of a user's scope. */
+export function AccessReason({ name }: { name: string }) {
+  const { data, error } = useAsked<{ scope?: string; reason: string }>(`/v1/users/${encodeURIComponent(name)}/access`);
+  if (!data) return error ? <Failed error={error} /> : <Waiting rows={1} />;
+  return (
+    <p className="s2 wrapped">
+      <b>{data.scope ? `Scope ${data.scope}` : "No access"}</b>: <Said text={data.reason} />
+    </p>
+  );
+}
+
+export function UserPanel({ name, close }: { name: string; close: () => void }) {
+  const { spec, status } = useDeclared("users").items?.find((one) => one.name === name) ?? {};
+  return (
+    <Panel title={`Access of ${name}`} close={close}>
+      <AccessReason name={name} />
+      {spec?.login && (
+        <p className="s2 wrapped">
+          Login at {spec.provider}: {spec.login}
+        </p>
+      )}
+      {status?.groups?.length > 0 && <p className="s2 wrapped">Groups: {status.groups.join(", ")}</p>}
+      <Link to="/events" search={{ by: name }} className="btn">
+        Show events
+      </Link>
+    </Panel>
+  );
+}
+
+/** Sessions that are listed before "Show all". */
+const SESSIONS_SHOWN = 6;
+
+/** `owner`: lists only the sessions of this user. */
+export function Sessions({ owner, again }: { owner?: { name: string; uid: string }; again: () => void }) {
+  const { data, error, refetch } = useAsked<List<Session>>("/v1/sessions?limit=1000");
+  const { identity } = useConnection();
+  const [isAll, setAll] = useState(false);
+  const sessions = (data?.items ?? [])
+    .filter(({ user }) => !owner || user === owner.name)
+    .sort((a, b) => b.started_ms - a.started_ms);
+  if (data && !sessions.length) return null;
+  return (
+    <section className="sec">
+      <Head title="Sessions" />
+      {!data && (error ? <Failed error={error} retry={() => void refetch()} /> : <Waiting rows={2} />)}
+      <ul className="lines">
+        {sessions
+          .slice(0, isAll ? undefined : SESSIONS_SHOWN)
+          .map(({ uid, user, method, from, started_ms: started, ends_ms: ends }) => (
+            <li key={uid} className="row entry">
+              <span className="grow wrapped">
+                <b>{user}</b> from {from}
+                <small className="s3 small">
+                  {method} · since <Time ms={started} /> · until <Time ms={ends} />
+                </small>
+              </span>
+              {uid === identity?.session?.id ? (
+                <span className="s3 small">this browser</span>
+              ) : (
+                <ActionButton action={endSession(uid)} look="s" done={again} />
+              )}
+            </li>
+          ))}
+      </ul>
+      {!isAll && sessions.length > SESSIONS_SHOWN && (
+        <button type="button" className="btn s" onClick={() => setAll(true)}>
+          Show all {sessions.length}
+        </button>
+      )}
+    </section>
+  );
+}

@@ -1,0 +1,317 @@
+//! Alarms: active, silenced and resolved ones, and the rules that raise more of them.
+
+import { IconCheck, IconPlayerPause } from "@tabler/icons-react";
+import { Link } from "@tanstack/react-router";
+import type { Action } from "../../api/action";
+import { change, create, declare, remove } from "../../api/actions";
+import { useAsked, useOthers } from "../../api/live";
+import { type Asked, type List, paths, type Resource } from "../../api/shapes";
+import { Page } from "../../app/Page";
+import { ActionButton } from "../../components/ActionButton";
+import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
+import { Glyph } from "../../components/Glyph";
+import { ask, type Field, FormButton, More, type Question } from "../../forms/FormDialog";
+import { flagTime, listed, some, span, upper } from "../../lib/format";
+import { word } from "../../lib/spec";
+import { active, isActive, remedyOf } from "../../lib/troubles";
+import { Joining } from "../access";
+import { Remedy, useScore } from "./HealthReport";
+
+const HOUR_MS = 3_600_000;
+/** Resolved alarms that are listed. */
+const RESOLVED_MAX = 50;
+
+function sentence(now: Resource[][]): string {
+  if (!now.length) return "No active alarms";
+  const urgent = now.filter(([one]) => one!.spec.severity === "error").length;
+  return `${some(now.length, "active alarm")}${urgent ? `, ${some(urgent, "error")}` : ""}`;
+}
+
+/** `alarms`: those of one problem, one for each node that has it. */
+const acknowledging = (alarms: Resource[]): Question =>
+  ask({
+    title: "Acknowledge",
+    about: "No more notifications are sent about this alarm until it is resolved or gets worse.",
+    fields: { note: { label: "Note", hint: "who works on it, or what is done", value: "seen" } },
+    make: ({ note }) => {
+      if (!note) return "Enter a note.";
+      const command = alarms.map((alarm) => `acpctl alarm ack ${word(alarm.name)} --note ${word(note)}`).join(" && ");
+      return alarms.reduceRight<Action | undefined>(
+        (next, alarm) => ({
+          ...change(alarm, { acknowledged: note }),
+          label: "Acknowledge",
+          command,
+          scope: "admin",
+          next,
+        }),
+        undefined,
+      )!;
+    },
+  });
+
+/** `only`: the alarms that are silenced, like `alarm=a-0b7c1f3e`. */
+const silencing = (name = "maintenance", only?: string): Question =>
+  ask({
+    title: "Silence",
+    about: "No notifications are sent for some time. Alarms that are still active afterwards are sent then.",
+    fields: {
+      name: { label: "Name", value: name },
+      only: { label: "Alarms", hint: "at=n3 severity=warning; empty: all", value: only },
+      hours: { label: "Hours", value: "2" },
+      note: { label: "Reason" },
+    },
+    make: ({ name, only, hours, note }) => {
+      if (!name) return "Enter a name.";
+      if (hours && !/^[1-9]\d*$/.test(hours)) return "Enter a number of hours, like 2.";
+      // To the minute, so that the command does not change while it is read.
+      const until = hours ? Math.round(Date.now() / 60_000) * 60_000 + Number(hours) * HOUR_MS : undefined;
+      return create("mute", name, { only: only || undefined, until_ms: until, note: note || undefined });
+    },
+  });
+
+/** The kinds that a rule can look at, each with a condition that fits. */
+const LOOKED_AT: Record<string, string> = {
+  system: "cpu>=90",
+  node: "cpu>=95",
+  pool: "volumes>=500",
+  network: "nat=no",
+  image: "size>=50GiB",
+  volume: "size>=1TiB",
+  service: "restarts>=3",
+  pipeline: "waiting>=1000",
+  job: "state=failed",
+};
+const SEVERITIES = { warning: "warning", error: "error" } as const;
+
+/** Of a new rule, or of one that is there. */
+const ruleQuestion = (rule?: Resource): Question =>
+  ask({
+    title: rule ? "Edit" : "Add rule",
+    about: "Raises an alarm for each object that meets the condition, and lowers the health score.",
+    fields: {
+      ...(rule ? {} : { name: { label: "Name", hint: "busy" } }),
+      of: { label: "Objects", value: rule?.spec.of ?? "system", choices: Object.keys(LOOKED_AT) },
+      when: { label: "Condition", hint: "cpu>=90 node!=n2", value: rule?.spec.when },
+      minutes: { label: "For, in minutes", value: String((rule?.spec.for_s ?? 60) / 60) },
+      severity: {
+        label: "Severity",
+        value: SEVERITIES[(rule?.spec.severity ?? "warning") as keyof typeof SEVERITIES],
+        choices: Object.values(SEVERITIES),
+      },
+      text: { label: "Text of the alarm", hint: "needs more CPUs", value: rule?.spec.text },
+      remedy: { label: "Command that fixes it", hint: "acpctl system restart web", value: rule?.spec.remedy },
+    } as Record<"name" | "of" | "when" | "minutes" | "severity" | "text" | "remedy", Field>,
+    make: ({ name, of, when, minutes, severity, text, remedy }) => {
+      if (!when) return `Enter a condition, like ${LOOKED_AT[of]}.`;
+      if (!(Number(minutes) >= 0)) return "Enter a number of minutes, like 5.";
+      const error = severity === SEVERITIES.error ? "error" : rule ? "warning" : undefined;
+      const said = (text: string) => text || (rule ? "" : undefined);
+      return declare(
+        "rule",
+        name,
+        { of, when, for_s: Math.round(Number(minutes) * 60), severity: error, text: said(text), remedy: said(remedy) },
+        rule,
+      );
+    },
+  });
+
+function Rules() {
+  const rules = useOthers("rule");
+  if (!rules) return null;
+  return (
+    <section className="sec">
+      <Head
+        title="Rules"
+        beside="conditions that raise an alarm"
+        more={<FormButton question={ruleQuestion()} look="s" />}
+      />
+      <ul className="lines">
+        {rules.map((rule) => (
+          <li key={rule.uid} className="row" style={{ minHeight: 40 }}>
+            <Glyph
+              shape={rule.reason ? "unknown" : rule.spec.severity === "error" ? "down" : "warn"}
+              title={rule.spec.severity}
+            />
+            <b>{rule.name}</b>
+            <span className="ell grow">
+              {rule.reason ? (
+                <span className="warn">{rule.reason}</span>
+              ) : (
+                <>
+                  <span className="s2">{rule.spec.of}:</span> <code className="mono">{rule.spec.when}</code>{" "}
+                  <span className="s2">for {flagTime(rule.spec.for_s)}</span>
+                </>
+              )}
+            </span>
+            <More
+              look="quiet s"
+              questions={[
+                ruleQuestion(rule),
+                silencing(rule.name, `rule=${rule.name}`),
+                {
+                  title: "Delete",
+                  about: "Its alarms are resolved.",
+                  make: () => remove("rule", rule.name),
+                  danger: true,
+                },
+              ]}
+            />
+          </li>
+        ))}
+      </ul>
+      {!rules.length && (
+        <p className="s2">
+          Nodes that are offline, full pools and failed services raise alarms without a rule. Add rules for your own
+          conditions.
+        </p>
+      )}
+    </section>
+  );
+}
+
+export function AlarmsPage() {
+  const { data, refetch } = useAsked<List<Asked>>("/v1/requests");
+  const requests = data?.items ?? [];
+  return (
+    <Page title="Alarms" isNow>
+      <div className={requests.length ? "columns with-requests" : undefined}>
+        <Alarms />
+        {requests.length > 0 && (
+          <div className="stack">
+            {requests.map((one) => (
+              <Joining key={one.request} asked={one} again={() => void refetch()} />
+            ))}
+            <p className="s3 small">
+              If you cannot see the terminal of the node, create a join token on the{" "}
+              <Link to="/access">
+                <u>Access</u>
+              </Link>{" "}
+              page instead.
+            </p>
+          </div>
+        )}
+      </div>
+    </Page>
+  );
+}
+
+function Alarms() {
+  const alarms = useOthers("alarm");
+  const { error } = useAsked(paths.all("alarm"));
+  const mutes = (useOthers("mute") ?? []).filter(({ spec }) => !spec.until_ms || spec.until_ms > Date.now());
+  const newest = [...(alarms ?? [])].sort((a, b) => b.spec.since_ms - a.spec.since_ms);
+  const score = useScore();
+  const now = active(newest, score).sort(
+    ([a], [b]) => Number(b!.spec.severity === "error") - Number(a!.spec.severity === "error"),
+  );
+  const resolved = newest.filter((one) => !isActive(one, score));
+  return (
+    <div>
+      <h1 className="say">{alarms ? sentence(now) : "Alarms"}</h1>
+      {now.length > 0 && !now.some((same) => same.some((one) => one.spec.told?.length)) && (
+        <p className="s2 small">
+          No notifications were sent. Add a pipeline that takes alarms to send them by mail or chat.
+        </p>
+      )}
+      {!alarms && (error ? <Failed error={error} /> : <Waiting rows={6} />)}
+      <ul className="lines alarms">
+        {now.map((same) => (
+          <Alarm key={same[0]!.uid} same={same} />
+        ))}
+      </ul>
+      <section className="sec">
+        <Head
+          title="Silenced"
+          beside={mutes.length ? "" : "none"}
+          more={<FormButton question={silencing()} look="s" />}
+        />
+        <ul className="lines">
+          {mutes.map((mute) => (
+            <li key={mute.uid} className="row" style={{ minHeight: 40 }}>
+              <IconPlayerPause size={16} stroke={1.75} className="icon s3" />
+              <b>{mute.name}</b>
+              <span className="s2 ell grow">
+                {[mute.spec.only || "everything", mute.spec.note].filter(Boolean).join(", ")}
+              </span>
+              <span className="s3 small">
+                {mute.spec.until_ms ? (
+                  <>
+                    until <Time ms={mute.spec.until_ms} />
+                  </>
+                ) : (
+                  "until it is deleted"
+                )}
+              </span>
+              <ActionButton action={remove("mute", mute.name)} label="End" look="s" />
+            </li>
+          ))}
+        </ul>
+      </section>
+      <Rules />
+      {resolved.length > 0 && (
+        <section className="sec">
+          <Head title="Resolved" />
+          <ul className="lines">
+            {resolved.slice(0, RESOLVED_MAX).map(({ uid, spec }) => (
+              <li key={uid} className="row" style={{ minHeight: 34 }}>
+                <IconCheck size={16} stroke={1.75} className="icon ok" />
+                <b>{spec.object}</b>
+                {spec.at && spec.at !== spec.object && (
+                  <span className="s2" style={{ flex: "none" }}>
+                    on {spec.at}
+                  </span>
+                )}
+                <span className="s2 ell grow" title={spec.text}>
+                  was: {spec.text}
+                </span>
+                <span className="s3 small num">
+                  began <Time ms={spec.since_ms} />
+                  {spec.ended_ms ? `, lasted ${span(spec.ended_ms - spec.since_ms)}` : ", just resolved"}
+                </span>
+              </li>
+            ))}
+          </ul>
+        </section>
+      )}
+    </div>
+  );
+}
+
+/** One problem, with an alarm for each node that has it. */
+function Alarm({ same }: { same: Resource[] }) {
+  const { name, spec } = same[0]!;
+  const nodes = same.flatMap(({ spec: { at, object } }) => (at && at !== object ? [at] : []));
+  const isBad = spec.severity === "error";
+  // The monitor's score has the same problem, with the steps that fix it.
+  const troubles = (useScore()?.lines ?? [])
+    .filter((line) => line.rule === spec.rule && line.kind === spec.of)
+    .flatMap((line) => line.troubles);
+  const steps = remedyOf(
+    troubles.filter((one) =>
+      same.some(({ spec }) => one.name === spec.object && (one.node ?? null) === (spec.at ?? null)),
+    ),
+  );
+  return (
+    <li className="row">
+      <Glyph shape={isBad ? "down" : "warn"} size={13} title={isBad ? "error" : "warning"} />
+      <span className="grow">
+        <b>{spec.object}</b>
+        {nodes.length > 0 && ` on ${listed(nodes.sort())}`}: <Said text={spec.text} />
+        <small className="s3 small">
+          {[
+            spec.acknowledged && `acknowledged: ${spec.acknowledged}`,
+            spec.told?.length && `sent to ${listed(spec.told)}`,
+            spec.count > 1 && `${spec.count} times`,
+          ]
+            .filter((one) => !!one)
+            .map((one, at) => (at ? one : upper(String(one))))
+            .join(", ")}
+        </small>
+      </span>
+      {!/ for \d/.test(spec.text) && <span className="s3 small optional">for {span(Date.now() - spec.since_ms)}</span>}
+      {steps.length > 0 && <Remedy steps={steps} isBad={isBad} />}
+      {!spec.acknowledged && <FormButton question={acknowledging(same)} look="s" />}
+      <FormButton question={silencing(name, `alarm=${same.map((one) => one.name).join(",")}`)} look="s" />
+    </li>
+  );
+}

@@ -1,0 +1,352 @@
+//! The page of a node: state, services with their logs, pools, networks and systems, and the plan for draining it.
+
+import { Link, useLocation, useNavigate, useParams } from "@tanstack/react-router";
+import { useCallback } from "react";
+import * as actions from "../../api/actions";
+import { unpark } from "../../api/actions";
+import { useAsked, useMembers, useNow, useOthers, useQuorum } from "../../api/live";
+import { type Member, nodeOf, placeOn, type Resource, statusOf } from "../../api/shapes";
+import { Page } from "../../app/Page";
+import { ActionButton } from "../../components/ActionButton";
+import { Failed, Head, Meter, SystemLink, Waiting } from "../../components/basics";
+import { Chart, useSeries, valuesOf } from "../../components/Chart";
+import { Glyph } from "../../components/Glyph";
+import { Tags } from "../../components/Tags";
+import { ask, More, type Question } from "../../forms/FormDialog";
+import { listed, sizeOf, some, span, upper } from "../../lib/format";
+import { useNamed } from "../../lib/hooks";
+import { memberStyle, partGlyph, silentNodes } from "../../lib/states";
+import { isOfNode, Notes, useMemberStyle } from "../alarms";
+import { SystemMap } from "../overview";
+import { Drained, Park } from "./Park";
+import { Passthrough } from "./Passthrough";
+import { askToGoDown, type Maintenance, MaintenanceFailure, maintenanceWord, Progress } from "./Reboot";
+import { Log, Units } from "./Services";
+
+export function NodePage() {
+  const { name = "", unit } = useParams({ strict: false });
+  const isParking = useLocation().pathname.endsWith("/park");
+  const members = useMembers();
+  const navigate = useNavigate();
+  const member = useNamed(
+    members,
+    name,
+    (name) => void navigate({ to: "/nodes/$name", params: { name }, replace: true }),
+  );
+  const close = useCallback(() => void navigate({ to: "/nodes/$name", params: { name } }), [navigate, name]);
+  const panel = unit ? (
+    <Log node={name} unit={unit} close={close} key={`${name} ${unit}`} />
+  ) : isParking && member ? (
+    <Park member={member} close={close} key={member.uid} />
+  ) : undefined;
+  return (
+    <Page title={name} isNow up={{ to: "/nodes", title: "Nodes" }} panel={panel}>
+      {member ? (
+        <Node member={member} members={members} key={member.uid} />
+      ) : members.length ? (
+        <h1 className="say">There is no node {name}.</h1>
+      ) : (
+        <Waiting rows={10} />
+      )}
+    </Page>
+  );
+}
+
+function Node({ member, members }: { member: Member; members: Member[] }) {
+  const { of } = useNow();
+  const systems = (of.system ?? []).filter((one) => nodeOf(one) === member.name);
+  const node = of.node?.find((one) => one.uid === member.uid);
+  const host = node ? statusOf(node) : {};
+  const stats = node?.stats ?? {};
+  const maintenance: Maintenance | undefined = node?.spec.maintenance;
+  const { glyph, word } = useMemberStyle()(member);
+  const isOn = memberStyle(member).glyph === "runs";
+  const series = useSeries("node", member.name);
+  const [cpu, free] = [valuesOf(series, "cpu_percent"), valuesOf(series, "memory_available_bytes")];
+  const on = (kind: "pool" | "network") =>
+    (of[kind] ?? []).flatMap((resource) => {
+      const place = placeOn(resource, member.name);
+      return place ? [{ resource, place }] : [];
+    });
+  return (
+    <>
+      <div className="row wrap" style={{ marginBottom: 14 }}>
+        <Glyph shape={glyph} size={14} title={word} />
+        <h1 className="state">{word}</h1>
+        <span className="s2 small">
+          {[
+            isOn && stats.uptime_s && `up ${span(stats.uptime_s * 1000)}`,
+            !isOn && member.for_ms && `for ${span(member.for_ms)}`,
+            member.address,
+            host.cpu_model && host.cpu_model !== "host" && host.cpu_model,
+            host.kernel && `Linux ${host.kernel}`,
+            stats.acp_version && `ACP ${stats.acp_version}`,
+            isOn && stats.celsius && `${stats.celsius} °C`,
+            isOn && stats.reboot_needed && `reboot needed: ${stats.reboot_needed}`,
+          ]
+            .filter(Boolean)
+            .join(" · ")}
+        </span>
+        <span className="grow" />
+        {member.parked ? (
+          <ActionButton action={unpark(member.name)} look="pri" />
+        ) : (
+          members.length > 1 && (
+            <Link to="/nodes/$name/park" params={{ name: member.name }} className="btn">
+              Drain node
+            </Link>
+          )
+        )}
+        <More questions={useQuestions(member, members)} />
+      </div>
+      {node && <Tags resource={node} hasKey />}
+      {maintenance &&
+        (maintenanceWord(maintenance) === "drained" ? (
+          <Drained name={member.name} />
+        ) : (
+          <Progress name={member.name} maintenance={maintenance} />
+        ))}
+      {!maintenance && node?.spec.maintenance_failure && (
+        <MaintenanceFailure name={member.name} why={node.spec.maintenance_failure} />
+      )}
+      {!isOn && member.judged && (
+        <p className="s2" style={{ marginBottom: 12 }}>
+          {member.judged.evidence}
+        </p>
+      )}
+      <Notes of={(kind, trouble) => isOfNode(member, kind, trouble)} />
+      {isOn && host.cpus && (
+        <div className="measures">
+          {cpu ? (
+            <Chart
+              small
+              title="CPU usage"
+              series={series!}
+              lines={[{ values: cpu, colour: "var(--ok)" }]}
+              top={100}
+              say={(value) => `${Math.round(value)}% of ${host.cpus}`}
+            />
+          ) : (
+            <Meter
+              name="CPU usage"
+              value={`${Math.round(stats.cpu_percent ?? 0)}% of ${host.cpus}`}
+              part={(stats.cpu_percent ?? 0) / 100}
+            />
+          )}
+          {free ? (
+            <Chart
+              small
+              title="Memory used"
+              series={series!}
+              lines={[{ values: free.map((one) => one && host.memory_bytes - one), colour: "var(--ok)" }]}
+              top={host.memory_bytes}
+              say={(value) => sizeOf(value, host.memory_bytes)}
+            />
+          ) : (
+            <Meter
+              name="Memory used"
+              value={sizeOf(host.memory_bytes - stats.memory_available_bytes, host.memory_bytes)}
+              part={1 - stats.memory_available_bytes / host.memory_bytes}
+            />
+          )}
+          <Meter
+            name="Memory allocated"
+            value={sizeOf(stats.memory_committed_bytes ?? 0, host.memory_bytes)}
+            part={(stats.memory_committed_bytes ?? 0) / host.memory_bytes}
+          />
+        </div>
+      )}
+      {isOn && stats.hugepages_bytes && (
+        <p className="s2 small" style={{ marginTop: 12 }}>
+          Huge pages: {sizeOf(stats.hugepages_bytes - stats.hugepages_available_bytes, stats.hugepages_bytes)}{" "}
+          allocated. All of them count as used memory.
+        </p>
+      )}
+      {host.accelerator_reason && (
+        <p className="warn small" style={{ marginTop: 12 }}>
+          Guests are slow: {host.accelerator_reason}
+        </p>
+      )}
+      <div className="columns even sec">
+        <Units node={member.name} isOn={isOn} />
+        <div>
+          <section>
+            <Head title="Pools" more={<Link to="/storage">all pools</Link>} />
+            {on("pool").map(({ resource: pool, place }) => {
+              const { capacity_bytes: whole, free_bytes: free } = place.stats;
+              if (!whole)
+                return (
+                  <p key={pool.uid} className="row small meter">
+                    <Link to="/storage/$name" params={{ name: pool.name }} search={{ show: member.name }}>
+                      <b>{pool.name}</b>
+                    </Link>{" "}
+                    <span className={place.state === "failed" ? "bad end" : "s3 end"}>{place.state}</span>
+                  </p>
+                );
+              return (
+                <Meter
+                  key={pool.uid}
+                  name={
+                    <>
+                      <b>{pool.name}</b> <span className="s3">{pool.spec.driver}</span>
+                    </>
+                  }
+                  value={sizeOf(whole - free, whole)}
+                  part={1 - free / whole}
+                  look={free / whole < 0.1 ? "warn" : ""}
+                />
+              );
+            })}
+            {!on("pool").length && <p className="s2">No pools</p>}
+          </section>
+          <section className="sec">
+            <Head title="Networks" more={<Link to="/network">all networks</Link>} />
+            {on("network").map(({ resource: network, place }) => (
+              <div key={network.uid} className="row" style={{ height: 30 }}>
+                <Glyph shape={partGlyph(place.state)} title={place.state} />
+                <Link to="/network/$name" params={{ name: network.name }}>
+                  <b>{network.name}</b>
+                </Link>
+                <span className="s2">{network.spec.address}</span>
+                <span className="s3 small end">{some(place.status.taps?.length ?? 0, "active interface")}</span>
+              </div>
+            ))}
+          </section>
+          <Pipelines node={member.name} />
+          <Systems systems={systems} members={members} />
+        </div>
+      </div>
+      <Passthrough node={member.name} systems={systems} />
+    </>
+  );
+}
+
+/** Pipelines of messages. */
+function Pipelines({ node }: { node: string }) {
+  const pipelines = useOthers("pipeline");
+  if (!pipelines) return null;
+  const here = pipelines.filter((one) => placeOn(one, node));
+  const failed = here.filter((one) => placeOn(one, node)!.state === "failed").length;
+  return (
+    <section className="sec">
+      <Head
+        title="Pipelines"
+        more={
+          <Link to="/nodes/$name/pipelines" params={{ name: node }}>
+            all pipelines
+          </Link>
+        }
+      />
+      <p className="s2">
+        {here.length ? `${some(here.length, "pipeline")}: ${listed(here.map((one) => one.name))}` : "No pipelines yet."}{" "}
+        {failed > 0 && <span className="bad">{failed} failed</span>}
+      </p>
+    </section>
+  );
+}
+
+/** The menu of a node. Most actions need a cluster. */
+function useQuestions(member: Member, members: Member[]): (Question | false)[] {
+  const { name, address } = member;
+  const quorum = useQuorum();
+  const isVoter = !!quorum?.voters.some((one) => one.name === name);
+  const isOn = memberStyle(member).glyph === "runs";
+  return [
+    ask({
+      title: "Rename",
+      about: "Systems keep running.",
+      fields: { to: { label: "New name", value: name } },
+      make: ({ to }) => (to && to !== name ? actions.renameNode(name, to) : "Enter another name."),
+    }),
+    !!address &&
+      ask({
+        title: "Change address",
+        about: "The address that other nodes connect to. The node has to have it already.",
+        fields: { address: { label: "Address", value: address } },
+        make: ({ address: to }) => (to && to !== address ? actions.readdress(name, to) : "Enter another address."),
+      }),
+    !!address &&
+      ask({
+        title: "Change domain",
+        about: "Nodes of a domain are connected by one link and reach each other by multicast.",
+        fields: { domain: { label: "Domain", value: member.domain ?? "" } },
+        make: ({ domain }) =>
+          domain && domain !== member.domain ? actions.assignDomain(name, domain) : "Enter another domain.",
+      }),
+    isVoter &&
+      quorum?.leader !== name &&
+      isOn && {
+        title: "Make leader",
+        about: "This node leads the cluster's log. Nothing is interrupted.",
+        make: () => actions.transfer(name),
+      },
+    isOn && askToGoDown(name, "reboot", members.length < 2),
+    isOn && askToGoDown(name, "shutdown", members.length < 2),
+    members.length > 1 &&
+      isOn && {
+        title: "Remove from cluster",
+        about: <Removal node={name} />,
+        make: () => actions.leave(name),
+        danger: true,
+      },
+    members.length > 1 &&
+      !isOn && {
+        title: "Remove node",
+        about: <Removal node={name} />,
+        make: () => actions.removeNode(name),
+        danger: true,
+      },
+  ];
+}
+
+/** The effects of removing a node, and what prevents it. */
+function Removal({ node }: { node: string }) {
+  const { data, error } = useAsked<{ effects: string[]; clashes: string[] }>(
+    `/v1/nodes/${encodeURIComponent(node)}/removal`,
+  );
+  if (error) return <Failed error={error} />;
+  if (!data) return <Waiting rows={3} />;
+  return (
+    <ul className="lines">
+      {data.clashes.map((one) => (
+        <li key={one} className="warn plan-line">
+          {upper(one)}
+        </li>
+      ))}
+      {data.effects.map((one) => (
+        <li key={one} className="plan-line">
+          {upper(one)}
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+function Systems({ systems, members }: { systems: Resource[]; members: Member[] }) {
+  const busiest = [...systems].sort((a, b) => (b.stats.cpu_percent ?? 0) - (a.stats.cpu_percent ?? 0)).slice(0, 3);
+  return (
+    <section className="sec">
+      <Head
+        title={some(systems.length, "system")}
+        more={
+          systems.length > 3 && (
+            <>
+              highest load:{" "}
+              {busiest.map((one, at) => (
+                <span key={one.uid}>
+                  {at ? ", " : ""}
+                  <SystemLink name={one.name} />
+                </span>
+              ))}
+            </>
+          )
+        }
+      />
+      {systems.length ? (
+        <SystemMap systems={systems} silent={silentNodes(members)} total={systems.length} />
+      ) : (
+        <p className="s2">No systems</p>
+      )}
+    </section>
+  );
+}

@@ -1,0 +1,130 @@
+//! The nodes of the cluster with their state and load, failover, and simulations.
+
+import { Link, useNavigate, useSearch } from "@tanstack/react-router";
+import { useMembers, useNow, useQuorum } from "../../api/live";
+import { nodeOf, statusOf } from "../../api/shapes";
+import { Page } from "../../app/Page";
+import type { Search } from "../../app/router";
+import { Bar, Waiting } from "../../components/basics";
+import { Glyph } from "../../components/Glyph";
+import { listed, size, some, span } from "../../lib/format";
+import { memberStyle } from "../../lib/states";
+import { useMemberStyle } from "../alarms";
+import { WhatIf } from "../systems";
+import { Balance } from "./Balance";
+import { Elements } from "./Elements";
+import { FailoverPart } from "./Failover";
+import { Windows } from "./MaintenanceWindows";
+import { maintenanceWord } from "./Reboot";
+import { Upgrades } from "./Upgrades";
+
+export function NodesPage() {
+  const members = useMembers();
+  const { of } = useNow();
+  const quorum = useQuorum();
+  const lookOf = useMemberStyle();
+  const { show = "" } = useSearch({ strict: false }) as Search;
+  const navigate = useNavigate();
+  const on = Map.groupBy(of.system ?? [], nodeOf);
+  const away = members.filter((one) => !["runs", "parked"].includes(memberStyle(one).glyph)).map((one) => one.name);
+  const parked = members.filter((one) => memberStyle(one).glyph === "parked").length;
+  if (!members.length)
+    return (
+      <Page title="Nodes" isNow>
+        <h1 className="hidden">Nodes</h1>
+        <Waiting />
+      </Page>
+    );
+  return (
+    <Page title="Nodes" isNow>
+      <h1 className="say">
+        {away.length
+          ? `${listed(away)} ${away.length === 1 ? "does" : "do"} not respond.`
+          : members.length === 1
+            ? "The node is online."
+            : "All nodes are online."}
+      </h1>
+      <p className="s2 small" style={{ marginBottom: 10 }}>
+        {some(members.length, "node")}
+        {parked ? `, ${parked} parked` : ""}.{" "}
+        {quorum &&
+          `${quorum.leader ? `Leader: ${quorum.leader}` : "No leader"}; ${some(quorum.voters.length, "voter")}.`}
+      </p>
+      <div className="scroll" tabIndex={0}>
+        <table className="nodes">
+          <thead>
+            <tr>
+              <th>Node</th>
+              <th>State</th>
+              <th className="r">Systems</th>
+              <th className="optional">CPU</th>
+              <th className="optional">Memory</th>
+              <th className="optional">Roles</th>
+              <th className="optional">Address</th>
+            </tr>
+          </thead>
+          <tbody>
+            {members.map((member) => {
+              const { glyph, word } = memberStyle(member);
+              const look = lookOf(member);
+              const node = of.node?.find((one) => one.uid === member.uid);
+              const host = node && statusOf(node);
+              const isOn = glyph === "runs" && node && host?.cpus;
+              const free = node?.stats.memory_available_bytes;
+              return (
+                <tr key={member.uid}>
+                  <td>
+                    <Link to="/nodes/$name" params={{ name: member.name }} className="row">
+                      <Glyph shape={look.glyph} title={look.word} />
+                      <b>{member.name}</b>
+                      {quorum?.leader === member.name && <span className="s3 small">leader</span>}
+                    </Link>
+                  </td>
+                  <td>
+                    {word}
+                    {node?.spec.maintenance && `, ${maintenanceWord(node.spec.maintenance)}`}
+                    {isOn && node.stats.reboot_needed && <span title={node.stats.reboot_needed}>, reboot needed</span>}{" "}
+                    <span className="s3">{member.for_ms && glyph !== "runs" ? span(member.for_ms) : ""}</span>
+                  </td>
+                  <td className="r num">{on.get(member.name)?.length ?? 0}</td>
+                  <td className="optional">
+                    {isOn && (
+                      <span className="row measure">
+                        <Bar part={node.stats.cpu_percent / 100} />
+                        <span className="s2 num">
+                          {Math.round(node.stats.cpu_percent)}% of {host.cpus}
+                        </span>
+                      </span>
+                    )}
+                  </td>
+                  <td className="optional">
+                    {isOn && free !== undefined && (
+                      <span className="row measure">
+                        <Bar part={1 - free / host.memory_bytes} />
+                        <span className="s2 num">{size(host.memory_bytes)}</span>
+                      </span>
+                    )}
+                  </td>
+                  <td className="optional s2">{(member.roles ?? []).join(", ")}</td>
+                  <td className="optional num s2">{member.address}</td>
+                </tr>
+              );
+            })}
+          </tbody>
+        </table>
+      </div>
+      {members.length > 1 && <FailoverPart />}
+      {members.length > 1 && (
+        <WhatIf
+          key={show}
+          change={show}
+          set={(change) => void navigate({ to: ".", search: { show: change || undefined } })}
+        />
+      )}
+      {members.length > 1 && <Balance />}
+      <Upgrades />
+      <Windows />
+      <Elements />
+    </Page>
+  );
+}

@@ -1,0 +1,169 @@
+//! Draining and parking a node: where its systems go, which ones stay, and why.
+
+import { drain, park, undrain } from "../../api/actions";
+import { useAsked, useNow, useQuorum, useResources } from "../../api/live";
+import { type Member, nodeOf } from "../../api/shapes";
+import { Panel } from "../../app/Page";
+import { ActionButton } from "../../components/ActionButton";
+import { Bar, SystemLink, Waiting } from "../../components/basics";
+import { Cmd } from "../../components/Cmd";
+import { Glyph } from "../../components/Glyph";
+import type { Going } from "../../lib/failure";
+import { listed, some, upper } from "../../lib/format";
+import { spread } from "../systems";
+
+interface Drain {
+  goes: Going[];
+  stays: { system: string; why: string }[];
+}
+/** Systems that stay and are listed with their reasons. */
+const LISTED = 6;
+
+export function Park({ member: { name, uid }, close }: { member: Member; close: () => void }) {
+  const here = useResources("system").resources.filter((one) => nodeOf(one) === name);
+  const isDrained = useNow().of.node?.find((one) => one.uid === uid)?.spec.maintenance?.action === "drain";
+  const { data, error } = useAsked<Drain>(
+    `/v1/nodes/${encodeURIComponent(name)}/${isDrained ? "drain" : "drain-plan"}`,
+    3_000,
+  );
+  const votes = useQuorum()?.voters.some((one) => one.name === name);
+  const [goes, stays] = [data?.goes ?? [], data?.stays ?? []];
+  const isAtWork = isDrained && goes.length > 0;
+  return (
+    <Panel title={`Drain ${name}`} close={close} plan>
+      <p className="s2">
+        {isAtWork
+          ? "The systems are being moved. This continues if you close the page."
+          : "Draining moves the systems to other nodes. Parking then marks the node as switched off on purpose, so that no alarms are raised. This is the plan; nothing has happened yet."}
+      </p>
+      {here.length > 0 && !data && !error && <Waiting rows={4} />}
+      <ul className="lines">
+        {goes.length > 0 && (
+          <Line
+            number={goes.length}
+            what={isDrained ? "still to be moved" : goes.length === 1 ? "system to move" : "systems to move"}
+            why="running guests are migrated live"
+          >
+            <Spread goes={goes} />
+          </Line>
+        )}
+        {stays.length > 0 && (
+          <Line
+            number={stays.length}
+            what={stays.length === 1 ? "system cannot be moved" : "systems cannot be moved"}
+            why="shut down before you switch the node off"
+            isWarning
+          >
+            {stays.slice(0, LISTED).map(({ system, why }) => (
+              <small key={system} className="s2 small">
+                {why.startsWith(`${system} `) ? (
+                  why
+                ) : (
+                  <>
+                    <b>{system}</b>: {why}
+                  </>
+                )}
+              </small>
+            ))}
+            {stays.length > LISTED && (
+              <small className="s3 small">and {listed(stays.slice(LISTED).map((one) => one.system))}</small>
+            )}
+          </Line>
+        )}
+        {!here.length && <Line number={0} what="systems on this node" why="nothing is interrupted" />}
+        {votes && <Line number={1} what="voter" why="another node takes its place, if there is one" />}
+      </ul>
+      {!!error && <p className="warn">The plan is not available: {upper(String((error as Error).message))}</p>}
+      <div className="panel-foot stack">
+        <Cmd text={(goes.length && !isDrained ? drain(name) : park(name)).command} />
+        <div className="row wrap">
+          {goes.length > 0 && !isDrained && (
+            <ActionButton action={drain(name)} look="pri" label={`Drain node: move ${some(goes.length, "system")}`} />
+          )}
+          <ActionButton
+            action={park(name)}
+            look={goes.length ? "" : "pri"}
+            label={`Park ${name}`}
+            not={isAtWork ? "Systems are still being moved." : undefined}
+            done={close}
+          />
+        </div>
+      </div>
+    </Panel>
+  );
+}
+
+function Line({
+  number,
+  what,
+  why,
+  isWarning,
+  children,
+}: {
+  number: number;
+  what: string;
+  why: string;
+  isWarning?: boolean;
+  children?: React.ReactNode;
+}) {
+  return (
+    <li className="plan-row">
+      <span className={isWarning ? "state num warn" : "state num"}>{number}</span>
+      <span className="grow">
+        {isWarning && <Glyph shape="warn" />} <b>{what}</b>
+        <small className="s2 small">{why}</small>
+        {children}
+      </span>
+    </li>
+  );
+}
+
+/** How many go to each node, and how full its memory is now. */
+function Spread({ goes }: { goes: Going[] }) {
+  const nodes = useNow().of.node ?? [];
+  const counts = new Map<string, number>();
+  for (const { to } of goes) counts.set(to, (counts.get(to) ?? 0) + 1);
+  return (
+    <>
+      {[...counts]
+        .sort((a, b) => b[1] - a[1])
+        .map(([to, count]) => {
+          const node = nodes.find((one) => one.name === to);
+          const whole = node?.places[0]?.status.memory_bytes;
+          return (
+            <span key={to} className="spread">
+              <b>{to}</b>
+              <span className="s2 num">+{count}</span>
+              {whole > 0 && <Bar part={1 - node!.stats.memory_available_bytes / whole} />}
+            </span>
+          );
+        })}
+    </>
+  );
+}
+
+/** Progress of a drain, on the page of the node. */
+export function Drained({ name }: { name: string }) {
+  const { goes = [], stays = [] } = useAsked<Drain>(`/v1/nodes/${encodeURIComponent(name)}/drain`, 2_000).data ?? {};
+  return (
+    <div className="card stack" style={{ marginBottom: 14 }}>
+      <div className="row wrap">
+        <span className="grow">
+          <b>Drained</b>{" "}
+          <span className="s2">
+            {goes.length
+              ? `${some(goes.length, "system is", "systems are")} being moved: ${spread(goes)}`
+              : "No systems are placed on this node."}
+          </span>
+        </span>
+        <ActionButton action={undrain(name)} />
+      </div>
+      {stays.slice(0, LISTED).map(({ system, why }) => (
+        <p key={system} className="warn small wrapped">
+          <SystemLink name={system} /> stays: {why}
+        </p>
+      ))}
+      {stays.length > LISTED && <p className="s3 small">and {stays.length - LISTED} more stay</p>}
+    </div>
+  );
+}

@@ -1,0 +1,151 @@
+//! The overview of an empty node: how to create the first system, and how to add a node.
+
+import { IconDatabase, IconDisc, IconServer2, IconWorld } from "@tabler/icons-react";
+import { Link } from "@tanstack/react-router";
+import { useState } from "react";
+import { createToken } from "../../api/actions";
+import { useCluster, useLacksAccount, useMembers, useNow } from "../../api/live";
+import { statusOf } from "../../api/shapes";
+import { ActionButton } from "../../components/ActionButton";
+import { Ring } from "../../components/Glyph";
+import { size, some } from "../../lib/format";
+import { ImportImage } from "../storage";
+
+export function FirstRun() {
+  const { of } = useNow();
+  const members = useMembers();
+  const cluster = useCluster();
+  const [token, setToken] = useState("");
+  const lacksAccount = useLacksAccount();
+  const me = members[0]!;
+  const [node, pool, network, image] = [of.node?.[0], of.pool?.[0], of.network?.[0], of.image?.[0]];
+  const host = node && statusOf(node);
+  const row = (Icon: typeof IconDisc, what: string, value: React.ReactNode, more: React.ReactNode) => (
+    <li className="row" style={{ height: 38 }}>
+      <Icon size={17} stroke={1.75} className="icon s2" />
+      <b style={{ width: 76 }}>{what}</b>
+      <span className="ell grow">{value}</span>
+      <span className="s3 small">{more}</span>
+    </li>
+  );
+  return (
+    <div className="columns first-run">
+      <div>
+        <h1 className="huge">
+          This node is ready.
+          <br />
+          Create your first system.
+        </h1>
+        <p className="s2 lead">
+          A system needs an image. A pool and a network exist already. Everything can be changed later.
+        </p>
+        <ul className="lines" style={{ borderBottom: "1px solid var(--line)" }}>
+          {row(
+            IconDisc,
+            "Image",
+            image ? (
+              <>
+                <b>{image.name}</b>, {size(image.spec.virtual_size_bytes)}
+              </>
+            ) : (
+              "none yet"
+            ),
+            image ? "" : "import one below",
+          )}
+          {row(
+            IconDatabase,
+            "Pool",
+            pool ? (
+              <>
+                <b>{pool.name}</b>, {size(pool.stats.free_bytes)} free
+              </>
+            ) : (
+              "none yet"
+            ),
+            <Link to="/storage">storage</Link>,
+          )}
+          {row(
+            IconWorld,
+            "Network",
+            network ? (
+              <>
+                <b>{network.name}</b>, {network.spec.address}
+                {network.spec.nat ? ", source NAT" : ""}
+              </>
+            ) : (
+              "none yet"
+            ),
+            <Link to="/network">network</Link>,
+          )}
+          {host &&
+            row(
+              IconServer2,
+              "Host",
+              `${some(host.cpus, "CPU")}, ${size(host.memory_bytes)}, ${host.accelerator === "kvm" ? "KVM" : "no KVM"}`,
+              "",
+            )}
+        </ul>
+        <div style={{ marginTop: 20 }}>
+          {image ? (
+            <Link to="/systems/new" className="btn pri big">
+              Create system
+            </Link>
+          ) : (
+            <ImportImage />
+          )}
+        </div>
+        {host?.accelerator_reason && (
+          <p className="warn small" style={{ marginTop: 14 }}>
+            Guests are slow: {host.accelerator_reason}
+          </p>
+        )}
+      </div>
+      <div className="stack">
+        <div className="row" style={{ gap: 16 }}>
+          <Ring heard={[true]} size={62} />
+          <div>
+            <h2 className="box-title">{cluster?.cluster ? "Single-node cluster" : "Single node"}</h2>
+            <p className="s2">With three nodes, the cluster keeps working if one of them fails.</p>
+          </div>
+        </div>
+        <div className="card stack">
+          <h2 className="box-title">Add a node</h2>
+          {cluster?.cluster ? (
+            <>
+              <p className="s2">On the other machine, as root:</p>
+              <code className="cmd">
+                {token ? `acpctl node join ${me.address} --token ${token}` : `acpctl node join ${me.address}`}
+              </code>
+              <p className="s2">
+                {token
+                  ? "Anyone with this token can join a node. It is shown only once."
+                  : "The request appears under Access and waits for your approval. Guests on that node keep running."}
+              </p>
+              {!token && <ActionButton action={createToken()} done={({ body }) => setToken(body.secret)} />}
+            </>
+          ) : (
+            <>
+              <p className="s2">This node is not part of a cluster yet. Create one first, as root:</p>
+              <code className="cmd">acpctl cluster init</code>
+            </>
+          )}
+        </div>
+        {lacksAccount && (
+          <div className="card stack">
+            <h2 className="box-title">Create your user account</h2>
+            <p className="s2">Then you sign in with a password, and need no link from root.</p>
+            <Link to="/access" className="btn">
+              Go to users
+            </Link>
+          </div>
+        )}
+        <p className="s2 row">
+          <kbd>Ctrl K</kbd> searches for objects and actions on every page
+        </p>
+        <p className="s2 row">
+          <kbd>?</kbd> shows all keyboard shortcuts
+        </p>
+      </div>
+    </div>
+  );
+}

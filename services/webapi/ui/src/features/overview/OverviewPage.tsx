@@ -1,0 +1,307 @@
+//! The overview: health, a map of all systems, capacity, jobs, and recent activity.
+
+import { Link } from "@tanstack/react-router";
+import { cancelJob, unpark } from "../../api/actions";
+import { useConnection, useMembers, useNow, useQuorum, useResources } from "../../api/live";
+import { type Member, nodeOf, type Resource } from "../../api/shapes";
+import { Page } from "../../app/Page";
+import { ActionButton } from "../../components/ActionButton";
+import { Bar, Head, Meter, Waiting } from "../../components/basics";
+import { ErrorBoundary } from "../../components/ErrorBoundary";
+import { Glyph } from "../../components/Glyph";
+import { useAt } from "../../lib/at";
+import { fates, type Going } from "../../lib/failure";
+import { count, sizeOf, some, span } from "../../lib/format";
+import { jobTitle } from "../../lib/jobs";
+import { counted, usageOf } from "../../lib/poolUsage";
+import { memberStyle, silentNodes } from "../../lib/states";
+import { sentence, since, troubles } from "../../lib/troubles";
+import { HealthReport, useMemberStyle, useScore } from "../alarms";
+import { JobProgress, Lines, useEventLines } from "../events";
+import { type Failure, FailureList, FailureReport, useFailure } from "./FailureReport";
+import { FirstRun } from "./FirstRun";
+import { NoQuorum, NoQuorumBanner } from "./NoQuorum";
+import { Legend, NAMED_MAX, SystemMap } from "./SystemMap";
+
+export function OverviewPage() {
+  const { resources: systems, ready } = useResources("system");
+  const members = useMembers();
+  const quorum = useQuorum();
+  const { state } = useConnection();
+  const at = useAt();
+  const failure = useFailure(at === undefined && ready && !quorum?.degraded);
+  if (!ready || !members.length)
+    return (
+      <Page title="Overview">
+        <h1 className="hidden">Overview</h1>
+        <Waiting rows={8} />
+      </Page>
+    );
+  if (quorum?.degraded && state === "open")
+    return (
+      <Page title="Overview" ownBanner={<NoQuorumBanner quorum={quorum} />}>
+        <NoQuorum quorum={quorum} systems={systems} members={members} />
+      </Page>
+    );
+  if (!systems.length && at === undefined && members.length === 1)
+    return (
+      <Page title="Overview">
+        <FirstRun />
+      </Page>
+    );
+  return (
+    <Page title="Overview">
+      <div className="columns">
+        <div>
+          <ErrorBoundary part="The health report">
+            {failure.lost ? <FailureReport failure={failure} /> : <Health systems={systems} members={members} />}
+          </ErrorBoundary>
+          <ErrorBoundary part="The map of systems">
+            <SystemsByNode systems={systems} members={members} failure={failure} />
+          </ErrorBoundary>
+        </div>
+        <div>
+          <ErrorBoundary part="Capacity">
+            {at === undefined && <Capacity members={members} lost={failure.lost} goes={failure.outcome?.goes} />}
+          </ErrorBoundary>
+          <ErrorBoundary part="The simulation">{at === undefined && <FailureList failure={failure} />}</ErrorBoundary>
+          <ErrorBoundary part="The list of jobs">{at === undefined && <Running />}</ErrorBoundary>
+          <ErrorBoundary part="Recent activity">
+            <Recent />
+          </ErrorBoundary>
+        </div>
+      </div>
+    </Page>
+  );
+}
+
+function Health({ systems, members }: { systems: Resource[]; members: Member[] }) {
+  const pools = useResources("pool").resources;
+  const networks = useResources("network").resources;
+  const at = useAt();
+  // Without a monitor there is no score, and the reports of the nodes are listed.
+  const score = useScore(at === undefined);
+  if (at !== undefined) return <h1 className="say">{some(systems.length, "system")} at that time</h1>;
+  if (score) return <HealthReport score={score} />;
+  const found = troubles(systems, pools, networks, members, silentNodes(members));
+  return (
+    <section aria-label="Health">
+      <h1 className="say">{sentence(found)}</h1>
+      <ul className="lines bill">
+        {found.slice(0, 8).map((one) => (
+          <li key={one.id}>
+            <Glyph shape={one.glyph} size={13} title={one.glyph} />
+            <Link to={one.to as "/"} className="grow ell">
+              <b>{one.subject}</b> {one.what} {one.why && <span className="s3">· {one.why}</span>}
+            </Link>
+            <span className="s3 small optional">{since(one.since)}</span>
+            {one.remedy && <ActionButton action={one.remedy} look="s pri" />}
+          </li>
+        ))}
+      </ul>
+      {found.length > 8 && <p className="s3 small">and {found.length - 8} more</p>}
+    </section>
+  );
+}
+
+function SystemsByNode({
+  systems,
+  members,
+  failure: { lost, outcome, point },
+}: {
+  systems: Resource[];
+  members: Member[];
+  failure: Failure;
+}) {
+  const fate = lost && outcome ? fates(outcome, lost) : undefined;
+  const nodes = useResources("node").resources;
+  const quorum = useQuorum();
+  const silent = silentNodes(members);
+  const on = Map.groupBy(systems, nodeOf);
+  const lookOf = useMemberStyle();
+  const at = useAt();
+  return (
+    <section className="sec">
+      <Head
+        title={lost ? `Systems by node, if ${lost} fails` : "Systems by node"}
+        beside={`${count(systems.length)} on ${some(on.size, "node")}`}
+        more={at === undefined && <Legend isNamed={systems.length <= NAMED_MAX} />}
+      />
+      <div className={systems.length > NAMED_MAX ? "maps" : "maps few"}>
+        {members.map((member) => {
+          const { glyph, word } = lookOf(member);
+          const isOn = glyph === "runs" || glyph === "warn";
+          const cpu = nodes.find((node) => node.uid === member.uid)?.stats.cpu_percent;
+          const comes = fate?.comes(member.name);
+          const here = [
+            ...(on.get(member.name) ?? []),
+            ...(comes?.size ? systems.filter((one) => comes.has(one.name)) : []),
+          ];
+          return (
+            <div
+              key={member.uid}
+              className={lost === member.name ? "lost" : ""}
+              onPointerEnter={() => point(member.name)}
+              onPointerLeave={() => point(undefined)}
+            >
+              <Link to="/nodes/$name" params={{ name: member.name }} className="row map-head">
+                {at === undefined &&
+                  (lost === member.name ? <Glyph shape="down" /> : <Glyph shape={glyph} title={word} />)}
+                <b className="ell">{member.name}</b>
+                {at === undefined && quorum?.leader === member.name && members.length > 1 && (
+                  <span className="s3 small">leader</span>
+                )}
+                <span className="s3 small end num">
+                  {at !== undefined ? (
+                    ""
+                  ) : lost === member.name ? (
+                    <span className="bad">fails</span>
+                  ) : comes?.size ? (
+                    <span className="busy">+{comes.size}</span>
+                  ) : isOn ? (
+                    cpu !== undefined && `${Math.round(cpu)}% CPU`
+                  ) : glyph !== "parked" && member.for_ms ? (
+                    `${word.toLowerCase()} ${span(member.for_ms)}`
+                  ) : (
+                    ""
+                  )}
+                </span>
+              </Link>
+              {glyph === "parked" && !here.length ? (
+                <div className="vacant">
+                  <span>Parked</span>
+                  <ActionButton action={unpark(member.name)} look="s" />
+                </div>
+              ) : here.length ? (
+                <SystemMap
+                  systems={here}
+                  silent={silent}
+                  total={systems.length}
+                  glyphOf={fate && ((system) => fate.glyphOn(member.name, system.name))}
+                />
+              ) : (
+                <div className="vacant s3">No systems</div>
+              )}
+            </div>
+          );
+        })}
+      </div>
+    </section>
+  );
+}
+
+/** `lost`: the node whose failure is simulated. Its memory is left out. */
+function Capacity({ members, lost, goes }: { members: Member[]; lost?: string; goes?: Going[] }) {
+  const { of } = useNow();
+  const online = new Set(members.filter((one) => memberStyle(one).glyph === "runs").map((one) => one.uid));
+  const nodes = (of.node ?? []).filter((node) => online.has(node.uid) && node.places[0]);
+  const total = (pick: (node: Resource) => number | undefined) =>
+    nodes.reduce((sum, node) => sum + (pick(node) ?? 0), 0);
+  const memory = total((node) => node.places[0]!.status.memory_bytes);
+  // Without the largest node, which is the worst that one failure can take.
+  const left = memory - Math.max(0, ...nodes.map((node) => node.places[0]!.status.memory_bytes ?? 0));
+  const promised = total((node) => node.stats.memory_committed_bytes);
+  const cpus = total((node) => node.places[0]!.status.cpus);
+  const busy = total((node) => ((node.stats.cpu_percent ?? 0) / 100) * node.places[0]!.status.cpus);
+  const rooms = (of.pool ?? []).flatMap(counted).map(usageOf);
+  const capacity = rooms.reduce((sum, { whole }) => sum + whole, 0);
+  const written = rooms.reduce((sum, { whole, free }) => sum + whole - free, 0);
+  return (
+    <section>
+      <Head
+        title="Capacity"
+        more={
+          nodes.length > 1 &&
+          (promised < left ? (
+            "memory is sufficient if one node fails"
+          ) : (
+            <span className="warn">memory is insufficient if one node fails</span>
+          ))
+        }
+      />
+      {lost && <CapacityWithout lost={lost} nodes={nodes.filter((node) => node.name !== lost)} goes={goes} />}
+      {!lost && !!memory && (
+        <Meter
+          name="Memory allocated"
+          value={sizeOf(promised, memory)}
+          part={promised / memory}
+          mark={nodes.length > 1 ? left / memory : undefined}
+        />
+      )}
+      {!!cpus && (
+        <Meter
+          name={lost ? "CPU usage now" : "CPU usage"}
+          value={`${Math.round((busy / cpus) * 100)}% of ${cpus}`}
+          part={busy / cpus}
+        />
+      )}
+      {!!capacity && (
+        <Meter
+          name={lost ? "Storage used now" : "Storage used"}
+          value={sizeOf(written, capacity)}
+          part={written / capacity}
+        />
+      )}
+      {nodes.length > 1 && (
+        <p className="s3 small">
+          {lost
+            ? "The memory includes the systems that would restart on other nodes."
+            : "The mark shows the memory that is left if the largest node fails."}
+        </p>
+      )}
+    </section>
+  );
+}
+
+/** The memory of the remaining nodes, including the systems that would restart on them. */
+function CapacityWithout({ lost, nodes, goes = [] }: { lost: string; nodes: Resource[]; goes?: Going[] }) {
+  const restarted = new Set(goes.map(({ system }) => system));
+  const added = (useNow().of.system ?? []).reduce(
+    (sum, { name, spec }) => sum + (restarted.has(name) ? spec.memory_bytes : 0),
+    0,
+  );
+  const memory = nodes.reduce((sum, node) => sum + (node.places[0]!.status.memory_bytes ?? 0), 0);
+  const allocated = nodes.reduce((sum, node) => sum + (node.stats.memory_committed_bytes ?? 0), added);
+  return (
+    <Meter
+      name={`Memory allocated without ${lost}`}
+      value={sizeOf(allocated, memory)}
+      part={memory ? allocated / memory : 1}
+      look="busy"
+    />
+  );
+}
+
+function Running() {
+  const jobs = (useNow().of.job ?? []).filter((job) => job.state === "running");
+  return (
+    <section className="sec">
+      <Head title="Jobs" more={<Link to="/jobs">all jobs</Link>} />
+      {!jobs.length && <p className="s2">No jobs are running.</p>}
+      {jobs.slice(0, 6).map((job) => {
+        const { percent, step, cancellable } = job.places[0]!.status;
+        return (
+          <div key={job.uid} className="meter">
+            <div className="row">
+              <span className="ell">{jobTitle(job)}</span>
+              <span className="s3 small end">{percent ? <JobProgress job={job} /> : step}</span>
+              {cancellable && <ActionButton action={cancelJob(job.uid, nodeOf(job))} look="s quiet" />}
+            </div>
+            <Bar part={(percent ?? 0) / 100} look="busy" />
+          </div>
+        );
+      })}
+    </section>
+  );
+}
+
+function Recent() {
+  const at = useAt() ?? Infinity;
+  const lines = useEventLines(({ entry, told }) => entry.index <= at && !told.internal && !entry.refused, 8);
+  return (
+    <section className="sec">
+      <Head title="Recent activity" more={<Link to="/events">all events</Link>} />
+      <Lines lines={lines} />
+    </section>
+  );
+}

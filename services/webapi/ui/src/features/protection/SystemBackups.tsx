@@ -1,0 +1,84 @@
+//! Backups of a system: the last days, "Back up now", and the list of them.
+
+import { useQueries } from "@tanstack/react-query";
+import * as actions from "../../api/actions";
+import { connection } from "../../api/connection";
+import { useOthers } from "../../api/live";
+import type { List, Resource } from "../../api/shapes";
+import { ActionButton } from "../../components/ActionButton";
+import { ask, FormButton } from "../../forms/FormDialog";
+import { type Copies, copiesOf, DAYS } from "./backups";
+
+/** A bar for each of the last days; filled: there is a backup. `chosen`: a day, counted from the first. */
+export function Days({ days, chosen }: { days: boolean[]; chosen?: number }) {
+  const with_ = days.filter(Boolean).length;
+  return (
+    <span className="days" role="img" aria-label={`Backups on ${with_} of the last ${DAYS} days`}>
+      {days.map((has, at) => (
+        <i key={at} data-has={has || undefined} data-chosen={at === chosen || undefined} />
+      ))}
+    </span>
+  );
+}
+
+/** Asks for the repository only if there are several. */
+export function BackUpNow({
+  name,
+  repositories,
+  look = "s",
+}: {
+  name: string;
+  repositories: Resource[];
+  look?: string;
+}) {
+  const [first, ...others] = repositories.map((one) => one.name);
+  if (!first) return null;
+  if (!others.length) return <ActionButton action={actions.backUp(first, name)} look={look} />;
+  const question = ask({
+    title: "Back up now",
+    about:
+      "A virtual machine keeps running; a container is paused while its disks are copied. The backup is kept until you delete it.",
+    fields: { to: { label: "Repository", choices: [first, ...others], value: first } },
+    make: ({ to }) => actions.backUp(to, name),
+  });
+  return <FormButton question={question} look={look} />;
+}
+
+/** The backups of a system in each repository; `undefined`: not read yet. */
+export const useCopies = (): Copies[] | undefined => useOthers("backup")?.map((backup) => copiesOf(backup));
+
+/** A complete backup, as its repository lists it. */
+export interface Backup {
+  id: string;
+  repository: string;
+  /** Why its time cannot be trusted. */
+  warning?: string;
+  state: { sequence: number; taken_ms: number; until_ms?: number; schedule?: string };
+  disks: Record<string, number>;
+  effort: { read_bytes: number; stored_bytes: number; duration_ms: number };
+}
+
+/** The backups of a system in these repositories, the newest first. */
+export function useBackups(copies: Copies[]): { all: Backup[]; isPending: boolean; error: unknown; retry: () => void } {
+  const answers = useQueries({
+    queries: copies.map(({ repository, system, from, count, taken }) => {
+      const path = `/v1/backups/${encodeURIComponent(repository)}/${encodeURIComponent(system)}?limit=1000${from ? `&from=${from}` : ""}`;
+      return {
+        queryKey: [path, count, taken],
+        queryFn: async () => (await connection.get<List<Backup>>(path)).items.map((one) => ({ ...one, repository })),
+        refetchInterval: 30_000,
+      };
+    }),
+  });
+  return {
+    // Sequence numbers need no clock, but can be compared only within a repository.
+    all: answers
+      .flatMap((one) => one.data ?? [])
+      .sort(
+        (a, b) => (copies.length === 1 && b.state.sequence - a.state.sequence) || b.state.taken_ms - a.state.taken_ms,
+      ),
+    isPending: answers.some((one) => one.isPending),
+    error: answers.find((one) => one.error && !one.data)?.error,
+    retry: () => answers.forEach((one) => void one.refetch()),
+  };
+}

@@ -1,0 +1,7 @@
+//! The parts of this feature that others use.
+
+export { copiesOf, exposedOf } from "./backups";
+export { Protection } from "./Protection";
+export { NodeDown, Replicas, useReplicas } from "./ReplicaList";
+export { Restoring } from "./Restoring";
+export { copies, nextName, TakeSnapshot } from "./Snapshots";

@@ -1,0 +1,75 @@
+//! Schedules: the systems that they select, and the time of their next run.
+
+import type { Json, Resource } from "../../api/shapes";
+import { matches, parse } from "../../lib/filter";
+import { listed } from "../../lib/format";
+import { fieldsOf } from "../../lib/systemFields";
+
+const DAY_S = 86_400;
+export const EVERY: Record<string, number> = {
+  "every minute": 60,
+  "every 5 min": 300,
+  "every 15 min": 900,
+  "every hour": 3_600,
+  "every 6 hours": 21_600,
+  "every day": DAY_S,
+  "every week": 604_800,
+};
+const UNITS: [seconds: number, name: string][] = [
+  [DAY_S, "days"],
+  [3_600, "hours"],
+  [60, "min"],
+  [1, "s"],
+];
+
+export function often(seconds: number): string {
+  const [unit, name] = UNITS.find(([unit]) => seconds % unit === 0)!;
+  return Object.keys(EVERY).find((words) => EVERY[words] === seconds) ?? `every ${seconds / unit} ${name}`;
+}
+/** For a schedule that runs once a day or less often, people look for the time of the day. */
+export const rhythm = ({ every_s: every, at }: Json): string =>
+  every % DAY_S === 0 && at ? `${often(every)} at ${at} UTC` : often(every);
+
+/** Where a schedule stores its copies, in words that follow its systems. */
+export const purpose = ({ backup, replicate }: Json): string =>
+  backup ? `backups in ${backup}` : replicate ? `replicas on ${listed(replicate)}` : "snapshots";
+
+/** `daily=7,weekly=4` in words. */
+export const retention = (keep: string): string =>
+  keep
+    .split(",")
+    .map((part) => part.split("=").reverse().join(" "))
+    .join(", ");
+
+/** The start of the next period, computed as in `crates/core/system/src/schedule.rs`. */
+export function nextRun({ every_s: seconds, at = "00:00" }: Json, now: number): number {
+  const [hours = 0, minutes = 0] = String(at).split(":").map(Number);
+  const every = seconds * 1000;
+  return now - ((now + (DAY_S - hours * 3_600 - minutes * 60) * 1000) % every) + every;
+}
+
+const NO_NODES: ReadonlySet<string> = new Set();
+
+/** Returns a function that lists the schedules that back up a system, the next one first. */
+export function backupSchedules(schedules: Resource[], now = Date.now()): (system: Resource) => Resource[] {
+  const all = schedules.filter(({ spec }) => spec.backup).sort((a, b) => nextRun(a.spec, now) - nextRun(b.spec, now));
+  const filters = all.map(({ spec }) => selector(spec.systems));
+  return (system) => all.filter((_, at) => filters[at]!(system));
+}
+
+/** Returns the test for the filter of a schedule. The server compares a bare word with the whole name. */
+export function selector(filter: string): (system: Resource) => boolean {
+  const conditions = parse(filter).map((condition) => ({ ...condition, parts: undefined }));
+  return (system) => matches(conditions, fieldsOf(system, NO_NODES));
+}
+
+/** Names the systems that a schedule gains and loses with another filter. */
+export function selectionChange(
+  systems: Resource[],
+  before: string,
+  after: string,
+): { added: string[]; removed: string[] } {
+  const [was, is] = [selector(before), selector(after)];
+  const names = (test: (system: Resource) => boolean) => systems.filter(test).map((one) => one.name);
+  return { added: names((one) => is(one) && !was(one)), removed: names((one) => was(one) && !is(one)) };
+}

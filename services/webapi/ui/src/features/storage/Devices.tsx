@@ -1,0 +1,73 @@
+//! The disks of the nodes, with their health and the pools on them.
+
+import { IconDatabase } from "@tabler/icons-react";
+import { useOthers } from "../../api/live";
+import { type Resource, statusOf } from "../../api/shapes";
+import { Head, NodeLink } from "../../components/basics";
+import { size, some } from "../../lib/format";
+
+export const isDisk = (device: Resource): boolean => ["disk", "lun"].includes(device.places[0]?.status.class ?? "disk");
+
+/** A device on which a pool can be created. */
+export interface EmptyDevice {
+  value: string;
+  label: string;
+  source: string;
+  isLun: boolean;
+  nodes: string[];
+}
+
+/** Lists the empty disks, and once each LUN that all its nodes have found empty. */
+export function emptyDevices(devices: Resource[]): EmptyDevice[] {
+  return devices.flatMap((device) => {
+    const { class: kind, path, size_bytes: bytes } = statusOf(device);
+    const isLun = kind === "lun";
+    const views = isLun ? devices.filter((other) => other.name === device.name) : [device];
+    if (views[0] !== device || !views.every((view) => statusOf(view).is_empty)) return [];
+    const [source, nodes] = [isLun ? device.name : path, views.map((view) => view.node).sort()];
+    return [{ value: device.uid, label: `${size(bytes)} on ${nodes.join(", ")}: ${source}`, source, isLun, nodes }];
+  });
+}
+
+export function Devices() {
+  const devices = useOthers("device")?.filter(isDisk);
+  if (!devices?.length) return null;
+  return (
+    <section className="sec">
+      <Head title="Disks" />
+      <ul className="lines">
+        {[...devices]
+          .sort((a, b) => a.node.localeCompare(b.node, "en", { numeric: true }))
+          .map((device) => (
+            <li key={device.uid} className="row" style={{ minHeight: 40 }}>
+              <IconDatabase size={16} stroke={1.75} className={device.reason ? "icon warn" : "icon s3"} />
+              <span>
+                <NodeLink name={device.node} /> {device.name}
+              </span>
+              <span className={device.reason ? "warn ell grow" : "s2 ell grow"}>{device.reason || about(device)}</span>
+              <span className="s3 small optional">{heat(device)}</span>
+            </li>
+          ))}
+      </ul>
+    </section>
+  );
+}
+
+function about({ state, places }: Resource): string {
+  const { model, size_bytes: bytes, pools, paths, is_empty: isEmpty } = places[0]?.status ?? {};
+  return [
+    model,
+    size(bytes),
+    paths && some(paths, "path", "paths"),
+    isEmpty && "empty",
+    pools?.length && `pool ${pools.join(", ")}`,
+    state === "unknown" ? "health unknown" : state,
+  ]
+    .filter(Boolean)
+    .join(", ");
+}
+
+function heat({ places }: Resource): string {
+  const { celsius, wear_percent: wear } = places[0]?.status ?? {};
+  return [celsius !== undefined && `${celsius} °C`, wear !== undefined && `${wear}% worn`].filter(Boolean).join(", ");
+}

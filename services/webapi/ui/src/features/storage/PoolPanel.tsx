@@ -1,0 +1,441 @@
+//! A pool on one of its nodes: used space, volumes, and actions.
+
+import { Modal, TextInput } from "@mantine/core";
+import { useQueryClient } from "@tanstack/react-query";
+import { useState } from "react";
+import { may } from "../../api/action";
+import { copyVolume, createVolume, declare, deleteVolume, expandVolume, remove, resetTpm } from "../../api/actions";
+import { useAsked, useConnection, useMembers, useResources, useVolumes } from "../../api/live";
+import { withPage } from "../../api/pageSecret";
+import { type NodeStatus, named, nodeOf, type Resource, type Series } from "../../api/shapes";
+import { sendVolume, volumeFile } from "../../api/upload";
+import { Panel } from "../../app/Page";
+import { followed } from "../../components/ActionButton";
+import { Said, SystemLink } from "../../components/basics";
+import { Glyph } from "../../components/Glyph";
+import { Tags } from "../../components/Tags";
+import { ask, type Field, FormButton, listOf, More, type Question, YES_NO } from "../../forms/FormDialog";
+import { readSize, size, sizeOf, some, upper } from "../../lib/format";
+import { counted, isFull, isShared, PARTS, type Part, usageOf } from "../../lib/poolUsage";
+import { word } from "../../lib/spec";
+import { isOff } from "../../lib/states";
+import type { EmptyDevice } from "./Devices";
+import { Upload, type Uploaded } from "./ImportImage";
+
+const DRIVERS = {
+  directory: "directory",
+  btrfs: "device (btrfs)",
+  lvm_thin: "LVM thin pool",
+  zfs: "ZFS dataset",
+  nfs: "NFS server",
+  lvm: "SAN (shared LVM)",
+  rbd: "Ceph RBD",
+  cephfs: "Ceph file system",
+} as const;
+type Driver = keyof typeof DRIVERS;
+const driverOf = (words: string): Driver =>
+  (Object.keys(DRIVERS) as Driver[]).find((one) => DRIVERS[one] === words) ?? "directory";
+
+/** The mistake in the location of a new pool. */
+function fault(driver: Driver, source: string, isShared: boolean, on: string): string | undefined {
+  if (driver === "nfs")
+    return /^[^/]+:\/./.test(source) ? undefined : "Enter a server and its directory, like 10.0.0.5:/vms.";
+  if (driver === "zfs")
+    return /^[a-z][^/]*\/./i.test(source) ? undefined : "Enter a dataset in an existing zpool, like tank/acp.";
+  if (driver === "cephfs")
+    return /^[a-z]/i.test(source)
+      ? undefined
+      : "Enter a file system, like cephfs, or a directory in it, like cephfs/vms.";
+  if (driver === "rbd")
+    return /^[a-z][^/]*(\/[^/]+)?$/i.test(source)
+      ? undefined
+      : "Enter a pool of Ceph, like vms, or a namespace in it, like vms/acp.";
+  if (driver === "lvm" && !/^(wwn-|\/dev\/(mapper|disk\/by-id)\/)./.test(source))
+    return "Enter the name of the LUN in /dev/disk/by-id, like wwn-0x6001405a.";
+  if (driver === "lvm") return on ? undefined : "Select the nodes that see this LUN.";
+  if (driver === "lvm_thin" && !source.startsWith("/dev/"))
+    return /^[^/]+\/[^/]+$/.test(source)
+      ? undefined
+      : "Enter a thin pool, like pve/data, or an empty device, like /dev/sdb.";
+  if (driver === "btrfs" && !/^(\/dev\/.|UUID=)/.test(source)) return "Enter a device, like /dev/sdb or UUID=...";
+  if (driver !== "directory" && !on) return "Select the nodes that have this device.";
+  if (isShared && !source) return "Enter a directory that all nodes share, like /srv/cluster.";
+  return source && !/^(\/.|UUID=)/.test(source) ? "Enter an absolute path, like /srv/fast." : undefined;
+}
+
+/** The form of a new or an existing pool. */
+export function poolQuestion(nodes: string[], pool?: Resource, empty: EmptyDevice[] = []): Question {
+  const fieldOf = ({ driver }: Record<string, string>) =>
+    driver === DRIVERS.lvm ? "lun" : driver === DRIVERS.btrfs || driver === DRIVERS.lvm_thin ? "disk" : "";
+  const picked = (values: Record<string, string>) => empty.find((one) => one.value === values[fieldOf(values)]);
+  const isTyped = (values: Record<string, string>) => !picked(values);
+  const offer = (field: string, label: string): Field => {
+    const choices = empty
+      .filter((one) => one.isLun === (field === "lun"))
+      .map((one) => ({ value: one.value, label: one.label }));
+    return {
+      label,
+      choices: [{ value: "", label: "Enter a location" }, ...choices],
+      only: (values) => fieldOf(values) === field && choices.length > 0,
+    };
+  };
+  const where = {
+    name: { label: "Name", hint: "fast" },
+    driver: { label: "Storage", choices: Object.values(DRIVERS), value: DRIVERS.directory },
+    disk: offer("disk", "Empty device"),
+    lun: offer("lun", "Empty LUN"),
+    source: { label: "Location", hint: "empty, /srv/fast, /dev/sdb, tank/acp, nas:/vms", only: isTyped },
+    shared: {
+      label: "Shared: all nodes see the same files, as on a cluster file system",
+      choices: YES_NO,
+      only: ({ driver }: Record<string, string>) => driver === DRIVERS.directory,
+    },
+  };
+  const fields = {
+    ...(pool ? {} : where),
+    reserve: { label: "Reserved free space", value: size(pool?.spec.reserve_bytes ?? 256 * 1024 ** 2) },
+    limit: {
+      label: "Provisioning limit in %",
+      hint: "no limit",
+      value: String(pool?.spec.provision_max_percent ?? ""),
+    },
+    ...(nodes.length > 1 || pool?.spec.nodes
+      ? {
+          on: {
+            label: "Nodes",
+            hint: "None selected: all nodes, including future ones.",
+            choices: nodes,
+            many: true,
+            only: isTyped,
+            value: (pool?.spec.nodes ?? []).join(","),
+          },
+        }
+      : {}),
+  };
+  return ask({
+    title: pool ? "Edit" : "New pool",
+    about: pool
+      ? "Existing files are kept. Nodes whose systems use the pool keep it."
+      : "Stores disks and images. Existing files in a directory are kept; a device has to be empty.",
+    fields: fields as Record<"name" | "driver" | "source" | "shared" | "reserve" | "limit" | "on", Field>,
+    make: (values) => {
+      const { name, driver: words, shared, reserve, limit } = values;
+      const [source, chosen] = [picked(values)?.source ?? values.source, picked(values)?.nodes.join(",") ?? values.on];
+      // A pool on a device must name its nodes, and a single node has no field for that.
+      const on = chosen || (nodes.length === 1 && /^(\/dev\/|UUID=|wwn-)/.test(source ?? "") ? nodes[0] : undefined);
+      const bytes = readSize(reserve);
+      if (bytes === undefined) return "Enter a size, like 256 MiB.";
+      if (limit && !/^[1-9]\d* ?%?$/.test(limit)) return "Enter the limit in percent of the capacity, like 200.";
+      const percent = limit ? parseInt(limit, 10) : undefined;
+      const members = on ? listOf(on) : undefined;
+      if (pool)
+        return declare(
+          "pool",
+          undefined,
+          { reserve_bytes: bytes, provision_max_percent: percent, nodes: members },
+          pool,
+        );
+      const driver = driverOf(words ?? "");
+      // A device belongs to one node, and a server is shared in any case.
+      const isShared = driver === "directory" && shared === "yes";
+      const spec = {
+        driver: driver === "directory" ? undefined : driver,
+        source: source || undefined,
+        shared: isShared || undefined,
+        reserve_bytes: bytes === 256 * 1024 ** 2 ? undefined : bytes,
+        provision_max_percent: percent,
+        nodes: members,
+      };
+      return (name ? fault(driver, source ?? "", isShared, on ?? "") : undefined) ?? declare("pool", name, spec);
+    },
+  });
+}
+
+const newVolume = (pool: string, node: string): Question =>
+  ask({
+    title: "New volume",
+    isLocal: true,
+    about: `Creates an empty volume in ${pool} on ${node}, which can be added to a system as a disk.`,
+    fields: { name: { label: "Name" }, size: { label: "Size", value: "20 GiB" } },
+    make: ({ name, size }) =>
+      !name
+        ? "Enter a name."
+        : readSize(size)
+          ? createVolume(node, pool, name, readSize(size)!)
+          : "Enter a size like 20 GiB.",
+  });
+
+/** Uploads a file of this computer as a new volume. */
+function UploadVolume({ pool, node, done }: { pool: string; node: string; done: () => void }) {
+  const [isOpen, setOpen] = useState(false);
+  const [file, setFile] = useState<File>();
+  const [own, setName] = useState<string>();
+  const volumes = useVolumes(node);
+  const name = own ?? (file?.name ?? "").replace(/\.(qcow2|img|raw)$/, "").slice(0, 63);
+  const isTaken = volumes.some((one) => one.name === `${pool}/${name}`);
+  const fault = !file
+    ? "Choose a disk image (qcow2 or raw)."
+    : !name
+      ? "Enter a name."
+      : isTaken
+        ? `Volume ${name} exists already.`
+        : undefined;
+  const send: Uploaded["send"] = async (tell, signal, say) => {
+    const { href } = await sendVolume(node, `${pool}/${name}`, file!, tell, signal);
+    await followed(href, (job) => say(upper(job.step || "checking")));
+  };
+  const close = () => {
+    setOpen(false);
+    setFile(undefined);
+    setName(undefined);
+  };
+  return (
+    <>
+      <button type="button" className="btn s" aria-haspopup="dialog" onClick={() => setOpen(true)}>
+        Upload volume
+      </button>
+      <Modal opened={isOpen} onClose={close} title={<b>Upload volume</b>} size={460} centered>
+        <div className="stack">
+          <p className="s2">
+            Creates a volume in {pool} on {node}. Keep this page open during the upload.
+          </p>
+          <input type="file" aria-label="File" onChange={(event) => setFile(event.target.files?.[0])} />
+          <TextInput
+            label="Name"
+            value={name}
+            onChange={(event) => setName(event.target.value)}
+            autoComplete="off"
+            spellCheck={false}
+          />
+          <code className="cmd">{`acpctl --node ${word(node)} volume upload ${word(file?.name ?? "FILE")} ${word(`${pool}/${name || "NAME"}`)}`}</code>
+          <Upload
+            file={file}
+            fault={fault}
+            send={send}
+            done={() => {
+              done();
+              close();
+            }}
+          />
+        </div>
+      </Modal>
+    </>
+  );
+}
+
+/** `node`: whose place is shown; absent: the fullest. */
+export function PoolPanel({
+  pool,
+  node,
+  nodes,
+  close,
+}: {
+  pool: Resource;
+  node: string | undefined;
+  nodes: string[];
+  close: () => void;
+}) {
+  const client = useQueryClient();
+  const refresh = () => void client.invalidateQueries();
+  const mayWrite = may(useConnection().identity?.scope, "write");
+  const place =
+    pool.places.find((one) => one.node === node) ??
+    [...counted(pool)].sort((a, b) => usageOf(b).used - usageOf(a).used)[0];
+  const deletion = {
+    title: "Delete",
+    about: "Possible only if no system uses the pool. Its files are kept.",
+    make: () => remove("pool", pool.name),
+    danger: true,
+  };
+  return (
+    <Panel title={place && pool.places.length > 1 ? `${pool.name} on ${place.node}` : pool.name} close={close}>
+      <Tags resource={pool} />
+      {place && <Filling pool={pool} place={place} />}
+      <div className="row wrap">
+        {place?.state === "ready" && <FormButton question={newVolume(pool.name, place.node)} look="s" done={refresh} />}
+        {mayWrite && place?.state === "ready" && <UploadVolume pool={pool.name} node={place.node} done={refresh} />}
+        <FormButton question={poolQuestion(nodes, pool)} look="s" />
+        <More questions={[deletion]} look="s" done={close} />
+      </div>
+      {place && <Volumes pool={pool} node={place.node} />}
+    </Panel>
+  );
+}
+
+function Filling({ pool, place }: { pool: Resource; place: NodeStatus }) {
+  const room = usageOf(place);
+  const { volumes = 0, images = 0 } = place.stats;
+  const counts: Partial<Record<Part, number>> = { disks: volumes, images };
+  const over = room.promised - room.whole;
+  const days = useAsked<Series>(
+    `/v1/series/pool/${encodeURIComponent(pool.name)}?on=${encodeURIComponent(place.node)}&points=1`,
+    60_000,
+  ).data?.full_in_days;
+  return (
+    <>
+      {place.reason ? (
+        <p className={place.state === "failed" ? "bad" : "warn"}>
+          <Said text={upper(place.reason)} />
+        </p>
+      ) : (
+        <p className="s2">
+          {isFull(place) && <Glyph shape="warn" />} <b>{Math.round(room.used * 100)}% full</b>, {size(room.free)} free
+        </p>
+      )}
+      <p className="s3 small wrapped">
+        {[pool.spec.driver, place.status.path, isShared(pool) && "shared"].filter(Boolean).join(", ")}
+      </p>
+      {room.whole > 0 && (
+        <>
+          <div className="filling" data-full={isFull(place) || undefined}>
+            {(Object.keys(PARTS) as Part[]).map((part) => (
+              <i key={part} className={part} style={{ width: `${(room.bytes[part] / room.whole) * 100}%` }} />
+            ))}
+          </div>
+          <ul>
+            {(Object.keys(PARTS) as Part[]).map((part) => (
+              <li key={part} className="row part">
+                <i className={`swatch ${part}`} aria-hidden /> {upper(PARTS[part])}{" "}
+                <span className="s3">{counts[part]}</span>
+                <span className="end num">{size(room.bytes[part])}</span>
+              </li>
+            ))}
+            <li className="row part">
+              <i className="swatch" aria-hidden /> Free
+              <span className="end num">{size(room.free)}</span>
+            </li>
+            <li className="row part sum">
+              Allocated to disks{" "}
+              <span className="s3">
+                {Math.ceil((room.promised * 100) / room.whole)}%
+                {pool.spec.provision_max_percent && `, limit ${pool.spec.provision_max_percent}%`}
+              </span>
+              <span className="end num">{size(room.promised)}</span>
+            </li>
+            {over > 0 && (
+              <li className="warn small">Overcommitted by {size(over)}: the pool can be full before its disks are.</li>
+            )}
+            {days && (
+              <li className={days <= 14 ? "warn small" : "s2 small"}>
+                At last week’s rate, the pool is full in {some(days, "day")}.
+              </li>
+            )}
+          </ul>
+        </>
+      )}
+    </>
+  );
+}
+
+/** The largest first. */
+function Volumes({ pool, node }: { pool: Resource; node: string }) {
+  const { resources: systems } = useResources("system");
+  const volumes = useVolumes(node)
+    .filter(({ status }) => status.pool === pool.name)
+    .sort((a, b) => b.status.allocated_bytes - a.status.allocated_bytes);
+  const owner = (volume: string) =>
+    systems.find(
+      (one) =>
+        (isShared(pool) || nodeOf(one) === node) &&
+        named(one.spec.disks).some((disk) => `${disk.pool}/${disk.volume}` === volume),
+    );
+  return (
+    <ul className="lines" style={{ margin: "8px 0 20px" }}>
+      {volumes.map(({ uid, name, status }) => {
+        const system = owner(name);
+        return (
+          <li key={uid} className="row" style={{ minHeight: 32 }}>
+            <b className="ell">{status.volume}</b>
+            <span className="s3 small ell">
+              {system ? (
+                <>
+                  of <SystemLink name={system.name} />
+                </>
+              ) : (
+                "unused"
+              )}
+            </span>
+            <span className="s2 small end num">{sizeOf(status.allocated_bytes, status.size_bytes)}</span>
+            <VolumeMore
+              name={name}
+              bytes={status.size_bytes}
+              node={node}
+              isUsed={!!system}
+              isBusy={!!system && !isOff(system)}
+            />
+          </li>
+        );
+      })}
+    </ul>
+  );
+}
+
+/** `name`: with its pool. */
+function VolumeMore({
+  name,
+  bytes,
+  node,
+  isUsed,
+  isBusy,
+}: {
+  name: string;
+  bytes: number;
+  node: string;
+  isUsed: boolean;
+  isBusy: boolean;
+}) {
+  const client = useQueryClient();
+  const [pool = "", volume = ""] = name.split("/");
+  const { resources: pools } = useResources("pool");
+  const nodes = useMembers().map((one) => one.name);
+  const isAllowed = may(useConnection().identity?.scope, "write");
+  return (
+    <More
+      look="quiet s"
+      done={() => void client.invalidateQueries()}
+      questions={[
+        ask({
+          title: "Expand",
+          isLocal: true,
+          about: "Expand the partition and the file system in the guest afterwards.",
+          fields: { size: { label: "Size", value: size(bytes) } },
+          make: ({ size }) =>
+            (readSize(size) ?? 0) > bytes ? expandVolume(node, name, readSize(size)!) : "Enter a larger size.",
+        }),
+        ask({
+          title: "Copy or move",
+          about: isUsed
+            ? "The system has to be stopped. To move its disks, move the system."
+            : "To another pool or node, or in the same pool.",
+          fields: {
+            name: { label: "New name", value: `${volume}-copy` },
+            pool: { label: "Pool", choices: pools.map((one) => one.name), value: pool },
+            to: { label: "Node", choices: nodes, value: node },
+            ...(isUsed ? {} : { move: { label: "Move: delete the original afterwards", choices: YES_NO } }),
+          } as Record<"name" | "pool" | "to" | "move", Field>,
+          make: ({ name: target, pool, to, move }) =>
+            target ? copyVolume(node, name, to, `${pool}/${target}`, move === "yes") : "Enter a name.",
+        }),
+        isAllowed &&
+          !isBusy && {
+            title: "Download",
+            href: withPage(volumeFile(node, name)),
+            command: `acpctl --node ${word(node)} volume download ${word(name)} ${word(volume)}`,
+          },
+        !isBusy && {
+          title: "Reset TPM",
+          about:
+            "Deletes the TPM that is stored with this disk, if it has one. Encrypted disks then need their recovery key.",
+          make: () => resetTpm(name, node),
+          danger: true,
+        },
+        !isUsed && {
+          title: "Delete",
+          about: `Deletes ${name} with ${size(bytes)}. There is no backup.`,
+          make: () => deleteVolume(name, node),
+          danger: true,
+        },
+      ]}
+    />
+  );
+}

@@ -1,0 +1,83 @@
+//! The log of a container, live.
+
+import { SegmentedControl } from "@mantine/core";
+import { IconFilter } from "@tabler/icons-react";
+import { useState } from "react";
+import { useAsked } from "../../api/live";
+import { statusOf } from "../../api/problem";
+import type { Resource } from "../../api/shapes";
+import { Failed, Head, Waiting } from "../../components/basics";
+import { Glyph } from "../../components/Glyph";
+import { LogLines } from "../../components/LogLines";
+import { some } from "../../lib/format";
+import { isProblem } from "../../lib/log";
+import { outputPath } from "./Console";
+
+const LINES = 500;
+const NOT_FOUND = 404;
+
+/** The output of its program, live. */
+export function ContainerLog({ system }: { system: Resource }) {
+  const [text, setText] = useState("");
+  const [shown, setShown] = useState("all");
+  const { data, error, refetch } = useAsked<{ lines: string[] }>(outputPath(system, LINES), 2_000);
+  const lines = data?.lines ?? [];
+  const problems = lines.filter(isProblem);
+  const found = (shown === "all" ? lines : problems).filter((line) => line.toLowerCase().includes(text.toLowerCase()));
+  return (
+    <section className="output">
+      <Head
+        title="Log"
+        beside={
+          system.state === "running" && !error ? (
+            <span className="ok">
+              <Glyph shape="runs" size={10} /> live
+            </span>
+          ) : (
+            ""
+          )
+        }
+        more={
+          <span className="row">
+            <span className="filter optional">
+              <IconFilter size={14} stroke={1.75} className="icon s3" />
+              <input
+                aria-label="Search in the log"
+                placeholder="Search"
+                value={text}
+                onChange={(event) => setText(event.target.value)}
+                spellCheck={false}
+                autoComplete="off"
+              />
+              <span className="s3 small num taken">
+                {found.length < lines.length
+                  ? `${found.length} of ${lines.length}`
+                  : lines.length < LINES
+                    ? some(lines.length, "line")
+                    : `last ${LINES} lines`}
+              </span>
+            </span>
+            <SegmentedControl
+              aria-label="Lines that are shown"
+              value={shown}
+              onChange={setShown}
+              data={[
+                { value: "all", label: "All" },
+                { value: "problems", label: `Warnings ${problems.length || ""}` },
+              ]}
+            />
+          </span>
+        }
+      />
+      {error && !data && statusOf(error) !== NOT_FOUND ? (
+        <Failed error={error} retry={() => void refetch()} />
+      ) : !data && !error ? (
+        <Waiting rows={6} />
+      ) : found.length ? (
+        <LogLines lines={found} isMarked search={text} />
+      ) : (
+        <p className="nothing">{lines.length ? "No matching lines." : "No output yet."}</p>
+      )}
+    </section>
+  );
+}

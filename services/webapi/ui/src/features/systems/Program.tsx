@@ -1,0 +1,224 @@
+//! The program of a container: its image, its command, its ports, and when it is restarted.
+
+import { SegmentedControl } from "@mantine/core";
+import { IconExternalLink, IconX } from "@tabler/icons-react";
+import { Fragment } from "react";
+import { change, declare } from "../../api/actions";
+import { useMembers, useNow } from "../../api/live";
+import { type Json, named, nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { ActionButton, useObstacle, useRun } from "../../components/ActionButton";
+import { Head } from "../../components/basics";
+import { ask, FormButton, type Question } from "../../forms/FormDialog";
+import { some } from "../../lib/format";
+import { readVariables, variableLines } from "../../lib/spec";
+
+const RESTARTS = { failure: "After a failure", always: "Always", never: "Never" } as const;
+
+/** Returns the variables with one line, or with several. The form can only show the former. */
+const variablesOf = (system: Resource, hasLines: boolean): Record<string, string> =>
+  Object.fromEntries(
+    Object.entries<string>(system.spec.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines),
+  );
+
+const editing = (system: Resource): Question =>
+  ask({
+    title: "Edit program",
+    about:
+      "Changes apply with the next restart of the container. Everybody who can change systems can read the variables.",
+    fields: {
+      command: { label: "Command", hint: "empty: as the image defines", value: system.spec.command },
+      args: { label: "Arguments", hint: "empty: as the image defines", value: system.spec.arguments },
+      check: { label: "Health check", hint: "http:8080/health, tcp:5432, or a command", value: system.spec.check },
+      variables: {
+        label: "Environment variables",
+        hint: "NAME=VALUE",
+        value: variableLines(variablesOf(system, false)),
+        lines: true,
+      },
+    },
+    make: ({ command, args, check, variables }) => {
+      const read = readVariables(variables);
+      if (typeof read === "string") return read;
+      const env = { ...variablesOf(system, true), ...read };
+      return declare(
+        "system",
+        undefined,
+        {
+          command: command || undefined,
+          arguments: args || undefined,
+          check: check || undefined,
+          env: Object.keys(env).length ? env : undefined,
+        },
+        system,
+      );
+    },
+  });
+
+/** `disk`: the one with the image. */
+const updating = (system: Resource, disk: Json, images: string[]): Question =>
+  ask({
+    title: "Change image",
+    about:
+      "The container uses the new image with its next restart. Its volumes are kept. The other files that it has written are set aside for 7 days, and come back with the previous image.",
+    fields: { image: { label: "Image", choices: images, value: disk.image } },
+    make: ({ image }) =>
+      image === disk.image
+        ? "Select another image. Images are imported under Storage."
+        : change(system, { disks: { [disk.name]: { image } } }),
+  });
+
+export function Program({ system }: { system: Resource }) {
+  const { spec } = system;
+  const images = (useNow().of.image ?? []).filter((image) => image.spec.format === "oci").map((image) => image.name);
+  const disk = named(spec.disks).find((one) => one.image);
+  const variables = Object.keys(spec.env ?? {});
+  const { healthy } = statusOf(system);
+  const details = [
+    ["Arguments", spec.arguments],
+    ["User", spec.user],
+    [
+      "Health check",
+      spec.check && `${spec.check}${healthy === undefined ? "" : healthy ? " (healthy)" : " (not healthy)"}`,
+    ],
+    [
+      "Files",
+      named(spec.files)
+        .map((file) => file.path)
+        .join(", "),
+    ],
+  ].filter(([, text]) => text);
+  return (
+    <section className="sec">
+      <Head title="Program" more={<FormButton question={editing(system)} look="s" />} />
+      <dl className="facts">
+        {disk && (
+          <>
+            <dt>Image</dt>
+            <dd className="row">
+              <b className="grow ell">{disk.image}</b>
+              <FormButton question={updating(system, disk, images)} look="s quiet" />
+            </dd>
+          </>
+        )}
+        <dt>Command</dt>
+        <dd className="mono wrapped">{spec.command ?? "as the image defines"}</dd>
+        {details.map(([label, text]) => (
+          <Fragment key={label}>
+            <dt>{label}</dt>
+            <dd className="mono wrapped">{text}</dd>
+          </Fragment>
+        ))}
+        {variables.length > 0 && (
+          <>
+            <dt>Variables</dt>
+            <dd className="wrapped">{variables.join(", ")}</dd>
+          </>
+        )}
+      </dl>
+    </section>
+  );
+}
+
+const PORT = /^[1-9]\d{0,4}$/;
+/** Forwards a port of the node to one of the container. */
+const forwarding = (system: Resource, nic: string): Question =>
+  ask({
+    title: "Forward port",
+    about: `Connections to a port of ${nodeOf(system)} reach the container. Its network needs NAT.`,
+    fields: { from: { label: "Port of the node", hint: "8080" }, to: { label: "Port of the container", hint: "80" } },
+    make: ({ from, to }) =>
+      PORT.test(from) && PORT.test(to)
+        ? change(system, { nics: { [nic]: { forwards: { [`port-${from}`]: `${from}:${to}` } } } })
+        : "Enter two port numbers.",
+  });
+
+export function Ports({ system }: { system: Resource }) {
+  const nics = named(system.spec.nics);
+  const host = useMembers()
+    .find((one) => one.name === nodeOf(system))
+    ?.address.replace(/:\d+$/, "");
+  const forwards = nics.flatMap((nic) =>
+    Object.entries<string>(nic.forwards ?? {}).map(([name, ports]) => {
+      const [from = "", to = ""] = ports.split(/[:/]/);
+      return { nic: nic.name as string, name, from, to, isUdp: ports.endsWith("/udp") };
+    }),
+  );
+  return (
+    <section className="sec">
+      <Head
+        title="Ports"
+        beside={forwards.length ? "" : "none forwarded"}
+        more={nics[0] && <FormButton question={forwarding(system, nics[0].name)} look="s" />}
+      />
+      <ul>
+        {forwards.map(({ nic, name, from, to, isUdp }) => (
+          <li key={`${nic} ${name}`} className="row part">
+            {isUdp || !host ? (
+              <b>{from}</b>
+            ) : (
+              <a
+                href={`${/443$/.test(from) ? "https" : "http"}://${host}:${from}/`}
+                target="_blank"
+                rel="noreferrer"
+                className="row"
+                title={`Open port ${from} of ${nodeOf(system)}`}
+              >
+                <b>{from}</b> <IconExternalLink size={14} stroke={1.75} className="icon s3" />
+              </a>
+            )}
+            <span className="s2 grow">
+              to port {to}
+              {isUdp ? " (UDP)" : ""}
+            </span>
+            <ActionButton
+              action={{
+                ...change(system, { nics: { [nic]: { forwards: { [name]: null } } } }),
+                label: `Close port ${from}`,
+              }}
+              label={<IconX size={14} stroke={1.75} />}
+              look="quiet s"
+            />
+          </li>
+        ))}
+        {nics
+          .filter((nic) => nic.address)
+          .map((nic) => (
+            <li key={nic.name} className="s2 small">
+              All ports at <span className="mono">{nic.address}</span> on {nic.network}
+              {nic.firewall ? `, firewall ${nic.firewall}` : ""}
+            </li>
+          ))}
+      </ul>
+    </section>
+  );
+}
+
+export function Restarts({ system }: { system: Resource }) {
+  const { restarts = 0, oom_kills: kills = 0 } = statusOf(system);
+  const { run, busy, refused } = useRun();
+  const value = system.spec.restart ?? "failure";
+  const set = (to: string) => change(system, { restart: to });
+  const why = useObstacle()(set(value));
+  return (
+    <section className="sec">
+      <Head title="Restart policy" />
+      <SegmentedControl
+        aria-label="Restart policy"
+        value={value}
+        disabled={busy || !!why}
+        title={why}
+        onChange={(to) => void run(set(to))}
+        data={Object.entries(RESTARTS).map(([value, label]) => ({ value, label }))}
+      />
+      {refused && (
+        <span className="refused" role="alert">
+          {refused}
+        </span>
+      )}
+      <p className={restarts ? "warn small" : "s2 small"} style={{ marginTop: 8 }}>
+        {restarts ? `${some(restarts, "restart")} since the last start` : "No restarts since the last start"}
+        {kills ? `; ${some(kills, "process was", "processes were")} killed because of the memory limit` : ""}
+      </p>
+    </section>
+  );
+}

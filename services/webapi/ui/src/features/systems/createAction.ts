@@ -1,0 +1,91 @@
+//! The request that creates a system from the choices of the dialog, and its command.
+
+import type { Action } from "../../api/action";
+import * as actions from "../../api/actions";
+import type { Resource } from "../../api/shapes";
+import { flagSize, readSize } from "../../lib/format";
+import { flagsOf, word } from "../../lib/spec";
+
+/** `web-4` after `web-3`, `demo-2` after `demo`; `first` if there is none. */
+export function nextName(systems: Resource[]): string {
+  const taken = new Set(systems.map((one) => one.name));
+  const last = [...systems].reverse().find((one) => /\d+$/.test(one.name))?.name;
+  if (!last) return systems.length ? `${systems.at(-1)!.name.slice(0, 60)}-2` : "first";
+  const digits = /\d+$/.exec(last)![0];
+  for (let number = Number(digits) + 1; ; number += 1) {
+    const name = last.slice(0, -digits.length) + String(number).padStart(digits.length, "0");
+    if (!taken.has(name)) return name;
+  }
+}
+
+export interface Choice {
+  name: string;
+  /** Empty: the only one. */
+  node: string;
+  image: string;
+  /** The disc to install from; the disk is empty then. */
+  cd: string;
+  /** Who may log in to what an image brings. */
+  key: string;
+  /** Absent: as the image says. */
+  cpus?: number;
+  memory?: number;
+  disk: string;
+  pool: string;
+  network: string;
+  floating: boolean;
+  firmware: string;
+  isWindows?: boolean;
+  firewall: string;
+  /** Whether its image is a container's: then it has no disk, firmware or lease. */
+  isContainer: boolean;
+  /** What its programs see beside what its image says. */
+  env: Record<string, string>;
+}
+
+export function createAction(choice: Choice): Action {
+  const { name, node, image, cd, cpus, memory, network, firewall, isContainer, env } = choice;
+  const { disk, pool, floating, firmware, key } = isContainer
+    ? { disk: "", pool: "", floating: false, firmware: "", key: "" }
+    : choice;
+  const bytes = disk ? readSize(disk) : undefined;
+  const root = ["root", image && `image=${image}`, bytes && `size=${flagSize(bytes)}`, pool && `pool=${pool}`].filter(
+    Boolean,
+  );
+  const flags = [
+    node && `--on ${word(node)}`,
+    cd && `--cd ${word(cd)}`,
+    isContainer && "--type container",
+    image && root.length === 2 ? `--image ${word(image)}` : `--disk ${root.join(",")}`,
+    key && `--key ${word(key)}`,
+    !!cpus && `--cpus ${cpus}`,
+    !!memory && `--memory ${flagSize(memory)}`,
+    network && (firewall ? `--nic ${word(network)},firewall=${word(firewall)}` : `--network ${word(network)}`),
+    choice.isWindows && "--os windows",
+    firmware && `--firmware ${firmware}`,
+    floating && "--floating",
+    ...(isContainer ? flagsOf({ env }) : []),
+    "--start",
+  ];
+  const spec = {
+    node: node || undefined,
+    type: isContainer ? "container" : undefined,
+    cpus,
+    memory_bytes: memory,
+    disks: { root: { image: image || undefined, size_bytes: bytes, pool: pool || undefined } },
+    nics: network ? { [network]: { firewall: firewall || undefined } } : {},
+    os: choice.isWindows ? "windows" : undefined,
+    firmware: firmware || undefined,
+    cd: cd || undefined,
+    cloud: key ? { keys: [key] } : undefined,
+    floating: floating || undefined,
+    env: isContainer && Object.keys(env).length ? env : undefined,
+  };
+  const command = ["acpctl system create", word(name || "NAME"), ...flags].filter(Boolean).join(" ");
+  const next = {
+    ...actions.start(name),
+    after: { system: name },
+    onFailure: `${name} was created, but could not be started`,
+  };
+  return { ...actions.create("system", name, spec), command, label: "Create and start", next };
+}

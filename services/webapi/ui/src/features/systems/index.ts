@@ -1,0 +1,5 @@
+//! The parts of this feature that others use.
+
+export { newNic } from "./hardwareChanges";
+export { MoveEffect } from "./MovePlan";
+export { placing, simulate, spread, WhatIf } from "./PlacementDetails";

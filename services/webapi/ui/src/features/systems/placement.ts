@@ -1,0 +1,54 @@
+//! Explains the placement of a system, from the ranking of the nodes that the server answers.
+
+import { some } from "../../lib/format";
+import { gathered } from "../../lib/troubles";
+
+export interface Ranked {
+  name: string;
+  fits: boolean;
+  /** For a node that fits: the criterion that decided its rank, then `; ` and its usage. Otherwise the reason why it does not fit. */
+  why: string;
+}
+export interface PlacementRow {
+  nodes: string[];
+  role: "current node" | "best choice now" | "second choice" | "also possible" | "not possible";
+  text: string;
+}
+
+/** Reasons that are listed for nodes that do not fit. */
+const REASONS_MAX = 3;
+
+/** Nodes with an older version only answer their usage. */
+function partsOf({ fits, why }: Ranked): { reason?: string; usage: string } {
+  const cut = fits ? why.indexOf("; ") : -1;
+  return cut < 0 ? { usage: why } : { reason: why.slice(0, cut), usage: why.slice(cut + 2) };
+}
+
+/** One sentence on how the current node ranks now, and why. `nodes`: the best first. */
+export function verdict(current: string, nodes: Ranked[]): string {
+  const here = nodes.find((one) => one.name === current);
+  if (!here) return `${current} is not a member of the cluster.`;
+  if (!here.fits) return `${current} would not be chosen now.`;
+  return `${current} ${partsOf(here).reason ?? (here === nodes[0] ? "ranks first" : `ranks behind ${nodes[0]!.name}`)}.`;
+}
+
+/** The current node, the best other one, the remaining ones that fit, and those that do not, by reason. */
+export function placementRows(current: string, nodes: Ranked[]): PlacementRow[] {
+  const here = nodes.find((one) => one.name === current);
+  const others = nodes.filter((one) => one !== here);
+  const [second, ...rest] = others.filter((one) => one.fits);
+  const reasons = gathered(
+    others.filter((one) => !one.fits),
+    (one) => one.why,
+  ).sort((a, b) => b.length - a.length);
+  const unlisted = reasons.slice(REASONS_MAX);
+  const row = (alike: Ranked[], role: PlacementRow["role"], text: string): PlacementRow[] =>
+    alike.length ? [{ nodes: alike.map((one) => one.name), role, text }] : [];
+  return [
+    ...(here ? row([here], "current node", partsOf(here).usage) : []),
+    ...(second ? row([second], second === nodes[0] ? "best choice now" : "second choice", partsOf(second).usage) : []),
+    ...row(rest, "also possible", rest.length === 1 ? partsOf(rest[0]!).usage : `they rank behind ${second?.name}`),
+    ...reasons.slice(0, REASONS_MAX).flatMap((alike) => row(alike, "not possible", alike[0]!.why)),
+    ...row(unlisted.flat(), "not possible", some(unlisted.length, "other reason")),
+  ];
+}

@@ -1,0 +1,354 @@
+//! Descriptions of log entries, and the differences between two specs.
+
+import type { Entry, Json, Resource } from "../api/shapes";
+import { browserSince, size, span } from "./format";
+import { isParts } from "./spec";
+
+export interface Change {
+  field: string;
+  was: string;
+  is: string;
+}
+
+function said(field: string, value: Json): string {
+  if (value === undefined || value === null) return "none";
+  if (typeof value === "number" && field.endsWith("_bytes")) return size(value);
+  if (typeof value === "boolean") return value ? "yes" : "no";
+  if (typeof value !== "object") return String(value);
+  if (Array.isArray(value)) return value.length ? value.map((one) => said(field, one)).join(", ") : "none";
+  return Object.entries(value)
+    .filter(([key]) => key !== "slot")
+    .map(([key, one]) => `${label(key)} ${said(key, one)}`)
+    .join(" ");
+}
+
+export const label = (field: string): string =>
+  field === "cpus" ? "CPUs" : field.replace(/_bytes$/, "").replaceAll("_", " ");
+
+/** The node of a floating system records the volumes that it has created, with the ids of their pools. */
+export const CREATED = "volumes created:";
+const volumeNames = (places: string[] | null | undefined): string =>
+  places?.map((place) => place.split("/").at(-1)).join(", ") || "none";
+
+/** Field by field; of a part that both have, like a disk, what is different in it. */
+export function differences(was: Json, is: Json): Change[] {
+  const fields = new Set([...Object.keys(was ?? {}), ...Object.keys(is ?? {})]);
+  return [...fields].sort().flatMap((field) => {
+    const [before, after] = [was?.[field], is?.[field]];
+    if (JSON.stringify(before) === JSON.stringify(after)) return [];
+    // Admins are sent secrets, but a list of events must not put them on the screen.
+    if (field === "client_secret") return [{ field: label(field), was: "none", is: after ? "changed" : "removed" }];
+    if (field === "notes") return differences(before, after);
+    if (field === "tags") return tagChanges(before ?? {}, after ?? {});
+    if (field === "made") return [{ field: CREATED, was: volumeNames(before), is: volumeNames(after) }];
+    const named = PARTS[field];
+    if (named || (isParts(before) && isParts(after)))
+      return differences(before, after).map((change) => ({
+        ...change,
+        field: `${named ?? label(field)} ${change.field}`,
+      }));
+    return [{ field: label(field), was: said(field, before), is: said(field, after) }];
+  });
+}
+/** Whether a disk was enlarged. */
+export const isGrowth = ({ field, was }: Change): boolean => /^disk \S+ size$/.test(field) && was !== "none";
+const tagChanges = (was: Record<string, string>, is: Record<string, string>): Change[] => {
+  const value = (tags: Record<string, string>, name: string) =>
+    tags[name] === undefined || tags[name] === null ? "none" : tags[name] || "yes";
+  const changed = Object.keys({ ...was, ...is }).map((name) => ({
+    field: `tag ${name}`,
+    was: value(was, name),
+    is: value(is, name),
+  }));
+  return changed.filter((one) => one.was !== one.is);
+};
+/** Fields that hold parts by name, and how one of them is called. */
+const PARTS: Record<string, string> = { disks: "disk", nics: "nic", shares: "share", devices: "device", rules: "rule" };
+
+export interface Told {
+  /** The object it is about, in bold, then what happened to it. */
+  subject: string;
+  what: string;
+  kind: string;
+  uid?: string;
+  /** An entry of the cluster itself, not of a user. */
+  internal: boolean;
+}
+
+/** The changes of each entry that altered a spec, as far as the entries before it tell what there was. */
+export function specChanges(entries: Entry[]): Map<number, Change[]> {
+  const specs = new Map<string, Json>();
+  const found = new Map<number, Change[]>();
+  for (const { index, action, refused } of [...entries].sort((a, b) => a.index - b.index)) {
+    if (refused) continue;
+    if (action?.type === "create") specs.set(action.uid, action.spec);
+    if (action?.type !== "update") continue;
+    const before = specs.get(action.uid);
+    if (!before) continue;
+    const after = merged(before, action.patch);
+    specs.set(action.uid, after);
+    found.set(index, differences(before, after));
+  }
+  return found;
+}
+
+function changeInWords({ field, was, is }: Change): string {
+  if (field.startsWith("tag ") && is === "none") return `${field} removed`;
+  if (field.startsWith("tag ") && was === "none") return `${field}${is === "yes" ? "" : `=${is}`} added`;
+  return was === "none" ? `${field} ${is}` : `${field} ${was} → ${is}`;
+}
+
+/** A JSON merge patch (RFC 7396). */
+export function merged(target: Json, patch: Json): Json {
+  if (patch === null || typeof patch !== "object" || Array.isArray(patch)) return patch;
+  const result: Json = target !== null && typeof target === "object" && !Array.isArray(target) ? { ...target } : {};
+  for (const [key, value] of Object.entries(patch)) {
+    if (value === null) delete result[key];
+    else result[key] = merged(result[key], value);
+  }
+  return result;
+}
+
+const isObject = (value: Json): boolean => !!value && typeof value === "object" && !Array.isArray(value);
+/** Whether later patches, the newest first, have given one of the fields of a patch another value. */
+function isOverwritten(patch: Json, later: Json[]): boolean {
+  return Object.entries<Json>(patch).some(([field, value]) => {
+    const values = later.filter((one) => field in one).map((one) => one[field]);
+    if (!values.length) return false;
+    return isObject(value) && values.every(isObject)
+      ? isOverwritten(value, values)
+      : JSON.stringify(values[0]) !== JSON.stringify(value);
+  });
+}
+
+/** Whether the cluster would undo an entry. It undoes neither deletions nor the steps of daemons, and disks cannot shrink. Created objects are deleted on their own page, which tells what is lost. */
+export function canUndo({ index, action, refused }: Entry, changes: Change[] | undefined, entries: Entry[]): boolean {
+  if (
+    refused ||
+    action?.type !== "update" ||
+    ["alarm", "upgrade", "primary"].includes(action.kind) ||
+    (action.kind === "node" && "maintenance" in action.patch)
+  )
+    return false;
+  if (changes?.length === 0 || changes?.some((one) => isGrowth(one) || one.field === CREATED)) return false;
+  const later = entries
+    .filter((one) => one.index > index && !one.refused && one.action?.uid === action.uid)
+    .sort((a, b) => b.index - a.index)
+    .map((one) => one.action);
+  return (
+    !later.some((one) => one.type === "delete") &&
+    !isOverwritten(
+      action.patch,
+      later.filter((one) => one.type === "update").map((one) => one.patch),
+    )
+  );
+}
+
+function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Json): string {
+  if (ended) return "alarm resolved";
+  return seen ? `alarm acknowledged: ${seen}` : told ? `alarm sent to ${told.join(", ")}` : "alarm changed";
+}
+
+const ACCOUNT_CHANGES: Record<string, string> = {
+  signed_in: "signed in",
+  refused: "failed to sign in",
+  session_ended: "session ended",
+  confirmed: "confirmed by the provider",
+  closed: "account closed at the provider",
+};
+const MAINTENANCE_STEPS: Record<string, string> = {
+  stop: "systems shut down",
+  down: "host goes down",
+  check: "host has booted",
+  restore: "systems are brought back",
+};
+const maintenanceChange = ({ maintenance, maintenance_failure }: Json): string =>
+  maintenance_failure ??
+  (!maintenance
+    ? "maintenance ended"
+    : maintenance.action
+      ? `${maintenance.action} begins`
+      : (MAINTENANCE_STEPS[maintenance.step] ?? "maintenance continues"));
+function upgradeChange({ started_ms, work, nodes, state, reason }: Json): string {
+  if (started_ms) return work?.back ? "rollback started" : "started";
+  const turns = Object.entries<Json>(nodes ?? {})
+    .filter(([, node]) => node?.state)
+    .map(([name, node]) => `${name}: ${node.state}`);
+  return [...turns, state, reason].filter(Boolean).join("; ") || "continues";
+}
+const accountChange = ({ change, what, session }: Json): string =>
+  `${what ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
+
+type Names = (uid: string) => string | undefined;
+const id = (uid: string | undefined): string => (uid ? `…${uid.slice(-8)}` : "something");
+
+/** A browser has a key that nobody knows by its name. */
+export const reasonOf = (why: string): string =>
+  why.replace(
+    /^(?:requested by key web-\d{13}(?:@\S+)?|key web-\d{13}(?:@\S+)? asked for it)$/,
+    "requested in a browser",
+  );
+
+export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
+  const action = entry.action ?? {};
+  const called = (uid: string | undefined) => (uid && names(uid)) || id(uid);
+  const told = (subject: string, what: string, more: Partial<Told> = {}): Told => ({
+    subject,
+    what,
+    kind: "cluster",
+    internal: false,
+    ...more,
+  });
+  switch (action.type) {
+    case "create":
+      // Alarms have pages of their own, and names for machines.
+      if (action.kind === "alarm")
+        return told(action.spec.object, action.spec.text, { kind: "alarm", uid: action.uid, internal: true });
+      if (action.kind === "upgrade") return told("Upgrade", upgradeChange(action.spec));
+      return told(action.name, `${action.kind} created`, { kind: action.kind, uid: action.uid });
+    case "rename":
+      return told(action.name, `${action.kind} renamed`, { kind: action.kind, uid: action.uid });
+    case "delete":
+      return told(called(action.uid), `${action.kind} deleted`, { kind: action.kind, uid: action.uid });
+    case "update": {
+      const fields = changes
+        ? changes.map(changeInWords)
+        : differences({}, action.patch).map(({ field, is }) => `${field} ${is}`);
+      if (action.kind === "alarm")
+        return told(called(action.uid), alarmChange(action.patch), { kind: "alarm", uid: action.uid, internal: true });
+      if (action.kind === "upgrade") return told("Upgrade", upgradeChange(action.patch));
+      if (action.kind === "node" && "maintenance" in action.patch)
+        return told(called(action.uid), maintenanceChange(action.patch), { kind: "node", uid: action.uid });
+      return told(called(action.uid), fields.join(", ") || "not changed", { kind: action.kind, uid: action.uid });
+    }
+    case "note":
+      return told(called(action.uid), action.text, { kind: action.kind, uid: action.uid });
+    case "verdict":
+      return told(called(action.node), `is ${action.standing}`, { kind: "node", uid: action.node, internal: true });
+    case "lease": {
+      const { act, node } = action.act ?? {};
+      const verb =
+        act === "grant" ? "has its lease on" : act === "release" ? "released its lease on" : "lost its lease on";
+      return told(called(action.system), `${verb} ${called(node)}`, {
+        kind: "system",
+        uid: action.system,
+        internal: true,
+      });
+    }
+    case "move": {
+      const isKept = action.from === action.to;
+      return told(
+        called(action.system),
+        `${isKept ? "kept on" : "moved to"} ${called(action.to)}: ${reasonOf(action.why)}`,
+        { kind: "system", uid: action.system, internal: isKept },
+      );
+    }
+    case "arming": {
+      const { act, for_ms: pause, node } = action.act ?? {};
+      if (act === "vouch") return told(called(node), "confirmed as switched off", { kind: "node", uid: node });
+      return told("Failover", act === "disarm" ? `paused for ${span(pause)}` : "resumed");
+    }
+    case "genesis":
+      return told(action.node_name, "created the log", { kind: "node", uid: action.node });
+    case "horizon":
+      return told("The cluster", `restored from a backup, epoch ${action.epoch}`);
+    case "feature_level":
+      return told("The cluster", `has feature level ${action.level}`, { internal: true });
+    case "account":
+      return told(called(action.user), accountChange(action.change ?? {}), {
+        kind: "user",
+        uid: action.user,
+        internal: action.change?.change === "confirmed",
+      });
+    case "membership":
+      return membership(action.command ?? {}, called, told);
+    default:
+      return told("Unknown entry", "from a newer version");
+  }
+}
+
+function membership(
+  c: Json,
+  called: (uid?: string) => string,
+  told: (s: string, w: string, m?: Partial<Told>) => Told,
+): Told {
+  const node = { kind: "node", uid: c.node?.uid ?? c.node };
+  switch (c.type) {
+    case "init":
+      return told(c.name, `cluster created on ${c.node?.name}`);
+    case "join":
+      return told(c.node?.name, "joined with a token", node);
+    case "ask":
+      return told(c.node?.name, "requested to join", node);
+    case "approve":
+    case "reject":
+      return told("Join request", c.type === "approve" ? "approved" : "rejected");
+    case "rejoin":
+      return told(c.node?.name, "rejoined", node);
+    case "rename":
+      return told("A node", `renamed to ${c.to}`, node);
+    case "readdress":
+      return told(called(c.node), `address changed to ${c.address}`, node);
+    case "park":
+    case "unpark":
+      return told(called(c.node), c.type === "park" ? "parked" : "unparked", node);
+    case "set_controller":
+      return told(called(c.node), "can be a voter", { ...node, internal: true });
+    case "set_learner":
+      return told(called(c.node), c.is_learner ? "keeps the log without a vote" : "has a vote", {
+        ...node,
+        internal: true,
+      });
+    case "set_voters":
+      return told("The cluster", `set to ${c.wanted} voters`);
+    case "set_role":
+      return told(
+        c.name,
+        ["role", c.units && `runs ${c.units.join(", ")}`, c.nodes && `is on ${c.nodes.join(", ") || "no node"}`]
+          .filter(Boolean)
+          .join(" "),
+      );
+    case "leave":
+      return told(called(c.node), "left the cluster", node);
+    case "remove":
+      return told(c.name, "node removed", { kind: "node" });
+    case "create_token":
+    case "revoke_token":
+      return told("Join token", c.type === "create_token" ? "created" : "revoked");
+    case "create_key":
+      return browserSince(c.name)
+        ? told("A browser", "signed in with a link", { internal: true })
+        : told(c.name, `key created with scope ${c.scope}`);
+    case "revoke_key":
+      return told(c.name, "key revoked");
+    default:
+      return told("The cluster", String(c.type ?? "changed").replaceAll("_", " "), { internal: true });
+  }
+}
+
+export interface Difference {
+  kind: string;
+  name: string;
+  uid: string;
+  how: "changed" | "new" | "gone";
+  changes: Change[];
+}
+
+/** What is different between then and now, object by object. */
+export function compare(then: Resource[], now: Resource[]): Difference[] {
+  const present = new Map(now.map((resource) => [resource.uid, resource]));
+  const found: Difference[] = [];
+  for (const was of then) {
+    const is = present.get(was.uid);
+    present.delete(was.uid);
+    const about = { kind: was.kind, name: is?.name ?? was.name, uid: was.uid };
+    if (!is) found.push({ ...about, how: "gone", changes: [] });
+    else {
+      const changes = differences(was.spec, is.spec);
+      if (was.name !== is.name) changes.unshift({ field: "name", was: was.name, is: is.name });
+      if (changes.length) found.push({ ...about, how: "changed", changes });
+    }
+  }
+  for (const is of present.values()) found.push({ kind: is.kind, name: is.name, uid: is.uid, how: "new", changes: [] });
+  return found;
+}

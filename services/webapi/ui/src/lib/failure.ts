@@ -1,0 +1,55 @@
+//! What would happen if a node failed, as `acpctl what-if` simulates it.
+
+import type { Quorum } from "../api/shapes";
+import type { Glyph } from "./states";
+
+export interface Going {
+  system: string;
+  to: string;
+}
+export interface Outcome {
+  change: string;
+  goes: Going[];
+  /** By the reason. */
+  stays: { systems: string[]; why: string; may_wait: boolean }[];
+}
+
+export const outcomeOf = (outcomes: Outcome[] | undefined, node: string): Outcome | undefined =>
+  outcomes?.find((one) => one.change === `lose ${node}`);
+export const downOf = ({ stays }: Outcome): number => stays.reduce((sum, { systems }) => sum + systems.length, 0);
+
+/** How systems are drawn on a node while another one fails: those that restart there, too. */
+export function fates(
+  { goes, stays }: Outcome,
+  lost: string,
+): { comes: (node: string) => ReadonlySet<string>; glyphOn: (node: string, system: string) => Glyph | undefined } {
+  const down = new Set(stays.flatMap(({ systems }) => systems));
+  const gone = new Set(goes.map(({ system }) => system));
+  const byTarget = new Map<string, Set<string>>();
+  for (const { system, to } of goes) byTarget.set(to, (byTarget.get(to) ?? new Set()).add(system));
+  const comes = (node: string): ReadonlySet<string> => byTarget.get(node) ?? new Set();
+  return {
+    comes,
+    glyphOn: (node, system) =>
+      node === lost
+        ? down.has(system)
+          ? "down"
+          : gone.has(system)
+            ? "unknown"
+            : undefined
+        : comes(node).has(system)
+          ? "busy"
+          : undefined,
+  };
+}
+
+/** Voters that are left without a node, and whether they are a majority; `undefined`: it is no voter. */
+export function votersWithout(
+  { voters }: Quorum,
+  heard: boolean[],
+  node: string,
+): { left: number; all: number; isEnough: boolean } | undefined {
+  if (!voters.some((one) => one.name === node)) return undefined;
+  const left = voters.filter((one, at) => one.name !== node && heard[at]).length;
+  return { left, all: voters.length, isEnough: left * 2 > voters.length };
+}

@@ -1,0 +1,118 @@
+//! What is asked of an object: the patch that makes of one spec another, the flags of `acpctl` that say the same, and what two people ask at once.
+
+import type { Json } from "../api/shapes";
+import type { Field } from "../forms/FormDialog";
+import { flagSize, flagTime } from "./format";
+
+export const isParts = (value: Json): boolean => value !== null && typeof value === "object" && !Array.isArray(value);
+
+/** The merge patch that makes of one spec another: `null` takes away what the other has not. */
+export function patchBack(was: Json, is: Json): Json {
+  if (!isParts(was) || !isParts(is)) return was ?? null;
+  const fields = [...new Set([...Object.keys(was), ...Object.keys(is)])].filter(
+    (field) => JSON.stringify(was[field]) !== JSON.stringify(is[field]),
+  );
+  return Object.fromEntries(fields.map((field) => [field, patchBack(was[field], is[field])]));
+}
+
+/** A word of a command line, in quotes where a shell needs them. */
+export const word = (text: string): string =>
+  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
+
+/** Without its unit, a system's `node` is `on`, and an end time is `for`. */
+const flagOf = (field: string): string =>
+  field === "node"
+    ? "on"
+    : field === "until_ms"
+      ? "for"
+      : field.replace(/_(bytes|s)$|(?<=_max)_percent$/, "").replaceAll("_", "-");
+
+function written(field: string, value: Json): string {
+  if (typeof value === "boolean") return value ? "yes" : "no";
+  if (Array.isArray(value)) return value.join(",");
+  if (field === "until_ms") return flagTime(Math.round((value - Date.now()) / 60_000) * 60);
+  if (field.endsWith("_bytes")) return flagSize(value);
+  return field.endsWith("_s") ? flagTime(value) : String(value);
+}
+
+/** The flags for a spec or for a patch of one, as `services/acpctl/src/args/declared.rs` reads them. */
+export function flagsOf(spec: Json): string[] {
+  const flags: string[] = [];
+  const gone: string[] = [];
+  const { notes, ...fields } = spec;
+  for (const [field, value] of entries({ ...fields, ...notes })) {
+    const flag = flagOf(field);
+    if (value === null) gone.push(flag);
+    else if (isParts(value))
+      for (const [name, part] of entries(value)) flags.push(...partOf(flag.replace(/s$/, ""), name, part, gone));
+    else
+      flags.push(
+        typeof value === "boolean" ? `--${flag}=${written(field, value)}` : `--${flag} ${word(written(field, value))}`,
+      );
+  }
+  return gone.length ? [...flags, `--unset ${gone.join(",")}`] : flags;
+}
+
+/** The options of a verb, as `services/acpctl` reads them: one that is true stands alone. */
+export const switchesOf = (request: Json): string[] =>
+  entries(request).map(([field, value]) => {
+    const [name, given] = field.endsWith("_ms") ? [field.replace(/_ms$/, "_s"), value / 1000] : [field, value];
+    return value === true ? `--${flagOf(name)}` : `--${flagOf(name)} ${word(written(name, given))}`;
+  });
+
+const entries = (fields: Json): [string, Json][] =>
+  Object.entries<Json>(fields).filter(([, value]) => value !== undefined);
+
+/** One part, like a disk: what is given of it; what is taken away of it is added to `gone`. A variable is nothing but its value. */
+function partOf(flag: string, name: string, part: Json, gone: string[]): string[] {
+  if (part === null) {
+    gone.push(`${flag}.${name}`);
+    return [];
+  }
+  if (!isParts(part)) return [`--${flag} ${word(flag === "tag" && !part ? name : `${name}=${part}`)}`];
+  const fields = entries(part).flatMap(([field, value]): [string, Json][] =>
+    isParts(value) ? entries(value).map(([one, is]) => [`${field.replace(/s$/, "")}.${one}`, is]) : [[field, value]],
+  );
+  const given = fields.filter(([, value]) => value !== null);
+  for (const [field, value] of fields) if (value === null) gone.push(`${flag}.${name}.${flagOf(field)}`);
+  if (!given.length && fields.length) return [];
+  return [
+    `--${flag} ${word([name, ...given.map(([field, value]) => `${flagOf(field)}=${written(field, value)}`)].join(","))}`,
+  ];
+}
+
+const VARIABLE = /^([^\s=]+)=(.*)$/;
+/** Variables from lines like `NAME=VALUE`; a text: what is wrong with one. */
+export function readVariables(text: string): Record<string, string> | string {
+  const lines = text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
+  const wrong = lines.find((line) => !VARIABLE.test(line));
+  return wrong
+    ? `${wrong}: a line is like NAME=VALUE.`
+    : Object.fromEntries(lines.map((line) => VARIABLE.exec(line)!.slice(1)));
+}
+export const variableLines = (variables: Record<string, string> = {}): string =>
+  Object.entries(variables)
+    .map(([name, value]) => `${name}=${value}`)
+    .join("\n");
+
+/** What was typed into a field, and what had stood there. */
+export interface Typed {
+  text: string;
+  over: string;
+}
+const sortedParts = (text: string): string =>
+  text
+    .split(/[\n,]/)
+    .map((part) => part.trim())
+    .filter(Boolean)
+    .sort()
+    .join();
+/** A field of several things that somebody else has changed since it was typed into: what they have added would be taken away. */
+export const overtaken = (fields: [string, Field][], typed: Record<string, Typed>): [string, Field] | undefined =>
+  fields.find(([name, { lines, many, value = "" }]) => {
+    const mine = (lines || many) && typed[name];
+    return mine && value !== mine.over && sortedParts(value) !== sortedParts(mine.text);
+  });

@@ -1,0 +1,23 @@
+//! Tags and descriptions of objects.
+
+import type { Json, Resource } from "../api/shapes";
+
+export const notesOf = ({ spec }: Resource): { description: string; tags: Record<string, string> } => ({
+  description: "",
+  tags: {},
+  ...spec.notes,
+});
+
+/** Tags as they are typed: `prod`, `rack=12`. */
+export const tagWords = (resource: Resource): string[] =>
+  Object.entries(notesOf(resource).tags).map(([name, value]) => (value ? `${name}=${value}` : name));
+
+/** The patch that adds the tags in a text, which are separated by spaces. */
+export function tagPatch(text: string): Json {
+  const words = text.split(/\s+/).filter(Boolean);
+  return {
+    notes: {
+      tags: Object.fromEntries(words.map((word) => [word.split("=", 1)[0], word.split("=").slice(1).join("=")])),
+    },
+  };
+}
