@@ -111,8 +111,9 @@ fn the_verbs_of_the_web_interface_are_up_to_date() {
             verb.id, verb.http, scope(method.access.scope), verb.command, method.words(), method.starts_job(),
         ))
     });
-    let text = format!("{{\n{}\n}}\n", lines.collect::<Vec<_>>().join(",\n"));
-    compare("services/webapi/ui/src/api/verbs.json", &text);
+    let head = "//! The verbs that `actions.ts` names. `cargo xtask fix` writes this file from `crates/wire/api`.";
+    let text = format!("{head}\n\nexport const VERBS = {{\n{}\n}} as const;\n", lines.collect::<Vec<_>>().join(",\n"));
+    compare("services/webapi/ui/src/api/verbs.ts", &text);
 }
 
 #[test]

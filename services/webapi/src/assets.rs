@@ -162,7 +162,7 @@ mod tests {
         for entry in fs::read_dir(folder).expect("a folder") {
             let path = entry.expect("listed").path();
             let name = path.strip_prefix(root).expect("below").to_str().expect("text").to_owned();
-            if name == "node_modules" || name == "dist" {
+            if path.ends_with("node_modules") || path.ends_with("dist") {
                 continue;
             }
             if path.is_dir() {

@@ -19,7 +19,7 @@ function files(folder, skipped = []) {
   const found = readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
     if (skipped.includes(entry.name)) return [];
     const path = join(folder, entry.name);
-    return entry.isDirectory() ? files(path) : [path];
+    return entry.isDirectory() ? files(path, skipped) : [path];
   });
   return found.sort();
 }

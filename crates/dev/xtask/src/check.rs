@@ -108,6 +108,8 @@ pub(crate) fn fix() -> Result<()> {
     out::noisy_step("fmt", |_note| format_sources(&[]))?;
     out::noisy_step("generated files", |_note| {
         promises::generate()?;
-        run(cargo(&["test", "--quiet", "--package", "acp-contract"]).env("ACP_BLESS", "1"))
+        run(cargo(&["test", "--quiet", "--package", "acp-contract"]).env("ACP_BLESS", "1"))?;
+        let mut document = cargo(&["test", "--quiet", "--tests", "the_document_of_the_web_interface_is_up_to_date"]);
+        run(document.args(EVERYTHING).env("ACP_BLESS", "1"))
     })
 }

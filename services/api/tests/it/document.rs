@@ -1,6 +1,6 @@
 //! The OpenAPI document matches the routes.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, env, fs, path::Path};
 
 use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
@@ -34,6 +34,18 @@ async fn document(world: &World) -> Value {
     let answer = world.request("GET", "/v1/openapi.json").send().await;
     assert_eq!((answer.status, answer.header("content-type")), (200, "application/json"));
     answer.json()
+}
+
+/// The types of the web interface are generated from its copy. `ACP_BLESS=1` writes the copy again.
+#[tokio::test]
+async fn the_document_of_the_web_interface_is_up_to_date() {
+    let text = format!("{:#}\n", document(&World::start().await).await);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../webapi/ui/openapi.json");
+    if env::var_os("ACP_BLESS").is_some() {
+        fs::write(&path, &text).expect("the file can be written");
+    }
+    let is_current = fs::read_to_string(&path).is_ok_and(|committed| committed == text);
+    assert!(is_current, "{} differs from the API: run `cargo xtask fix`, then `cargo xtask ui`", path.display());
 }
 
 /// Each operation rejects unknown parameters. The error message shows that the route exists, and nothing is executed.

@@ -1,17 +1,15 @@
 //! An action: label, request, equivalent `acpctl` command, and consequence.
 
-import { switchesOf, word } from "../lib/spec";
-import type { Method } from "./connection";
-import type { Json } from "./shapes";
-import verbs from "./verbs.json";
+import { type JsonObject, switchesOf, word } from "../lib/spec";
+import type { ApiRequest, BodyOf, Exact, QueryOf } from "./request";
+import type { operations, Scope, UserScope } from "./schema";
+import { VERBS } from "./verbs";
 
-export interface Action {
+export interface Action extends ApiRequest {
   label: string;
   /** The `acpctl` command that does the same. */
   command: string;
-  method: Method;
-  path: string;
-  body?: Json;
+
   /** The scope that a key needs for it. */
   scope: Scope;
   /** It starts a job, whose progress is shown. */
@@ -29,21 +27,37 @@ export interface Consequence {
   title: string;
   about: string;
 }
-export type Scope = "read" | "operate" | "write" | "admin";
-export const SCOPES: Scope[] = ["read", "operate", "write", "admin"];
-export const may = (scope: string | undefined, needed: Scope): boolean =>
-  SCOPES.indexOf(scope as Scope) >= SCOPES.indexOf(needed);
+
+export const SCOPES: UserScope[] = ["read", "operate", "write", "admin"];
+export const rankOf = (scope: Scope | null | undefined): number => SCOPES.indexOf(scope as UserScope);
+export const may = (scope: Scope | null | undefined, needed: Scope): boolean => rankOf(scope) >= rankOf(needed);
 
 const at = encodeURIComponent;
 
-/** A verb of `interface!`: `request` has the fields of its request. `on`: the node that executes it. */
-export function act(id: keyof typeof verbs, label: string, request: Json, on?: string): Action {
-  const { method, path, scope, command, words, isJob } = verbs[id];
+type Verb = keyof typeof VERBS;
+type PathFields<Path> = Path extends `${string}{${infer Field}}${infer Rest}` ? Field | PathFields<Rest> : never;
+/** The fields of a verb's path, and those of its body or, for `DELETE`, of its query. */
+type VerbRequest<V extends Verb> = Record<PathFields<(typeof VERBS)[V]["path"]>, string> &
+  ((typeof VERBS)[V]["method"] extends "DELETE"
+    ? QueryOf<operations[V]>
+    : [BodyOf<operations[V]>] extends [never]
+      ? unknown
+      : BodyOf<operations[V]>);
+
+/** A verb of `interface!`: `fields` are those of its request. `on`: the node that executes it. */
+export function act<V extends Verb, Fields extends VerbRequest<V>>(
+  id: V,
+  label: string,
+  fields: Exact<Fields, VerbRequest<V>>,
+  on?: string,
+): Action {
+  const { method, path, scope, command, words, isJob } = VERBS[id];
+  const request: JsonObject = fields;
   const isGiven = (taken: string[]) =>
     Object.fromEntries(
       Object.entries(request).filter(([field, value]) => value !== undefined && !taken.includes(field)),
     );
-  const filled = path.replace(/\{(\w+)\}/g, (_, field: string) => at(request[field]));
+  const filled = path.replace(/\{(\w+)\}/g, (_, field: string) => at(String(request[field])));
   const body = isGiven([...path.matchAll(/\{(\w+)\}/g)].map((match) => match[1]!));
   const named = words.map((word) =>
     word
@@ -53,10 +67,10 @@ export function act(id: keyof typeof verbs, label: string, request: Json, on?: s
   );
   return {
     label,
-    method: method as Method,
+    method,
     path: on ? filled.replace("/v1", `/v1/nodes/${at(on)}`) : filled,
     body: method === "POST" ? body : undefined,
-    scope: scope as Scope,
+    scope,
     isJob,
     command: [
       on ? `acpctl --node ${word(on)}` : "acpctl",

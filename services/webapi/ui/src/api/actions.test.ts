@@ -26,7 +26,7 @@ test("declared verbs have their request and their command", () => {
 });
 
 test("an end time is a duration in a command", () => {
-  expect(actions.create("grant", "devs", { until_ms: Date.now() + 86_400_000 }).command).toBe(
-    "acpctl grant create devs --for 24h",
+  expect(actions.create("grant", "devs", { may: "read", until_ms: Date.now() + 86_400_000 }).command).toBe(
+    "acpctl grant create devs --may read --for 24h",
   );
 });

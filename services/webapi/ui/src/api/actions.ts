@@ -3,9 +3,20 @@
 import { upper } from "../lib/format";
 import { flagsOf, patchBack, switchesOf, word } from "../lib/spec";
 import { type Action, act } from "./action";
-import type { Json, Resource } from "./shapes";
+import { type Exact, type PathWith, post, request } from "./request";
+import { type Resource, splitVolume } from "./resource";
+import type {
+  ImportMachineRequest,
+  Kind,
+  Kinds,
+  NewSystem,
+  Patch,
+  RebootNodeRequest,
+  Scope,
+  Spec,
+  UpgradeRequest,
+} from "./schema";
 
-const at = encodeURIComponent;
 /** An action that interrupts what the guest does. */
 const interrupting = (action: Action, name: string, about: string): Action => ({
   ...action,
@@ -57,83 +68,101 @@ export const moveDisk = (name: string, disk: string, to: string): Action =>
 export const moveTo = (name: string, to: string): Action => act("moveSystem", "Move", { name, to });
 /** A migration of rebalancing. Its reason goes into the event log. */
 export const rebalance = (name: string, to: string, why: string): Action => ({
-  ...moveTo(name, to),
-  body: { to, why },
+  ...act("moveSystem", "Move", { name, to, why }),
+  command: moveTo(name, to).command,
 });
 
-type Declared =
-  | "system"
-  | "network"
-  | "pool"
-  | "firewall"
-  | "pipeline"
-  | "zone"
-  | "ingress"
-  | "mute"
-  | "rule"
-  | "element"
-  | "window"
-  | "schedule"
-  | "share"
-  | "mapping"
-  | "repository"
-  | "user"
-  | "grant"
-  | "provider";
-const PLURALS: Partial<Record<Declared, string>> = { ingress: "ingresses", repository: "repositories" };
-const plural = (kind: Declared): string => PLURALS[kind] ?? `${kind}s`;
-const scopeOf = (kind: string) =>
+/** The kinds that pages create, each with the path of its list. */
+const LISTS = {
+  system: "/v1/systems",
+  network: "/v1/networks",
+  pool: "/v1/pools",
+  firewall: "/v1/firewalls",
+  pipeline: "/v1/pipelines",
+  zone: "/v1/zones",
+  ingress: "/v1/ingresses",
+  mute: "/v1/mutes",
+  rule: "/v1/rules",
+  element: "/v1/elements",
+  window: "/v1/windows",
+  schedule: "/v1/schedules",
+  share: "/v1/shares",
+  mapping: "/v1/mappings",
+  repository: "/v1/repositories",
+  user: "/v1/users",
+  grant: "/v1/grants",
+  provider: "/v1/providers",
+} as const satisfies Partial<Record<Kind, PathWith<"post">>>;
+type DeclaredKind = keyof typeof LISTS;
+const scopeOf = (kind: Kind) =>
   ["system", "image", "share", "network", "firewall", "ingress", "schedule", "manifest"].includes(kind)
     ? "write"
     : "admin";
-/** Declares an object. */
-export const create = (kind: Declared, name: string, spec: Json): Action => ({
+const creation = (kind: DeclaredKind, name: string, spec: object): Action => ({
   label: "Create",
   command: ["acpctl", kind, "create", word(name || "NAME"), ...flagsOf(spec)].join(" "),
   method: "POST",
-  path: `/v1/${plural(kind)}`,
-  body: { name, spec },
+  path: LISTS[kind],
+  body: { name, spec } satisfies Record<keyof NewSystem, unknown>,
   scope: scopeOf(kind),
 });
-/** Changes what is asked of an object: a merge patch, in which `null` takes something away. */
-export const change = (resource: Resource, patch: Json): Action => ({
+const update = ({ kind, name, uid, version }: Resource, patch: object): Action => ({
   label: "Save",
-  command: ["acpctl", resource.kind, "set", word(resource.name), ...flagsOf(patch)].join(" "),
-  method: "PATCH",
-  path: `/v1/objects/${resource.kind}/${resource.uid}?if_version=${resource.version}`,
+  command: ["acpctl", kind, "set", word(name), ...flagsOf(patch)].join(" "),
+  ...request("PATCH", "/v1/objects/{kind}/{object}", { kind, object: uid, if_version: version }),
   body: patch,
-  scope: scopeOf(resource.kind),
+  scope: scopeOf(kind),
 });
-/** Declares an object, or changes what of it is asked to be different; a text: why there is nothing to do. `undefined` takes a field away. */
-export function declare(kind: Declared, name: string | undefined, asked: Json, resource?: Resource): Action | string {
-  if (!resource) return name ? create(kind, name, asked) : "Enter a name.";
-  const patch = patchBack({ ...resource.spec, ...asked }, resource.spec);
-  return Object.keys(patch).length ? change(resource, patch) : "No changes yet.";
+/** Declares an object. */
+export const create = <K extends DeclaredKind, S extends Kinds[K]["input"]>(
+  kind: K,
+  name: string,
+  spec: Exact<S, Spec<K>>,
+): Action => creation(kind, name, spec);
+/** Changes the spec of an object with a merge patch, in which `null` removes a field. */
+export const change = <K extends Kind, P extends Patch<Spec<K>>>(
+  resource: Resource<K>,
+  patch: Exact<P, Spec<K>>,
+): Action => update(resource, patch);
+/** Gives an object the spec that it had earlier. */
+export const restoreSpec = (resource: Resource, was: Resource): Action =>
+  update(resource, patchBack(was.spec, resource.spec));
+/**
+ * Declares an object, or changes the fields that differ; a text: why there is nothing to do. Each given field replaces
+ * the whole field of the spec, and `undefined` removes it.
+ */
+export function declare<K extends DeclaredKind, S extends Partial<Kinds[K]["input"]>>(
+  kind: K,
+  name: string | undefined,
+  fields: Exact<S, Spec<K>>,
+  resource?: Resource<K>,
+): Action | string {
+  if (!resource) return name ? creation(kind, name, fields) : "Enter a name.";
+  const patch = patchBack<object>({ ...resource.spec, ...fields }, resource.spec);
+  return Object.keys(patch).length ? update(resource, patch) : "No changes yet.";
 }
-export const remove = (kind: Declared, name: string): Action => ({
+export const remove = (kind: DeclaredKind, name: string): Action => ({
   ask:
     kind === "mute" || kind === "system"
       ? undefined
       : { title: `Delete ${kind} ${name}?`, about: "This cannot be undone." },
   label: "Delete",
   command: `acpctl --yes ${kind} delete ${word(name)}`,
-  method: "DELETE",
-  path: `/v1/${plural(kind)}/${at(name)}`,
+  ...request("DELETE", `${LISTS[kind]}/{name}`, { name }),
   scope: scopeOf(kind),
   isJob: kind === "system",
 });
 /** Powers a running system off, then deletes it. */
 export const removeRunning = (name: string): Action => ({
   ...act("deleteSystem", "Delete", { name, force: true }),
-  path: `/v1/systems/${at(name)}?force=true`,
+  ...request("DELETE", "/v1/systems/{name}", { name, force: true }),
 });
 
 /** `on`: whether it works from now on. */
 export const turnPipeline = (name: string, on: boolean): Action => ({
   label: on ? "Start" : "Stop",
   command: `acpctl pipeline ${on ? "start" : "stop"} ${word(name)}`,
-  method: "POST",
-  path: `/v1/pipelines/${at(name)}/${on ? "start" : "stop"}`,
+  ...post(on ? "/v1/pipelines/{name}/start" : "/v1/pipelines/{name}/stop", { name }),
   scope: "admin",
 });
 export const replay = (on: string, name: string, hours: number): Action => ({
@@ -142,11 +171,10 @@ export const replay = (on: string, name: string, hours: number): Action => ({
 });
 
 /** `kind`: of the object that the entry has changed. */
-export const undo = (index: number, kind: string): Action => ({
+export const undo = (index: number, kind: Kind): Action => ({
   label: "Undo",
   command: `acpctl --yes event undo ${index}`,
-  method: "POST",
-  path: `/v1/events/${index}/undo`,
+  ...post("/v1/events/{index}/undo", { index }),
   scope: scopeOf(kind),
 });
 
@@ -168,18 +196,14 @@ export const revert = (name: string, to: string, isRunning: boolean): Action =>
 export const clone = (name: string, to: string, from?: string): Action => ({
   label: "Clone",
   command: `acpctl system clone ${word(name)} ${word(to)}${from ? ` --snapshot ${word(from)}` : ""}`,
-  method: "POST",
-  path: `/v1/systems/${at(name)}/clone`,
-  body: { name: to, snapshot: from },
+  ...post("/v1/systems/{name}/clone", { name }, { name: to, snapshot: from }),
   scope: "write",
   isJob: true,
 });
 export const publish = (name: string, image: string, from?: string): Action => ({
   label: "Create image",
   command: `acpctl image publish ${word(image)} --from ${word(from ? `${name}@${from}` : name)}`,
-  method: "POST",
-  path: `/v1/systems/${at(name)}/publish`,
-  body: { image, snapshot: from },
+  ...post("/v1/systems/{name}/publish", { name }, { image, snapshot: from }),
   scope: "write",
   isJob: true,
 });
@@ -246,10 +270,8 @@ export const deleteBackup = (repository: string, system: string, at: string, fro
   act("deleteBackup", "Delete", { repository, system, at, from });
 
 /** `upload`: the name of a file on the node `on`. `importCommand` returns the command for the whole import. */
-export const planImport = (on: string, upload: string, request: Json): Action =>
-  act("planImport", "Plan", { upload, ...request }, on);
-export const startImport = (on: string, upload: string, request: Json): Action =>
-  act("startImport", "Import", { upload, ...request }, on);
+export const startImport = (on: string, upload: string, body: ImportMachineRequest): Action =>
+  act("startImport", "Import", { upload, ...body }, on);
 export const discardUpload = (on: string, upload: string): Action => act("discardUpload", "Discard", { upload }, on);
 
 export const syncReplica = (target: string, system: string): Action =>
@@ -257,8 +279,7 @@ export const syncReplica = (target: string, system: string): Action =>
 /** `isOrphan`: the system was deleted, so the node with the replica executes it. */
 export const deleteReplica = (target: string, system: string, isOrphan: boolean): Action =>
   act("deleteReplica", "Delete", { target, system }, isOrphan ? target : undefined);
-/** Assigns a system to the node with its replica, and starts it there. */
-/** `poweredOff`: the nodes that the user has confirmed to be off. */
+/** Assigns a system to the node with its replica, and starts it there. `poweredOff`: the nodes that the user has confirmed to be off. */
 export const promote = (
   target: string,
   system: string,
@@ -279,9 +300,7 @@ export const promote = (
 export const rename = (kind: "system" | "network" | "firewall", name: string, to: string): Action => ({
   label: "Rename",
   command: `acpctl ${kind} rename ${word(name)} ${word(to)}`,
-  method: "POST",
-  path: `/v1/${kind}s/${at(name)}/rename`,
-  body: { name: to },
+  ...post(`${LISTS[kind]}/{name}/rename`, { name }, { name: to }),
   scope: "write",
 });
 
@@ -291,43 +310,28 @@ export const unpark = (name: string): Action => act("unparkNode", "Unpark", { na
 export const drain = (name: string): Action => ({
   label: "Drain node",
   command: `acpctl node drain ${word(name)}`,
-  method: "POST",
-  path: `/v1/nodes/${at(name)}/drain`,
-  body: {},
+  ...post("/v1/nodes/{node}/drain", { node: name }, {}),
   scope: "write",
 });
 export const undrain = (name: string): Action => ({
   label: "Undrain node",
   command: `acpctl node undrain ${word(name)}`,
-  method: "POST",
-  path: `/v1/nodes/${at(name)}/undrain`,
+  ...post("/v1/nodes/{node}/undrain", { node: name }),
   scope: "write",
 });
 /** Reboots the host of a node, or powers it off. */
-export const goDown = (
-  name: string,
-  action: "reboot" | "shutdown",
-  how: { move_all: boolean; stop: boolean },
-): Action => ({
+export const goDown = (name: string, action: "reboot" | "shutdown", how: RebootNodeRequest): Action => ({
   label: action === "reboot" ? "Reboot" : "Shut down",
-  method: "POST",
-  path: `/v1/nodes/${at(name)}/${action}`,
-  body: how,
+  ...post(`/v1/nodes/{node}/${action}`, { node: name }, how),
   scope: "admin",
   command: ["acpctl --yes node", action, word(name), how.move_all && "--move-all", how.stop && "--stop"]
     .filter(Boolean)
     .join(" "),
 });
-export interface UpgradeRequest {
-  keep_version: boolean;
-  host: boolean;
-  reboot: string;
-}
+
 export const startUpgrade = (how: UpgradeRequest): Action => ({
   label: "Start upgrade",
-  method: "POST",
-  path: "/v1/upgrade/start",
-  body: how,
+  ...post("/v1/upgrade/start", {}, how),
   scope: "admin",
   command: [
     "acpctl --yes upgrade start",
@@ -341,23 +345,19 @@ export const startUpgrade = (how: UpgradeRequest): Action => ({
 export const changeUpgrade = (verb: "pause" | "resume" | "abort"): Action => ({
   label: upper(verb),
   command: `acpctl upgrade ${verb}`,
-  method: "POST",
-  path: `/v1/upgrade/${verb}`,
+  ...post(`/v1/upgrade/${verb}`, {}),
   scope: "admin",
 });
 export const skipUpgrade = (name: string): Action => ({
   label: "Skip",
   command: `acpctl upgrade skip ${word(name)}`,
-  method: "POST",
-  path: "/v1/upgrade/skip",
-  body: { name },
+  ...post("/v1/upgrade/skip", {}, { name }),
   scope: "admin",
 });
 export const rollBackUpgrade = (version: string): Action => ({
   label: "Roll back",
   command: "acpctl --yes upgrade back",
-  method: "POST",
-  path: "/v1/upgrade/back",
+  ...post("/v1/upgrade/back", {}),
   scope: "admin",
   ask: {
     title: `Roll back ${version}?`,
@@ -374,9 +374,7 @@ export const assignDomain = (name: string, domain: string): Action => act("assig
 export const leave = (name: string): Action => ({
   label: "Remove from cluster",
   command: `acpctl --node ${word(name)} --yes node leave`,
-  method: "POST",
-  path: `/v1/nodes/${at(name)}/leave`,
-  body: {},
+  ...post("/v1/nodes/{node}/leave", { node: name }, {}),
   scope: "admin",
 });
 /** Removes a node that does not respond, and revokes its certificate. */
@@ -412,29 +410,24 @@ export const revokeKey = (name: string): Action => ({
 export const resetUser = (name: string, isSecondFactor = false): Action => ({
   label: "Reset",
   command: `acpctl user reset ${word(name)}${isSecondFactor ? " --second-factor" : ""}`,
-  method: "POST",
-  path: `/v1/users/${at(name)}/reset`,
-  body: isSecondFactor ? { second_factor: true } : {},
+  ...post("/v1/users/{name}/reset", { name }, { second_factor: isSecondFactor || undefined }),
   scope: "admin",
 });
 /** Links a user to a login at the provider. */
 export const linkUser = (name: string, login: string): Action => ({
   label: "Link",
   command: `acpctl user link ${word(name)} --login ${word(login)}`,
-  method: "POST",
-  path: `/v1/users/${at(name)}/link`,
-  body: { login },
+  ...post("/v1/users/{name}/link", { name }, { login }),
   scope: "admin",
 });
 export const endSession = (uid: string): Action => ({
   label: "End session",
   command: `acpctl session end ${uid}`,
-  method: "DELETE",
-  path: `/v1/sessions/${at(uid)}`,
+  ...request("DELETE", "/v1/sessions/{uid}", { uid }),
   scope: "read",
 });
 export const revokeToken = (uid: string): Action => act("revokeToken", "Revoke", { uid });
-export const createKey = (name: string, scope: string, lifetimeDays?: number): Action =>
+export const createKey = (name: string, scope: Scope, lifetimeDays?: number): Action =>
   act("createKey", "Create key", { name, scope, lifetime_ms: lifetimeDays ? lifetimeDays * 86_400_000 : undefined });
 export const createToken = (): Action => act("createToken", "Create token", {});
 export const deleteImage = (name: string, on: string): Action => ({
@@ -445,19 +438,19 @@ export const deleteImage = (name: string, on: string): Action => ({
   },
 });
 /** `name`: with its pool. */
-const volume = (name: string): Json => ({ pool: name.split("/")[0], volume: name.split("/")[1] });
-export const deleteVolume = (name: string, on: string): Action => act("deleteVolume", "Delete", volume(name), on);
-export const resetTpm = (name: string, on: string): Action => act("resetTpm", "Reset TPM", volume(name), on);
+
+export const deleteVolume = (name: string, on: string): Action => act("deleteVolume", "Delete", splitVolume(name), on);
+export const resetTpm = (name: string, on: string): Action => act("resetTpm", "Reset TPM", splitVolume(name), on);
 export const createVolume = (on: string, pool: string, name: string, bytes: number): Action =>
   act("createVolume", "Create", { pool, volume: name, size_bytes: bytes }, on);
 export const expandVolume = (on: string, name: string, bytes: number): Action =>
-  act("expandVolume", "Expand", { ...volume(name), size_bytes: bytes }, on);
+  act("expandVolume", "Expand", { ...splitVolume(name), size_bytes: bytes }, on);
 /** Copies or moves an unused volume to another pool or node. `name` and `target`: with their pools. */
 export function copyVolume(on: string, name: string, to: string, target: string, isMoved: boolean): Action {
-  const [pool, volumeName] = target.split("/");
+  const { pool, volume: volumeName } = splitVolume(target);
   if (!isMoved && to === on && name.startsWith(`${pool}/`))
     return {
-      ...act("cloneVolume", "Copy", { ...volume(name), target: volumeName }, on),
+      ...act("cloneVolume", "Copy", { ...splitVolume(name), target: volumeName }, on),
       command: `acpctl --node ${word(on)} volume clone ${word(name)} ${word(target)}`,
     };
   const words = to === on ? "" : ` --to ${word(to)}`;
@@ -469,7 +462,7 @@ export function copyVolume(on: string, name: string, to: string, target: string,
       "copyVolume",
       isMoved ? "Move" : "Copy",
       {
-        ...volume(name),
+        ...splitVolume(name),
         to: to === on ? undefined : to,
         target_pool: pool,
         target: volumeName,

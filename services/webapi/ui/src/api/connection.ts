@@ -3,8 +3,8 @@
 
 import { forgetSteps } from "../lib/script";
 import { PAGE, pageSecret, withPage } from "./pageSecret";
-import { ApiError, type Problem, statusOf } from "./problem";
-import type { Json } from "./shapes";
+import { ApiError, type PartialProblem, statusOf } from "./problem";
+import type { Principal, Problem } from "./schema";
 import { Heartbeat, WatchCursor } from "./watch";
 
 export type ConnectionState = "connecting" | "open" | "lost" | "signed-out";
@@ -13,18 +13,24 @@ export interface ApiResponse<T = unknown> {
   headers: Record<string, string>;
   body: T;
 }
-export interface Identity {
-  /** `user` for the session of a user. */
-  kind?: string;
-  /** The uid of the user. */
-  user?: string;
-  session?: { id: string };
-  name: string;
-  scope: string;
-  until_ms?: number;
-}
+
 export type Method = "GET" | "POST" | "PATCH" | "DELETE";
 
+/** A text frame of `webapi`: a response, an event of a watch, or the start or the end of a stream. */
+interface Frame {
+  id: number;
+  status?: number;
+  headers?: Record<string, string>;
+  body?: Partial<Problem>;
+  /** The body has come in binary frames: a file of this type, or with `in_pieces` JSON. */
+  media_type?: string;
+  in_pieces?: boolean;
+  event?: string;
+  cursor?: string;
+  data?: unknown;
+  open?: boolean;
+  end?: Problem | null;
+}
 interface Call {
   text: string;
   repeatable: boolean;
@@ -76,7 +82,7 @@ export class Connection {
   state: ConnectionState = "connecting";
   /** When the state became what it is. */
   since = Date.now();
-  identity: Identity | undefined;
+  identity: Principal | undefined;
   /** Why the sign-in link or the provider with which the page was opened was refused. */
   refused = "";
   /** Why there is no connection, if that is known. */
@@ -122,7 +128,7 @@ export class Connection {
       });
       if (answer.status === 401) return this.#become("signed-out");
       if (!answer.ok) throw new Error(`session: ${answer.status}`);
-      const identity = (await answer.json()) as Identity;
+      const identity = (await answer.json()) as Principal;
       if (this.identity && this.identity.user !== identity.user) return startOver();
       this.identity = identity;
       this.refused = "";
@@ -283,11 +289,16 @@ export class Connection {
   }
 
   /** Follows a watch until the function that it returns is called. `begin`: its state comes from the beginning. An event `problem` says why nothing comes until it is asked for again. */
-  watch(path: string, take: Watch["take"], begin: () => void, cursor?: string): () => void {
+  watch<Events extends [string, unknown]>(
+    path: string,
+    take: (...event: Events | ["problem", Problem]) => void,
+    begin: () => void,
+    cursor?: string,
+  ): () => void {
     const id = this.#next++;
     const position = new WatchCursor(path);
     position.cursor = cursor;
-    const watch = { position, take, begin };
+    const watch = { position, take: take as Watch["take"], begin };
     this.#watches.set(id, watch);
     if (this.#socket?.readyState === WebSocket.OPEN) this.#begin(id, watch);
     return () => {
@@ -325,19 +336,19 @@ export class Connection {
   }
 
   #text(text: string): void {
-    const said = JSON.parse(text);
+    const said: Frame | Frame[] = JSON.parse(text);
     if (Array.isArray(said)) for (const message of said) this.#take(message);
     else this.#take(said);
   }
 
-  #take(message: Json): void {
+  #take(message: Frame): void {
     const { id } = message;
     const call = this.#calls.get(id);
     const watch = this.#watches.get(id);
     const terminal = this.#terminals.get(id);
     if (call) this.#respond(id, call, message);
     else if (watch && message.end === undefined) this.#event(watch, message);
-    else if (watch) this.#ended(id, watch, message.end);
+    else if (watch) this.#ended(id, watch, message.end ?? null);
     else if (terminal && message.open) terminal.open();
     else if (terminal && message.end !== undefined) {
       this.#terminals.delete(id);
@@ -345,7 +356,7 @@ export class Connection {
     }
   }
 
-  #respond(id: number, call: Call, message: Json): void {
+  #respond(id: number, call: Call, message: Frame): void {
     if (message.body?.type === STILL_RUNNING) {
       setTimeout(
         () => this.#calls.has(id) && this.#socket?.readyState === WebSocket.OPEN && this.#socket.send(call.text),
@@ -355,24 +366,17 @@ export class Connection {
     }
     this.#calls.delete(id);
     clearTimeout(call.timer);
-    if (message.media_type) message.body = new Blob(call.pieces, { type: message.media_type });
-    else if (message.in_pieces) message.body = JSON.parse(joined(call.pieces));
+    const { status = message.end?.status ?? 500, headers = {}, media_type: type } = message;
+    const json: Frame["body"] = message.in_pieces && !type ? JSON.parse(joined(call.pieces)) : message.body;
     if (message.status === 401) this.askToSignIn();
-    if (message.status < 400) call.done({ status: message.status, headers: message.headers ?? {}, body: message.body });
-    else
-      call.failed(
-        new ApiError({
-          title: "The request was refused",
-          ...(message.body ?? message.end),
-          status: message.status ?? message.end?.status ?? 500,
-        }),
-      );
+    if (status < 400) call.done({ status, headers, body: type ? new Blob(call.pieces, { type }) : json });
+    else call.failed(new ApiError({ title: "The request was refused", ...(json ?? message.end), status }));
   }
 
-  #event(watch: Watch, message: { event: string; cursor?: string; data: unknown }): void {
+  #event(watch: Watch, message: Frame): void {
     watch.position.heard(message.cursor);
     if (message.event === "resync") watch.begin();
-    else watch.take(message.event, message.data);
+    else watch.take(message.event ?? "", message.data);
   }
 
   #ended(id: number, watch: Watch, problem: Problem | null): void {
@@ -424,7 +428,7 @@ function joined(pieces: Uint8Array<ArrayBuffer>[]): string {
   return pieces.map((piece) => decoder.decode(piece, { stream: true })).join("") + decoder.decode();
 }
 
-export async function problemOf(answer: Response): Promise<Problem> {
+export async function problemOf(answer: Response): Promise<PartialProblem> {
   const body = await answer.json().catch(() => ({}));
   return { title: `The server answered ${answer.status}.`, ...body, status: answer.status };
 }

@@ -4,22 +4,21 @@ import { useQuery } from "@tanstack/react-query";
 import { useMemo, useSyncExternalStore } from "react";
 import { useAt } from "../lib/at";
 import { heardVoters } from "../lib/states";
+import { get, useApi } from "./client";
 import { connection } from "./connection";
-import { inWords, type Problem, statusOf } from "./problem";
+import { inWords, statusOf } from "./problem";
+import { url } from "./request";
+import { type Resource, toResource, withStatus } from "./resource";
 import {
-  type Cluster,
-  type Declared,
-  type Entry,
-  type Json,
+  type Event,
   type Kind,
-  type List,
-  type Member,
-  paths,
-  type Quorum,
-  type Resource,
-  toResource,
-  type Volume,
-} from "./shapes";
+  type LogEvent,
+  type Node,
+  type ObjectEvent,
+  type Problem,
+  type QuorumStatus,
+  toEvent,
+} from "./schema";
 import { Replica } from "./watch";
 
 /** Changes are drawn at most four times a second. */
@@ -46,7 +45,7 @@ class Store<T> {
   }
 }
 
-type Objects = { complete: boolean; of: Partial<Record<Kind, Resource[]>> };
+type Objects = { complete: boolean; of: { [K in Kind]?: Resource<K>[] } };
 const objects = new Store<Objects>({ complete: false, of: {} });
 const replica = new Replica<Resource>();
 
@@ -64,14 +63,14 @@ const changed = new Map<Kind, boolean>();
 
 /** Lists of kinds without a change stay the same, and what only measures anew is not sorted anew. */
 function drawn(): Objects {
-  const of = { ...objects.value.of };
+  const of: Partial<Record<Kind, Resource[]>> = { ...objects.value.of };
   for (const [kind, isOther] of changed) {
     const before = of[kind];
     if (before && !isOther) of[kind] = before.map((resource) => replica.items.get(resource.uid) ?? resource);
     else of[kind] = sorted([...replica.items.values()].filter((resource) => resource.kind === kind));
   }
   changed.clear();
-  return { complete: replica.complete, of };
+  return { complete: replica.complete, of } as Objects;
 }
 
 /** So many systems are shown as soon as they are there; the others are waited for, and drawn once. */
@@ -94,8 +93,7 @@ function takeProblem({ detail, title }: Problem): void {
   if (Date.now() - since > RESTART_MS) untold.now(() => ({ since, why: detail || title }));
 }
 
-function takeObject(event: string, data: unknown): void {
-  const raw = data as Json;
+function takeObject(...[event, raw]: ObjectEvent | ["problem", Problem]): void {
   if (event === "problem") {
     takeProblem(raw);
     return;
@@ -128,12 +126,12 @@ function takeObject(event: string, data: unknown): void {
 /** The name of what the log names by id. */
 export const nameOf = (uid: string): string | undefined => replica.items.get(uid)?.name;
 
-type Log = { entries: Entry[]; complete: boolean };
+type Log = { entries: Event[]; complete: boolean };
 const log = new Store<Log>({ entries: [], complete: false });
-const entries = new Map<number, Entry>();
+const entries = new Map<number, Event>();
 let isLogRead = false;
 
-function takeEntries(more: Entry[]): void {
+function takeEntries(more: Event[]): void {
   for (const entry of more) entries.set(entry.index, entry);
   log.later(() => {
     const sorted = [...entries.values()].sort((a, b) => b.index - a.index);
@@ -144,13 +142,13 @@ function takeEntries(more: Entry[]): void {
 
 /** Reads the newest thousand entries, then follows the log. */
 async function followLog(): Promise<void> {
-  const { items } = await connection.get<List<Entry>>("/v1/events?limit=1000");
+  const { items } = await get("/v1/events", { limit: 1000 });
   isLogRead = true;
-  takeEntries(items);
+  takeEntries(items.map(toEvent));
   const from = (items.at(-1)?.index ?? 0) + 1;
-  connection.watch(
-    `/v1/events/watch?from=${from}`,
-    (event, data) => event === "event" && takeEntries([data as Entry]),
+  connection.watch<LogEvent>(
+    url("/v1/events/watch", { from }),
+    (...[event, data]) => event === "event" && takeEntries([data]),
     () => {},
   );
 }
@@ -160,16 +158,19 @@ export async function readOlder(): Promise<void> {
   const oldest = log.value.entries.at(-1)?.index ?? 1;
   if (oldest <= 1) return;
   const from = Math.max(1, oldest - 1000);
-  const { items } = await connection.get<List<Entry>>(`/v1/events?from=${from}&limit=${oldest - from}`);
-  takeEntries(items);
+  const { items } = await get("/v1/events", { from, limit: oldest - from });
+  takeEntries(items.map(toEvent));
 }
+
+const WATCHED: Kind[] = ["node", "firewall", "system", "network", "pool", "image", "job"];
 
 let stop: (() => void) | undefined;
 /** Begins to follow; a hidden page takes state, but no measurements. */
 export function follow(): void {
   const begin = () => {
     stop?.();
-    stop = connection.watch(paths.watch(!document.hidden), takeObject, () => replica.begin());
+    const path = url("/v1/watch", { kind: WATCHED.join(), here: false, stats: !document.hidden || undefined });
+    stop = connection.watch<ObjectEvent>(path, takeObject, () => replica.begin());
   };
   begin();
   document.addEventListener("visibilitychange", begin);
@@ -192,10 +193,10 @@ export function useSilence(): Silence | undefined {
   return state === "open" ? told : undefined;
 }
 
-const NONE: Resource[] = [];
+const NONE: never[] = [];
 
 /** All objects of a kind, by name: as they are, or as they were declared at the entry that the address names. */
-export function useResources(kind: Kind): { resources: Resource[]; ready: boolean } {
+export function useResources<K extends Kind>(kind: K): { resources: Resource<K>[]; ready: boolean } {
   const at = useAt();
   const now = useSyncExternalStore(objects.subscribe, () => objects.value);
   const isDeclared = kind !== "job" && kind !== "volume" && kind !== "service";
@@ -206,16 +207,16 @@ export function useResources(kind: Kind): { resources: Resource[]; ready: boolea
   }, [at, now, past.data, kind, isDeclared]);
 }
 
-export function usePast(kind: Kind, at: number | undefined) {
+export function usePast<K extends Kind>(kind: K, at: number | undefined) {
   return useQuery({
     queryKey: ["past", kind, at],
     queryFn: async () => {
-      const resources: Resource[] = [];
-      let after = "";
+      const resources: Resource<K>[] = [];
+      let after: string | undefined;
       do {
-        const page: List<Json> = await connection.get(paths.past(kind, at!) + after);
-        resources.push(...page.items.map((raw) => toResource(raw)));
-        after = page.next ? `&after=${encodeURIComponent(page.next)}` : "";
+        const page = await get("/v1/objects/{kind}/at/{index}", { kind, index: at!, limit: 1000, after });
+        resources.push(...page.items.map((raw) => toResource<K>(raw)));
+        after = page.next;
       } while (after);
       return sorted(resources);
     },
@@ -228,35 +229,41 @@ export function usePast(kind: Kind, at: number | undefined) {
 export const useNow = (): Objects => useSyncExternalStore(objects.subscribe, () => objects.value);
 export const useLog = (): Log => useSyncExternalStore(log.subscribe, () => log.value);
 
-/** Something that is asked for again and again: `every` milliseconds, while the page is seen. */
-export function useAsked<T>(path: string, every = 5_000, enabled = true) {
-  return useQuery({ queryKey: [path], queryFn: () => connection.get<T>(path), refetchInterval: every, enabled });
-}
+/** The objects of a kind, as all nodes report them. */
+export const useObjects = (kind: Kind, refetchInterval = 5_000) =>
+  useApi("/v1/objects/{kind}", { kind, limit: 1000, here: false }, { refetchInterval });
 /** Objects of a kind that not every cluster has, by the word of all nodes; `undefined`: it has no such kind, or was not read yet. */
-export function useOthers(kind: Kind): Resource[] | undefined {
-  const { data } = useAsked<List<Json>>(paths.all(kind), 5_000);
-  return useMemo(() => data && sorted(data.items.map((raw) => toResource(raw))), [data]);
+export function useOthers<K extends Kind>(kind: K): Resource<K>[] | undefined {
+  const { data } = useObjects(kind);
+  return useMemo(() => data && sorted(data.items.map((raw) => toResource<K>(raw))), [data]);
 }
 /** All users, grants or providers, by name. */
-export function useDeclared(plural: "users" | "grants" | "providers", every = 5_000, enabled = true) {
-  const { data, error, refetch } = useAsked<List<Declared>>(`/v1/${plural}?limit=1000`, every, enabled);
-  return { items: useMemo(() => data && sorted(data.items), [data]), error, retry: () => void refetch() };
+export function useDeclared<K extends "user" | "grant" | "provider">(kind: K, refetchInterval = 5_000, enabled = true) {
+  const path: "/v1/users" | "/v1/grants" | "/v1/providers" = `/v1/${kind}s`;
+  const { data, error, refetch } = useApi(path, { limit: 1000 }, { refetchInterval, enabled });
+  return {
+    items: useMemo(() => data && sorted(data.items.map((item) => withStatus<K>(item))), [data]),
+    error,
+    retry: () => void refetch(),
+  };
 }
 /** Whether an admin has signed in with a key or a link, and there are no users yet. */
 export function useLacksAccount(): boolean {
   const { identity } = useConnection();
   const mayLack = identity?.scope === "admin" && identity.kind !== "user";
-  return useDeclared("users", 30_000, mayLack).items?.length === 0 && mayLack;
+  return useDeclared("user", 30_000, mayLack).items?.length === 0 && mayLack;
 }
 /** The volumes of a node, which only that node knows. */
-export const useVolumes = (node: string): Volume[] =>
-  useAsked<List<Volume>>(`/v1/nodes/${encodeURIComponent(node)}/volumes?limit=1000`, 10_000).data?.items ?? [];
+export const useVolumes = (node: string) =>
+  (useApi("/v1/nodes/{node}/volumes", { node, limit: 1000 }, { refetchInterval: 10_000 }).data?.items ?? []).flatMap(
+    ({ status, ...volume }) => (status ? [{ ...volume, status }] : []),
+  );
 
-let lastQuorum: Quorum | undefined;
+let lastQuorum: QuorumStatus | undefined;
 /** Only controllers know the quorum. A node that reaches none of them is told so after 30 s, and cannot change the configuration either. */
-async function readQuorum(): Promise<Quorum> {
+async function readQuorum(): Promise<QuorumStatus> {
   try {
-    const quorum = await connection.get<Quorum>("/v1/quorum");
+    const quorum = await get("/v1/quorum", {});
     lastQuorum = { ...quorum, voters: quorum.voters.filter((one) => one.role !== "learner") };
     return lastQuorum;
   } catch (error) {
@@ -268,9 +275,9 @@ const QUORUM = { queryKey: ["/v1/quorum"], queryFn: readQuorum };
 export const useQuorum = () => useQuery({ ...QUORUM, refetchInterval: 2_000 }).data;
 /** Whether the cluster has no quorum. It sends no requests: the frame of each page asks all the time. */
 export const useNoQuorum = (): boolean => !!useQuery({ ...QUORUM, staleTime: Infinity }).data?.degraded;
-export const useCluster = () => useAsked<Cluster>("/v1/cluster", 3_000).data;
-export function useMembers(): Member[] {
-  const { data } = useAsked<List<Member>>("/v1/nodes?limit=1000", 3_000);
+export const useCluster = () => useApi("/v1/cluster", {}, { refetchInterval: 3_000 }).data;
+export function useMembers(): Node[] {
+  const { data } = useApi("/v1/nodes", { limit: 1000 }, { refetchInterval: 3_000 });
   return useMemo(() => sorted(data?.items ?? []), [data]);
 }
 

@@ -1,16 +1,12 @@
 //! Errors as REST gives them (RFC 9457), and as people read them.
 
-export interface Problem {
-  status: number;
-  title: string;
-  detail?: string;
-  code?: string;
-  changed?: "none" | "partial" | "unknown";
-  request_id?: string;
-}
+import type { Problem } from "./schema";
+
+/** Errors of proxies and of the page itself have only a status and a title. */
+export type PartialProblem = Pick<Problem, "status" | "title"> & Partial<Problem>;
 
 export class ApiError extends Error {
-  constructor(readonly problem: Problem) {
+  constructor(readonly problem: PartialProblem) {
     super(problem.detail || problem.title);
   }
 }

@@ -3,7 +3,10 @@
 
 import { connection } from "./connection";
 import { PAGE, pageSecret } from "./pageSecret";
-import { ApiError, type Problem, statusOf } from "./problem";
+import { ApiError, statusOf } from "./problem";
+import { type ApiRequest, type Params, post } from "./request";
+import { splitVolume } from "./resource";
+import type { Accepted, Problem, UploadProgress } from "./schema";
 
 export const PART_BYTES = 1 << 20;
 /** Between two attempts to send a part. */
@@ -15,10 +18,6 @@ const STALL_MS = 30_000;
 /** The node forgets an import that nothing arrives for. So often the upload starts over by itself. */
 const RESTARTS_MAX = 5;
 
-export interface Accepted {
-  job: string;
-  href: string;
-}
 export interface Progress {
   sent: number;
   /** The connection is interrupted, and the upload continues when it is back. */
@@ -35,7 +34,7 @@ interface PartResponse {
 }
 
 /** Sends a part of a file. */
-const post = (path: string, body: Blob, signal: AbortSignal | undefined): Promise<PartResponse> =>
+const postPart = (path: string, body: Blob, signal: AbortSignal | undefined): Promise<PartResponse> =>
   new Promise((done, failed) => {
     const request = new XMLHttpRequest();
     let timer: number | undefined;
@@ -68,7 +67,7 @@ const TOO_LARGE =
 const refusal = ({ status, body }: PartResponse): ApiError =>
   new ApiError({
     title: status === 413 ? TOO_LARGE : `The server answered ${status}.`,
-    ...(body as Problem | null),
+    ...(body as Partial<Problem> | null),
     status,
   });
 
@@ -98,7 +97,7 @@ async function insist(
   const begun = Date.now();
   for (let attempt = 0, limited = 0; ; attempt += 1) {
     signal?.throwIfAborted();
-    const answer = await post(path, part, signal).catch((error) => error as Interrupted);
+    const answer = await postPart(path, part, signal).catch((error) => error as Interrupted);
     signal?.throwIfAborted();
     const isFinal = !(answer instanceof Error) && answer.status < 500 && ![401, 408, 429].includes(answer.status);
     if (isFinal) return answer;
@@ -119,25 +118,28 @@ const readPart = (file: File, offset: number): Promise<ArrayBuffer> =>
       throw new Error(`${file.name} was changed or removed during the upload. Choose it again.`);
     });
 
-/** Sends a file in parts; answers the job that makes something of it. `target`: an image or a volume of the node. */
-async function send(node: string, target: string, file: File, tell: Tell, signal?: AbortSignal): Promise<Accepted> {
-  const path = `/v1/nodes/${encodeURIComponent(node)}/${target}/parts?file_bytes=${file.size}`;
+type PartParams = Pick<Params<"/v1/nodes/{node}/images/{name}/parts", "post">, "file_bytes" | "offset" | "job">;
+
+/** Sends a file in parts; answers the job that makes something of it. */
+async function send(
+  node: string,
+  partOf: (params: PartParams) => ApiRequest,
+  file: File,
+  tell: Tell,
+  signal?: AbortSignal,
+): Promise<Accepted> {
   let job: Accepted | undefined;
   let restarts = 0;
-  signal?.addEventListener(
-    "abort",
-    () =>
-      job &&
-      void connection.call("POST", `/v1/nodes/${encodeURIComponent(node)}/jobs/${job.job}/cancel`).catch(() => {}),
-  );
+  signal?.addEventListener("abort", () => {
+    if (job?.job)
+      void connection
+        .call("POST", post("/v1/nodes/{node}/jobs/{uid}/cancel", { node, uid: job.job }).path)
+        .catch(() => {});
+  });
   for (let offset = 0; offset < file.size; ) {
     const bytes = await readPart(file, offset);
-    const answer = await insist(
-      `${path}&offset=${offset}${job ? `&job=${job.job}` : ""}`,
-      new Blob([bytes]),
-      signal,
-      () => tell({ sent: offset, isWaiting: true }),
-    );
+    const { path } = partOf({ file_bytes: file.size, offset, job: job?.job ?? undefined });
+    const answer = await insist(path, new Blob([bytes]), signal, () => tell({ sent: offset, isWaiting: true }));
     if (answer.status === 409 && offset > 0 && restarts < RESTARTS_MAX) {
       restarts += 1;
       [offset, job] = [0, undefined];
@@ -159,7 +161,8 @@ export const sendImage = (
   file: File,
   tell: Tell,
   signal?: AbortSignal,
-): Promise<Accepted> => send(node, `images/${encodeURIComponent(name)}`, file, tell, signal);
+): Promise<Accepted> =>
+  send(node, (part) => post("/v1/nodes/{node}/images/{name}/parts", { node, name, ...part }), file, tell, signal);
 
 /** Sends the file of a new volume to a node; answers the job that creates it. `name`: with its pool. */
 export const sendVolume = (
@@ -168,7 +171,14 @@ export const sendVolume = (
   file: File,
   tell: Tell,
   signal?: AbortSignal,
-): Promise<Accepted> => send(node, `volumes/${name}`, file, tell, signal);
+): Promise<Accepted> =>
+  send(
+    node,
+    (part) => post("/v1/nodes/{node}/volumes/{pool}/{volume}/parts", { node, ...splitVolume(name), ...part }),
+    file,
+    tell,
+    signal,
+  );
 
 /** The status 429 means a busy server, which passes, or a node without room for the file, which the user has to be told. */
 const LIMITED_MAX = 3;
@@ -182,10 +192,10 @@ async function sendImportPart(
   waiting: () => void,
   signal?: AbortSignal,
 ): Promise<number> {
-  const path = `/v1/nodes/${encodeURIComponent(node)}/imports/${upload}/parts?offset=${offset}&file_bytes=${file.size}`;
+  const { path } = post("/v1/nodes/{node}/imports/{upload}/parts", { node, upload, offset, file_bytes: file.size });
   const answer = await insist(path, new Blob([await readPart(file, offset)]), signal, waiting, LIMITED_MAX);
   if (answer.status >= 400) throw refusal(answer);
-  const received = (answer.body as { received_bytes?: number } | null)?.received_bytes;
+  const received = (answer.body as UploadProgress | null)?.received_bytes;
   if (!received) throw new Error(`${node} did not confirm the upload.`);
   return received;
 }

@@ -1,6 +1,6 @@
 //! What a watch remembers, so that it goes on where it was after an interruption. Nothing here knows the connection.
 
-import type { Problem } from "./problem";
+import type { Problem } from "./schema";
 
 const AGAIN_MS = 500;
 const AGAIN_MS_MAX = 10_000;

@@ -16,8 +16,8 @@ import {
 import { Link, Outlet, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useState } from "react";
 import { may } from "../api/action";
+import { useApi } from "../api/client";
 import {
-  useAsked,
   useCluster,
   useConnection,
   useHeard,
@@ -28,7 +28,7 @@ import {
   useQuorum,
   useSilence,
 } from "../api/live";
-import type { Asked, List, Member } from "../api/shapes";
+import type { Node } from "../api/schema";
 import { CommandHint, isInDialog, isTyping } from "../components/ActionButton";
 import { Bar, Waiting } from "../components/basics";
 import { ErrorBoundary, onDemand, ScriptErrors } from "../components/ErrorBoundary";
@@ -39,6 +39,7 @@ import { JobCounts, JobsDrawer, Timeline, useJobCounts, useTravel } from "../fea
 import { exposedOf } from "../features/protection";
 import { useAt } from "../lib/at";
 import { count, span } from "../lib/format";
+import { hostMemory } from "../lib/memory";
 import type { Glyph as Shape } from "../lib/states";
 import { active } from "../lib/troubles";
 import { closePalette, openPalette, Palette } from "./Palette";
@@ -149,7 +150,7 @@ function Side() {
   const { heard, isLost, grey } = useRing();
   const { of } = useNow();
   const members = useMembers();
-  const { data: asked } = useAsked<List<Asked>>("/v1/requests", 5_000);
+  const { data: asked } = useApi("/v1/requests", {});
   const counts: Record<string, number | undefined> = { Systems: of.system?.length, Nodes: members.length };
   const alarms = useOthers("alarm");
   const wrong = useActive();
@@ -222,11 +223,11 @@ function useDrop() {
   });
 }
 
-function Members({ members }: { members: Member[] }) {
+function Members({ members }: { members: Node[] }) {
   const { of } = useNow();
   const drop = useDrop();
   const lookOf = useMemberStyle();
-  const trouble = (member: Member) => RANK.indexOf(lookOf(member).glyph);
+  const trouble = (member: Node) => RANK.indexOf(lookOf(member).glyph);
   if (members.length > ROWS_MAX)
     return (
       <div className="members many">
@@ -249,9 +250,7 @@ function Members({ members }: { members: Member[] }) {
     <div className="members">
       {members.map((member) => {
         const { glyph, word } = lookOf(member);
-        const node = of.node?.find((one) => one.uid === member.uid);
-        const whole = node?.places[0]?.status.memory_bytes;
-        const used = whole ? 1 - node!.stats.memory_available_bytes / whole : undefined;
+        const used = hostMemory(of.node?.find((one) => one.uid === member.uid))?.used;
         return (
           <Link
             key={member.uid}
@@ -262,7 +261,7 @@ function Members({ members }: { members: Member[] }) {
           >
             <Glyph shape={glyph} title={word} />
             <b className="ell">{member.name}</b>
-            {(glyph === "runs" || glyph === "warn") && used !== undefined && !Number.isNaN(used) ? (
+            {(glyph === "runs" || glyph === "warn") && used !== undefined ? (
               <>
                 <Bar part={used} />
                 <span className="s3 end num">{Math.round(used * 100)}%</span>

@@ -19,7 +19,7 @@ import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "reac
 import { type Action, may } from "../api/action";
 import * as actions from "../api/actions";
 import { useConnection, useMembers, useNow } from "../api/live";
-import { nodeOf } from "../api/shapes";
+import { nodeOf } from "../api/resource";
 import { ActionButton, useObstacle, useRun } from "../components/ActionButton";
 import { Marked } from "../components/basics";
 import { Cmd } from "../components/Cmd";

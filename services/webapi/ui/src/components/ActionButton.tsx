@@ -3,12 +3,15 @@
 import { Modal } from "@mantine/core";
 import type { IconPower } from "@tabler/icons-react";
 import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
-import { type Action, asCurl, type Consequence, may, type Scope } from "../api/action";
+import { type Action, asCurl, type Consequence, may } from "../api/action";
+import { get } from "../api/client";
 import { type ApiResponse, connection } from "../api/connection";
 import { useConnection, useNoQuorum } from "../api/live";
-import { inWords, type Problem } from "../api/problem";
+import { inWords } from "../api/problem";
 import { NO_QUORUM, needsQuorum } from "../api/quorum";
-import { type Json, placeOn, toResource } from "../api/shapes";
+import { hasField } from "../api/request";
+import { placeOn, toResource } from "../api/resource";
+import type { Accepted, Job, JobEvent, Scope } from "../api/schema";
 import { useAt } from "../lib/at";
 import { noteAction } from "../lib/script";
 import { Cmd } from "./Cmd";
@@ -78,17 +81,17 @@ export interface Run {
 
 const NOT_FOUND = 404;
 /** Follows a job, on whichever node it is, until it has ended. */
-export const followed = (href: string, tell: (job: Json) => void): Promise<void> =>
+export const followed = ({ href }: Accepted, tell: (job: Job) => void): Promise<void> =>
   new Promise((done, failed) => {
-    let job: Json;
-    const leave = connection.watch(
+    let job: Job | undefined;
+    const leave = connection.watch<JobEvent>(
       `${href}/watch`,
-      (event, data) => {
+      (...[event, data]) => {
         if (event === "job") {
           job = data;
           return tell(job);
         }
-        const isForgotten = event === "problem" && (data as Problem).status === NOT_FOUND;
+        const isForgotten = event === "problem" && data.status === NOT_FOUND;
         if (event !== "ended" && !isForgotten) return;
         leave();
         if (isForgotten)
@@ -111,24 +114,25 @@ async function settled({ system, node }: NonNullable<Action["after"]>): Promise<
     Date.now() < until;
     await new Promise((done) => setTimeout(done, CHECK_MS))
   ) {
-    const found = await connection
-      .get<Json>(`/v1/objects/system/${encodeURIComponent(system)}`)
-      .then(toResource, () => undefined);
+    const found = await get("/v1/objects/{kind}/{object}", { kind: "system", object: system }).then(
+      toResource<"system">,
+      () => undefined,
+    );
     const place = found?.node && found.node === (node ?? found.node) ? placeOn(found, found.node) : undefined;
-    if (place && place.status.observed >= found!.version && (place.state !== "creating" || place.reason)) return;
+    if (place && (place.status.observed ?? 0) >= found!.version && (place.state !== "creating" || place.reason)) return;
   }
 }
 
 /** Executes an action and what follows it, each until its job has ended. */
 export async function perform(
   action: Action,
-  tell: (job: Json) => void = () => {},
+  tell: (job: Job) => void = () => {},
   isNoted = true,
-): Promise<ApiResponse<Json>> {
+): Promise<ApiResponse> {
   if (action.after) await settled(action.after);
   const path = action.isJob ? `${action.path}${action.path.includes("?") ? "&" : "?"}wait=false` : action.path;
-  const answer = await connection.act<Json>(action.method, path, action.body);
-  if (answer.body?.job) await followed(answer.body.href, tell);
+  const answer = await connection.act(action.method, path, action.body);
+  if (hasField<Accepted>(answer.body, "job") && answer.body.job) await followed(answer.body, tell);
   // Its command does what follows as well.
   if (isNoted) noteAction(action);
   const { next } = action;
@@ -139,10 +143,10 @@ export async function perform(
 }
 
 /** Executes actions for a part of a page, which shows their progress and why one has failed. */
-export function useRun(done?: (answer: ApiResponse<Json>) => void): Run {
+export function useRun(done?: (answer: ApiResponse) => void): Run {
   const [busy, setBusy] = useState(false);
   const [refused, setRefused] = useState("");
-  const [job, setJob] = useState<Json>();
+  const [job, setJob] = useState<Job>();
   const last = useRef(done);
   // Who has gone to another page is not called back.
   useEffect(() => {
@@ -186,7 +190,7 @@ interface DoProps {
   look?: string;
   /** Why it is not possible now. */
   not?: string;
-  done?: (answer: ApiResponse<Json>) => void;
+  done?: (answer: ApiResponse) => void;
   /** It is possible while the page shows the past. */
   inPast?: boolean;
   /** The dialog around it has told the consequence already. */

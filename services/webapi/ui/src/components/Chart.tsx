@@ -1,8 +1,8 @@
 //! What was measured over time. All charts of a page have one pointer; gaps stay gaps, and a tick says that something was changed.
 
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
-import { useAsked } from "../api/live";
-import type { Kind, Series } from "../api/shapes";
+import { useApi } from "../api/client";
+import type { Kind, Series, SeriesField } from "../api/schema";
 import { when } from "../lib/format";
 
 /** Below it the numbers beside an axis would be rounded to the same. */
@@ -16,9 +16,10 @@ const DAY_MS = 86_400_000;
 
 /** What was measured of an object; nothing while nobody keeps it. `last`: a key of `SPANS`. */
 export function useSeries(kind: Kind, name: string, last = "1h"): Series | undefined {
-  const { data } = useAsked<Series>(
-    `/v1/series/${kind}/${encodeURIComponent(name)}?from=-${last}&points=${POINTS}`,
-    last === "1h" ? 10_000 : 60_000,
+  const { data } = useApi(
+    "/v1/series/{kind}/{object}",
+    { kind, object: name, from: `-${last}`, points: POINTS },
+    { refetchInterval: last === "1h" ? 10_000 : 60_000 },
   );
   return useMemo(() => data && sinceItIs(data), [data]);
 }
@@ -43,7 +44,7 @@ function sinceItIs(series: Series): Series {
 }
 
 export type Values = (number | null)[];
-export const valuesOf = (series: Series | undefined, field: string): Values | undefined =>
+export const valuesOf = (series: Series | undefined, field: SeriesField): Values | undefined =>
   series?.fields.find((one) => one.name === field)?.average;
 
 let pointed: number | undefined;

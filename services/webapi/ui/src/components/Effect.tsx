@@ -1,7 +1,7 @@
 //! The effects of a plan: each has an icon, a short sentence, and details below it.
 
 import { type Icon, IconArchive, IconArrowsRightLeft, IconRefresh } from "@tabler/icons-react";
-import type { Resource } from "../api/shapes";
+import type { Resource } from "../api/resource";
 import { span, when } from "../lib/format";
 import { isOff } from "../lib/states";
 import { Glyph } from "./Glyph";
@@ -36,7 +36,7 @@ export function RollbackEffects({
   hasMemory,
   children,
 }: {
-  system: Resource;
+  system: Resource<"system">;
   taken: number;
   hasMemory?: boolean;
   children?: React.ReactNode;

@@ -1,9 +1,8 @@
 //! Small curves without axes, for the rows of tables.
 
-import { useQuery } from "@tanstack/react-query";
 import { useEffect, useState } from "react";
-import { connection } from "../api/connection";
-import type { Kind, Series } from "../api/shapes";
+import { useApi } from "../api/client";
+import type { Kind, SeriesField } from "../api/schema";
 
 const HEIGHT = 16;
 const POINTS = 40;
@@ -16,7 +15,7 @@ interface Props {
   kind: Kind;
   name: string;
   /** Absent: the first field. */
-  field?: string;
+  field?: SeriesField;
   width: number;
   /** The scale reaches this value at least, so that noise looks flat. */
   least?: number;
@@ -29,16 +28,17 @@ export function Spark({ kind, name, field, width, least = 0 }: Props) {
     const timer = setTimeout(() => setSettled(true), SETTLED_MS);
     return () => clearTimeout(timer);
   }, []);
-  const path = `/v1/series/${kind}/${encodeURIComponent(name)}?from=-1h&points=${POINTS}`;
-  const { data } = useQuery({
-    queryKey: [path],
-    queryFn: () => connection.get<Partial<Series>>(path),
-    enabled: isSettled,
-    refetchInterval: EVERY_MS,
-    staleTime: EVERY_MS,
-    gcTime: EVERY_MS,
-    retry: false,
-  });
+  const { data } = useApi(
+    "/v1/series/{kind}/{object}",
+    { kind, object: name, from: "-1h", points: POINTS },
+    {
+      enabled: isSettled,
+      refetchInterval: EVERY_MS,
+      staleTime: EVERY_MS,
+      gcTime: EVERY_MS,
+      retry: false,
+    },
+  );
   const all = data?.fields?.find((one) => !field || one.name === field)?.average ?? [];
   // As in charts, the curve of a young object begins with its first value.
   const values = all.slice(

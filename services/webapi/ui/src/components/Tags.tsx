@@ -3,7 +3,8 @@
 import { IconNote, IconPencil, IconX } from "@tabler/icons-react";
 import { useEffect, useState } from "react";
 import { change } from "../api/actions";
-import type { Json, Resource } from "../api/shapes";
+import type { Resource } from "../api/resource";
+import type { Kind, Patch, Spec } from "../api/schema";
 import { useAt } from "../lib/at";
 import { notesOf, tagPatch, tagWords } from "../lib/tags";
 import { isTyping, useObstacle, useRun } from "./ActionButton";
@@ -16,7 +17,7 @@ export function Tags({ resource, hasKey }: { resource: Resource; hasKey?: boolea
   const [at, obstacle] = [useAt(), useObstacle()];
   const isFixed = at !== undefined || !!obstacle(change(resource, {}));
   const { description, tags } = notesOf(resource);
-  const save = (notes: Json) => void run(change(resource, notes));
+  const save = (notes: Patch<Pick<Spec<Kind>, "notes">>) => void run(change(resource, notes));
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
       if (!hasKey || isFixed || event.key !== "T" || event.ctrlKey || event.metaKey || event.altKey || isTyping(event))

@@ -7,7 +7,6 @@ import { type Action, may } from "../api/action";
 import type { ApiResponse } from "../api/connection";
 import { useConnection, useNoQuorum } from "../api/live";
 import { NO_QUORUM } from "../api/quorum";
-import type { Json } from "../api/shapes";
 import { ActionButton, lacking, useObstacle, useRun } from "../components/ActionButton";
 import { Checkbox } from "../components/basics";
 import { Cmd } from "../components/Cmd";
@@ -17,7 +16,7 @@ import type { Choice } from "./choices";
 
 export interface Field {
   label: string;
-  value?: string;
+  value?: string | null;
   hint?: string;
   /** One of these has to be chosen; `many`: any of them, separated by commas. */
   choices?: readonly (string | Choice)[];
@@ -75,7 +74,7 @@ export const listOf = (text: string): string[] =>
 interface Props {
   question: Question;
   close: () => void;
-  done?: (answer: ApiResponse<Json>) => void;
+  done?: (answer: ApiResponse) => void;
   /** It stands in the page instead of a dialog. */
   isInline?: boolean;
 }
@@ -269,7 +268,7 @@ export function More({
   questions: (Question | Download | false | undefined)[];
   look?: string;
   opensUp?: boolean;
-  done?: (answer: ApiResponse<Json>) => void;
+  done?: (answer: ApiResponse) => void;
 }) {
   const [title, setTitle] = useState<string>();
   const isReader = useIsReader();
@@ -321,7 +320,7 @@ export function FormButton({
   question: Question;
   look?: string;
   children?: React.ReactNode;
-  done?: (answer: ApiResponse<Json>) => void;
+  done?: (answer: ApiResponse) => void;
 }) {
   const [isOpen, setOpen] = useState(false);
   const why = useHindrance()(question);

@@ -1,6 +1,7 @@
 //! Pools, networks and other objects to choose from in forms: defaults have to work.
 
-import { type NodeStatus, placeOn, type Resource } from "../api/shapes";
+import { type NodeStatus, placeOn, type Resource } from "../api/resource";
+import type { Firmware, Os } from "../api/schema";
 import { isFull, usageOf } from "../lib/poolUsage";
 
 export interface Choice {
@@ -16,8 +17,9 @@ const isBroken = (place: NodeStatus): boolean => BROKEN.includes(place.state);
 function fault(resource: Resource, places: NodeStatus[]): string | undefined {
   const working = places.filter((place) => !isBroken(place));
   if (!working.length) return places[0]?.state;
-  if (resource.kind === "pool" && working.every(isFull))
-    return `${Math.round(Math.min(...working.map((place) => usageOf(place).used)) * 100)}% full`;
+  const pools = resource.kind === "pool" ? (working as NodeStatus<"pool">[]) : [];
+  if (pools.length && pools.every(isFull))
+    return `${Math.round(Math.min(...pools.map((place) => usageOf(place).used)) * 100)}% full`;
   return undefined;
 }
 
@@ -39,7 +41,7 @@ export function offered(resources: Resource[], node?: string): Choice[] {
 }
 
 /** The default: the wanted one if it works, else the first one that does. */
-export function preferred(choices: Choice[], wanted?: string): string {
+export function preferred(choices: Choice[], wanted?: string | null): string {
   const working = choices.filter((one) => !one.disabled);
   return (working.find((one) => one.value === wanted) ?? working[0])?.value ?? "";
 }
@@ -52,7 +54,22 @@ export function free(name: string, taken: string[]): string {
   }
 }
 
-export const OPERATING_SYSTEMS = [
+/** The one of these values that a field has, with its type. */
+export const oneOf = <const Value extends string>(
+  values: readonly Value[],
+  text: string | undefined,
+): Value | undefined => values.find((one) => one === text);
+
+/** The same for a list of choices. */
+export const chosenIn = <Value extends string>(choices: { value: Value }[], text: string): Value | undefined =>
+  choices.find((one) => one.value === text)?.value;
+
+export const FIRMWARES: { value: Firmware; label: string }[] = [
+  { value: "bios", label: "BIOS" },
+  { value: "uefi", label: "UEFI" },
+];
+
+export const OPERATING_SYSTEMS: { value: Os; label: string }[] = [
   { value: "linux", label: "Linux or other" },
   { value: "windows", label: "Windows" },
 ];

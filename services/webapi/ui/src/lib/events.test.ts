@@ -1,30 +1,24 @@
 import { expect, test } from "vitest";
-import { toResource } from "../api/shapes";
+import { sample, sampleResource } from "../api/samples";
+import { type Line, type Score, toEvent } from "../api/schema";
 import { sameDigits } from "../features/access";
 import { compare, differences, specChanges, tell } from "./events";
 import { readSize, size, sizeOf, span } from "./format";
 import { active, remedyOf } from "./troubles";
 
 const MIB = 1024 ** 2;
+const event = (index: number, action: object) => toEvent({ index, cursor: "", hash: "", action });
 
 test("an entry says what was and what is, where the log knows it", () => {
   const entries = [
-    {
-      index: 2,
-      cursor: "",
-      action: { type: "update", kind: "system", uid: "u", patch: { memory_bytes: 512 * MIB, note: null } },
-    },
-    {
-      index: 1,
-      cursor: "",
-      action: {
-        type: "create",
-        kind: "system",
-        uid: "u",
-        name: "web",
-        spec: { memory_bytes: 256 * MIB, note: "x", cpus: 1 },
-      },
-    },
+    event(2, { type: "update", kind: "system", uid: "u", patch: { memory_bytes: 512 * MIB, note: null } }),
+    event(1, {
+      type: "create",
+      kind: "system",
+      uid: "u",
+      name: "web",
+      spec: { memory_bytes: 256 * MIB, note: "x", cpus: 1 },
+    }),
   ];
   const changes = specChanges(entries);
   expect(tell(entries[0]!, () => "web", changes.get(2)).what).toBe("memory 256 MiB → 512 MiB, note x → none");
@@ -36,20 +30,18 @@ test("an entry says what was and what is, where the log knows it", () => {
     name: "a-0b7c1f3e",
     spec: { object: "fast", text: "91 % of it is used" },
   };
-  expect(tell({ index: 3, cursor: "", action: alarm }, () => undefined)).toMatchObject({
+  expect(tell(event(3, alarm), () => undefined)).toMatchObject({
     subject: "fast",
     what: "91 % of it is used",
     internal: true,
   });
-  expect(tell({ index: 4, cursor: "", action: { type: "from a newer version" } }, () => undefined).what).toContain(
-    "newer version",
-  );
+  expect(tell(event(4, { type: "from a newer version" }), () => undefined).what).toContain("newer version");
 });
 
 test("it is said where a system went, and who may run it", () => {
   const names = (uid: string) => ({ s: "web", a: "n1", b: "n2" })[uid];
   const said = (action: object) => {
-    const { subject, what } = tell({ index: 1, cursor: "", action }, names);
+    const { subject, what } = tell(event(1, action), names);
     return `${subject} ${what}`;
   };
   expect(said({ type: "move", system: "s", from: "a", to: "b", why: "n1 is drained" })).toBe(
@@ -63,7 +55,7 @@ test("it is said where a system went, and who may run it", () => {
 });
 
 test("then and now differ by what was changed, made and deleted", () => {
-  const resource = (uid: string, spec: object) => toResource({ kind: "system", name: uid, uid, version: 1, spec });
+  const resource = (uid: string, spec: object) => sampleResource({ kind: "system", name: uid, uid, version: 1, spec });
   const found = compare(
     [resource("a", { cpus: 1 }), resource("b", {}), resource("c", {})],
     [resource("a", { cpus: 2 }), resource("c", {}), resource("d", {})],
@@ -118,7 +110,12 @@ test("a fingerprint is the same only with all of its digits", () => {
 
 test("one trouble on several nodes is one thing that is wrong", () => {
   const alarm = (at: string, text: string, ended_ms?: number) =>
-    toResource({ kind: "alarm", name: at, uid: at + text, spec: { rule: "pool", object: "fast", at, text, ended_ms } });
+    sampleResource({
+      kind: "alarm",
+      name: at,
+      uid: at + text,
+      spec: { rule: "pool", object: "fast", at, text, ended_ms },
+    });
   const all = [
     alarm("n1", "91 % of it is used"),
     alarm("n2", "it cannot be read"),
@@ -139,21 +136,23 @@ test("a command for several hosts is one step, and different ones are none", () 
 
 test("an alarm whose problem is resolved does not count, although it ends minutes later", () => {
   const alarm = (object: string) =>
-    toResource({
+    sampleResource({
       kind: "alarm",
       name: `a-${object}`,
       uid: object,
       spec: { rule: "away", of: "node", object, text: "is offline" },
     });
-  const line = (count: number, ...names: string[]) => ({
-    rule: "away",
-    kind: "node",
-    severity: "error" as const,
-    points: 9,
-    count,
-    troubles: names.map((name) => ({ name, uid: name, text: "is offline", since_ms: 1 })),
-  });
-  const score = (...lines: ReturnType<typeof line>[]) => ({ score: 91, state: "error" as const, summary: "", lines });
+  const line = (count: number, ...names: string[]) =>
+    sample<Line>({
+      rule: "away",
+      kind: "node",
+      severity: "error" as const,
+      points: 9,
+      count,
+      troubles: names.map((name) => ({ name, uid: name, text: "is offline", since_ms: 1 })),
+    });
+  const score = (...lines: ReturnType<typeof line>[]) =>
+    sample<Score>({ score: 91, state: "error" as const, summary: "", lines });
   const found = (lines: ReturnType<typeof score>) =>
     active([alarm("n1"), alarm("n2")], lines)
       .flat()

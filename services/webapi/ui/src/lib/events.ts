@@ -1,8 +1,23 @@
 //! Descriptions of log entries, and the differences between two specs.
 
-import type { Entry, Json, Resource } from "../api/shapes";
+import type { Resource } from "../api/resource";
+import type {
+  AccountChange,
+  AlarmSpec,
+  DiskSpec,
+  Event,
+  FirewallSpec,
+  Kind,
+  MembershipCommand,
+  NodeSpec,
+  Notes,
+  Patch,
+  ProviderSpec,
+  SystemSpec,
+  UpgradeSpec,
+} from "../api/schema";
 import { browserSince, size, span } from "./format";
-import { isParts } from "./spec";
+import { isParts, type JsonObject } from "./spec";
 
 export interface Change {
   field: string;
@@ -10,37 +25,49 @@ export interface Change {
   is: string;
 }
 
-function said(field: string, value: Json): string {
+/** Fields of specs that are not shown like the others. */
+const FIELD = {
+  cpus: "cpus",
+  notes: "notes",
+  made: "made",
+  tags: "tags",
+  slot: "slot",
+  secret: "client_secret",
+} satisfies Record<string, keyof (SystemSpec & Notes & DiskSpec & ProviderSpec)>;
+
+function said(field: string, value: unknown): string {
   if (value === undefined || value === null) return "none";
   if (typeof value === "number" && field.endsWith("_bytes")) return size(value);
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (typeof value !== "object") return String(value);
   if (Array.isArray(value)) return value.length ? value.map((one) => said(field, one)).join(", ") : "none";
   return Object.entries(value)
-    .filter(([key]) => key !== "slot")
+    .filter(([key]) => key !== FIELD.slot)
     .map(([key, one]) => `${label(key)} ${said(key, one)}`)
     .join(" ");
 }
 
 export const label = (field: string): string =>
-  field === "cpus" ? "CPUs" : field.replace(/_bytes$/, "").replaceAll("_", " ");
+  field === FIELD.cpus ? "CPUs" : field.replace(/_bytes$/, "").replaceAll("_", " ");
 
 /** The node of a floating system records the volumes that it has created, with the ids of their pools. */
 export const CREATED = "volumes created:";
-const volumeNames = (places: string[] | null | undefined): string =>
-  places?.map((place) => place.split("/").at(-1)).join(", ") || "none";
+const volumeNames = (places: unknown): string =>
+  (Array.isArray(places) && places.map((place) => String(place).split("/").at(-1)).join(", ")) || "none";
+const fieldsIn = (value: unknown): JsonObject => (isParts(value) ? value : {});
 
 /** Field by field; of a part that both have, like a disk, what is different in it. */
-export function differences(was: Json, is: Json): Change[] {
-  const fields = new Set([...Object.keys(was ?? {}), ...Object.keys(is ?? {})]);
+export function differences(first: unknown, second: unknown): Change[] {
+  const [was, is] = [fieldsIn(first), fieldsIn(second)];
+  const fields = new Set([...Object.keys(was), ...Object.keys(is)]);
   return [...fields].sort().flatMap((field) => {
-    const [before, after] = [was?.[field], is?.[field]];
+    const [before, after] = [was[field], is[field]];
     if (JSON.stringify(before) === JSON.stringify(after)) return [];
     // Admins are sent secrets, but a list of events must not put them on the screen.
-    if (field === "client_secret") return [{ field: label(field), was: "none", is: after ? "changed" : "removed" }];
-    if (field === "notes") return differences(before, after);
-    if (field === "tags") return tagChanges(before ?? {}, after ?? {});
-    if (field === "made") return [{ field: CREATED, was: volumeNames(before), is: volumeNames(after) }];
+    if (field === FIELD.secret) return [{ field: label(field), was: "none", is: after ? "changed" : "removed" }];
+    if (field === FIELD.notes) return differences(before, after);
+    if (field === FIELD.tags) return tagChanges(fieldsIn(before), fieldsIn(after));
+    if (field === FIELD.made) return [{ field: CREATED, was: volumeNames(before), is: volumeNames(after) }];
     const named = PARTS[field];
     if (named || (isParts(before) && isParts(after)))
       return differences(before, after).map((change) => ({
@@ -52,9 +79,9 @@ export function differences(was: Json, is: Json): Change[] {
 }
 /** Whether a disk was enlarged. */
 export const isGrowth = ({ field, was }: Change): boolean => /^disk \S+ size$/.test(field) && was !== "none";
-const tagChanges = (was: Record<string, string>, is: Record<string, string>): Change[] => {
-  const value = (tags: Record<string, string>, name: string) =>
-    tags[name] === undefined || tags[name] === null ? "none" : tags[name] || "yes";
+const tagChanges = (was: JsonObject, is: JsonObject): Change[] => {
+  const value = (tags: JsonObject, name: string) =>
+    tags[name] === undefined || tags[name] === null ? "none" : String(tags[name] || "yes");
   const changed = Object.keys({ ...was, ...is }).map((name) => ({
     field: `tag ${name}`,
     was: value(was, name),
@@ -63,7 +90,13 @@ const tagChanges = (was: Record<string, string>, is: Record<string, string>): Ch
   return changed.filter((one) => one.was !== one.is);
 };
 /** Fields that hold parts by name, and how one of them is called. */
-const PARTS: Record<string, string> = { disks: "disk", nics: "nic", shares: "share", devices: "device", rules: "rule" };
+const PARTS: Record<string, string> = {
+  disks: "disk",
+  nics: "nic",
+  shares: "share",
+  devices: "device",
+  rules: "rule",
+} satisfies Partial<Record<keyof (SystemSpec & FirewallSpec), string>>;
 
 export interface Told {
   /** The object it is about, in bold, then what happened to it. */
@@ -76,8 +109,8 @@ export interface Told {
 }
 
 /** The changes of each entry that altered a spec, as far as the entries before it tell what there was. */
-export function specChanges(entries: Entry[]): Map<number, Change[]> {
-  const specs = new Map<string, Json>();
+export function specChanges(entries: Event[]): Map<number, Change[]> {
+  const specs = new Map<string, unknown>();
   const found = new Map<number, Change[]>();
   for (const { index, action, refused } of [...entries].sort((a, b) => a.index - b.index)) {
     if (refused) continue;
@@ -99,9 +132,9 @@ function changeInWords({ field, was, is }: Change): string {
 }
 
 /** A JSON merge patch (RFC 7396). */
-export function merged(target: Json, patch: Json): Json {
-  if (patch === null || typeof patch !== "object" || Array.isArray(patch)) return patch;
-  const result: Json = target !== null && typeof target === "object" && !Array.isArray(target) ? { ...target } : {};
+export function merged(target: unknown, patch: unknown): unknown {
+  if (!isParts(patch)) return patch;
+  const result = { ...fieldsIn(target) };
   for (const [key, value] of Object.entries(patch)) {
     if (value === null) delete result[key];
     else result[key] = merged(result[key], value);
@@ -109,42 +142,47 @@ export function merged(target: Json, patch: Json): Json {
   return result;
 }
 
-const isObject = (value: Json): boolean => !!value && typeof value === "object" && !Array.isArray(value);
 /** Whether later patches, the newest first, have given one of the fields of a patch another value. */
-function isOverwritten(patch: Json, later: Json[]): boolean {
-  return Object.entries<Json>(patch).some(([field, value]) => {
+function isOverwritten(patch: JsonObject, later: JsonObject[]): boolean {
+  return Object.entries(patch).some(([field, value]) => {
     const values = later.filter((one) => field in one).map((one) => one[field]);
     if (!values.length) return false;
-    return isObject(value) && values.every(isObject)
+    return isParts(value) && values.every(isParts)
       ? isOverwritten(value, values)
       : JSON.stringify(values[0]) !== JSON.stringify(value);
   });
 }
 
+/** The uid of the object that an event has created, changed or deleted. */
+export const objectUid = ({ action }: Event): string | undefined =>
+  action && "uid" in action ? action.uid : undefined;
+
+const isMaintenance = (patch: Patch<NodeSpec>): boolean => patch.maintenance !== undefined;
+
 /** Whether the cluster would undo an entry. It undoes neither deletions nor the steps of daemons, and disks cannot shrink. Created objects are deleted on their own page, which tells what is lost. */
-export function canUndo({ index, action, refused }: Entry, changes: Change[] | undefined, entries: Entry[]): boolean {
+export function canUndo({ index, action, refused }: Event, changes: Change[] | undefined, entries: Event[]): boolean {
   if (
     refused ||
     action?.type !== "update" ||
     ["alarm", "upgrade", "primary"].includes(action.kind) ||
-    (action.kind === "node" && "maintenance" in action.patch)
+    (action.kind === "node" && isMaintenance(action.patch))
   )
     return false;
   if (changes?.length === 0 || changes?.some((one) => isGrowth(one) || one.field === CREATED)) return false;
   const later = entries
-    .filter((one) => one.index > index && !one.refused && one.action?.uid === action.uid)
+    .filter((one) => one.index > index && !one.refused && objectUid(one) === action.uid)
     .sort((a, b) => b.index - a.index)
-    .map((one) => one.action);
+    .flatMap((one) => one.action ?? []);
   return (
     !later.some((one) => one.type === "delete") &&
     !isOverwritten(
-      action.patch,
-      later.filter((one) => one.type === "update").map((one) => one.patch),
+      fieldsIn(action.patch),
+      later.flatMap((one) => (one.type === "update" ? [fieldsIn(one.patch)] : [])),
     )
   );
 }
 
-function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Json): string {
+function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Patch<AlarmSpec>): string {
   if (ended) return "alarm resolved";
   return seen ? `alarm acknowledged: ${seen}` : told ? `alarm sent to ${told.join(", ")}` : "alarm changed";
 }
@@ -162,21 +200,21 @@ const MAINTENANCE_STEPS: Record<string, string> = {
   check: "host has booted",
   restore: "systems are brought back",
 };
-const maintenanceChange = ({ maintenance, maintenance_failure }: Json): string =>
+const maintenanceChange = ({ maintenance, maintenance_failure }: Patch<NodeSpec>): string =>
   maintenance_failure ??
   (!maintenance
     ? "maintenance ended"
     : maintenance.action
       ? `${maintenance.action} begins`
-      : (MAINTENANCE_STEPS[maintenance.step] ?? "maintenance continues"));
-function upgradeChange({ started_ms, work, nodes, state, reason }: Json): string {
+      : (MAINTENANCE_STEPS[maintenance.step ?? ""] ?? "maintenance continues"));
+function upgradeChange({ started_ms, work, nodes, state, reason }: Patch<UpgradeSpec>): string {
   if (started_ms) return work?.back ? "rollback started" : "started";
-  const turns = Object.entries<Json>(nodes ?? {})
+  const turns = Object.entries(nodes ?? {})
     .filter(([, node]) => node?.state)
-    .map(([name, node]) => `${name}: ${node.state}`);
+    .map(([name, node]) => `${name}: ${node?.state}`);
   return [...turns, state, reason].filter(Boolean).join("; ") || "continues";
 }
-const accountChange = ({ change, what, session }: Json): string =>
+const accountChange = ({ change, what, session }: AccountChange): string =>
   `${what ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
 
 type Names = (uid: string) => string | undefined;
@@ -189,8 +227,8 @@ export const reasonOf = (why: string): string =>
     "requested in a browser",
   );
 
-export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
-  const action = entry.action ?? {};
+export function tell(entry: Event, names: Names, changes?: Change[]): Told {
+  const { action } = entry;
   const called = (uid: string | undefined) => (uid && names(uid)) || id(uid);
   const told = (subject: string, what: string, more: Partial<Told> = {}): Told => ({
     subject,
@@ -199,7 +237,7 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
     internal: false,
     ...more,
   });
-  switch (action.type) {
+  switch (action?.type) {
     case "create":
       // Alarms have pages of their own, and names for machines.
       if (action.kind === "alarm")
@@ -217,7 +255,7 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
       if (action.kind === "alarm")
         return told(called(action.uid), alarmChange(action.patch), { kind: "alarm", uid: action.uid, internal: true });
       if (action.kind === "upgrade") return told("Upgrade", upgradeChange(action.patch));
-      if (action.kind === "node" && "maintenance" in action.patch)
+      if (action.kind === "node" && isMaintenance(action.patch))
         return told(called(action.uid), maintenanceChange(action.patch), { kind: "node", uid: action.uid });
       return told(called(action.uid), fields.join(", ") || "not changed", { kind: action.kind, uid: action.uid });
     }
@@ -226,7 +264,7 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
     case "verdict":
       return told(called(action.node), `is ${action.standing}`, { kind: "node", uid: action.node, internal: true });
     case "lease": {
-      const { act, node } = action.act ?? {};
+      const { act, node } = action.act;
       const verb =
         act === "grant" ? "has its lease on" : act === "release" ? "released its lease on" : "lost its lease on";
       return told(called(action.system), `${verb} ${called(node)}`, {
@@ -244,9 +282,10 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
       );
     }
     case "arming": {
-      const { act, for_ms: pause, node } = action.act ?? {};
-      if (act === "vouch") return told(called(node), "confirmed as switched off", { kind: "node", uid: node });
-      return told("Failover", act === "disarm" ? `paused for ${span(pause)}` : "resumed");
+      const { act } = action;
+      if (act.act === "vouch")
+        return told(called(act.node), "confirmed as switched off", { kind: "node", uid: act.node });
+      return told("Failover", act.act === "disarm" ? `paused for ${span(act.for_ms)}` : "resumed");
     }
     case "genesis":
       return told(action.node_name, "created the log", { kind: "node", uid: action.node });
@@ -255,36 +294,37 @@ export function tell(entry: Entry, names: Names, changes?: Change[]): Told {
     case "feature_level":
       return told("The cluster", `has feature level ${action.level}`, { internal: true });
     case "account":
-      return told(called(action.user), accountChange(action.change ?? {}), {
+      return told(called(action.user), accountChange(action.change), {
         kind: "user",
         uid: action.user,
-        internal: action.change?.change === "confirmed",
+        internal: action.change.change === "confirmed",
       });
     case "membership":
-      return membership(action.command ?? {}, called, told);
+      return membership(action.command, called, told);
     default:
       return told("Unknown entry", "from a newer version");
   }
 }
 
 function membership(
-  c: Json,
+  c: MembershipCommand,
   called: (uid?: string) => string,
   told: (s: string, w: string, m?: Partial<Told>) => Told,
 ): Told {
-  const node = { kind: "node", uid: c.node?.uid ?? c.node };
+  const member = "node" in c ? c.node : undefined;
+  const node = { kind: "node", uid: typeof member === "object" ? member.uid : member };
   switch (c.type) {
     case "init":
-      return told(c.name, `cluster created on ${c.node?.name}`);
+      return told(c.name, `cluster created on ${c.node.name}`);
     case "join":
-      return told(c.node?.name, "joined with a token", node);
+      return told(c.node.name, "joined with a token", node);
     case "ask":
-      return told(c.node?.name, "requested to join", node);
+      return told(c.node.name, "requested to join", node);
     case "approve":
     case "reject":
       return told("Join request", c.type === "approve" ? "approved" : "rejected");
     case "rejoin":
-      return told(c.node?.name, "rejoined", node);
+      return told(c.node.name, "rejoined", node);
     case "rename":
       return told("A node", `renamed to ${c.to}`, node);
     case "readdress":
@@ -327,7 +367,7 @@ function membership(
 }
 
 export interface Difference {
-  kind: string;
+  kind: Kind;
   name: string;
   uid: string;
   how: "changed" | "new" | "gone";

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
-import type { Quorum } from "../api/shapes";
-import { downOf, fates, type Outcome, outcomeOf, votersWithout } from "./failure";
+import { sample } from "../api/samples";
+import type { Outcome, QuorumStatus } from "../api/schema";
+import { downOf, fates, outcomeOf, votersWithout } from "./failure";
 
 const outcome: Outcome = {
   change: "lose n1",
@@ -24,7 +25,7 @@ test("systems of a node that fails restart elsewhere or stay down", () => {
 });
 
 test("the quorum without a node counts the voters that are heard", () => {
-  const quorum = { voters: ["n1", "n2", "n3"].map((name) => ({ uid: name, name, role: "" })) } as Quorum;
+  const quorum = sample<QuorumStatus>({ voters: ["n1", "n2", "n3"].map((name) => ({ uid: name, name, role: "" })) });
   expect(votersWithout(quorum, [true, true, true], "n1")).toEqual({ left: 2, all: 3, isEnough: true });
   expect(votersWithout(quorum, [true, false, true], "n1")).toEqual({ left: 1, all: 3, isEnough: false });
   expect(votersWithout(quorum, [true, true, true], "n4")).toBeUndefined();

@@ -1,18 +1,7 @@
 //! What would happen if a node failed, as `acpctl what-if` simulates it.
 
-import type { Quorum } from "../api/shapes";
+import type { Outcome, QuorumStatus } from "../api/schema";
 import type { Glyph } from "./states";
-
-export interface Going {
-  system: string;
-  to: string;
-}
-export interface Outcome {
-  change: string;
-  goes: Going[];
-  /** By the reason. */
-  stays: { systems: string[]; why: string; may_wait: boolean }[];
-}
 
 export const outcomeOf = (outcomes: Outcome[] | undefined, node: string): Outcome | undefined =>
   outcomes?.find((one) => one.change === `lose ${node}`);
@@ -45,7 +34,7 @@ export function fates(
 
 /** Voters that are left without a node, and whether they are a majority; `undefined`: it is no voter. */
 export function votersWithout(
-  { voters }: Quorum,
+  { voters }: QuorumStatus,
   heard: boolean[],
   node: string,
 ): { left: number; all: number; isEnough: boolean } | undefined {

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { toResource } from "../api/shapes";
+import { sampleResource } from "../api/samples";
 import { type Fields, matches, parse, suggest, wrong } from "./filter";
 import { fieldNames, fieldsOf } from "./systemFields";
 
@@ -44,7 +44,7 @@ test("a bare word is looked for in names, addresses, images and tags", () => {
 });
 
 test("tags are found by name, by value and by any part", () => {
-  const shop = toResource({
+  const shop = sampleResource({
     kind: "system",
     name: "shop",
     uid: "s",

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { toResource } from "../api/shapes";
+import { sampleResource } from "../api/samples";
 import { inOrder, isNewFailure, jobTitle, objectOf, timeLeft } from "./jobs";
 
 const job = (uid: string, state: string, start: number, more: object = {}) =>
-  toResource({
+  sampleResource({
     kind: "job",
     name: uid,
     uid,

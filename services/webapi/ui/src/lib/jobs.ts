@@ -1,10 +1,11 @@
 //! Jobs as lists show them: their order, their names, their steps, and the page of their object.
 
-import { type Resource, statusOf } from "../api/shapes";
+import { type Resource, statusOf } from "../api/resource";
+import type { Kind } from "../api/schema";
 import { upper } from "./format";
 
 /** `Move web-1`, of the verb `system-move`. */
-export const jobTitle = (job: Resource): string => {
+export const jobTitle = (job: Resource<"job">): string => {
   const { verb = "", object_name: name } = statusOf(job);
   const [repository, system] = String(name).split("/");
   if (verb === "backup-create" && system) return `Back up ${system} to ${repository}`;
@@ -20,7 +21,7 @@ export const jobTitle = (job: Resource): string => {
   )} ${name}`;
 };
 
-const PAGES: Record<string, (name: string) => string> = {
+const PAGES: Partial<Record<Kind, (name: string) => string>> = {
   system: (name) => `/systems/${name}`,
   node: (name) => `/nodes/${name}`,
   pool: (name) => `/storage/${name}`,
@@ -32,20 +33,20 @@ const PAGES: Record<string, (name: string) => string> = {
   repository: () => "/protection",
 };
 /** The page of the object that a job works on. */
-export function objectOf(job: Resource): { name: string; to: string } {
+export function objectOf(job: Resource<"job">): { name: string; to: string } {
   const { object_kind: kind, object_name: name = "" } = statusOf(job);
-  return { name, to: PAGES[kind]?.(encodeURIComponent(name)) ?? "/events" };
+  return { name, to: (kind && PAGES[kind]?.(encodeURIComponent(name))) ?? "/events" };
 }
 
-export const isRunning = ({ state }: Resource): boolean => state === "running";
+export const isRunning = ({ state }: Resource<"job">): boolean => state === "running";
 /** `seen`: when the list of jobs was last looked at. */
-export const isNewFailure = (job: Resource, seen: number): boolean =>
+export const isNewFailure = (job: Resource<"job">, seen: number): boolean =>
   job.state === "failed" && (statusOf(job).ended_ms ?? 0) > seen;
 
 /** Running jobs, then failures that nobody has seen, then the newest. */
-export function inOrder(jobs: Resource[], seen: number): Resource[] {
-  const rank = (job: Resource) => (isRunning(job) ? 2 : Number(isNewFailure(job, seen)));
-  const begun = (job: Resource): number => statusOf(job).started_ms ?? 0;
+export function inOrder(jobs: Resource<"job">[], seen: number): Resource<"job">[] {
+  const rank = (job: Resource<"job">) => (isRunning(job) ? 2 : Number(isNewFailure(job, seen)));
+  const begun = (job: Resource<"job">): number => statusOf(job).started_ms ?? 0;
   return jobs.filter((job) => job.places[0]).sort((a, b) => rank(b) - rank(a) || begun(b) - begun(a));
 }
 

@@ -1,12 +1,10 @@
 //! Lines of logs: services of ACP write JSON, guests and programs plain text.
 
-import type { Json } from "../api/shapes";
-
 export interface LogEntry {
   ms: number;
   level: string;
   message: string;
-  fields: Record<string, Json>;
+  fields: Record<string, unknown>;
 }
 
 /** Reads a line of a service; `undefined`: it is plain text. */
@@ -33,14 +31,20 @@ export function isProblem(line: string): boolean {
 /** Clocks are rounded, and the last lines of a job follow its end. */
 const AROUND_MS = 500;
 /** The entries of a service's log that belong to a job: those with its id, and those about its object while it ran. */
-export function entriesOfJob(lines: string[], uid: string, object: string, start: number, end = Infinity): LogEntry[] {
+export function entriesOfJob(
+  lines: string[],
+  uid: string,
+  object: string,
+  start: number,
+  end: number | null = null,
+): LogEntry[] {
   return lines.flatMap((line) => {
     const entry = readLine(line);
     if (!entry) return [];
-    const isMeanwhile = entry.ms >= start - AROUND_MS && entry.ms <= end + AROUND_MS;
+    const isMeanwhile = entry.ms >= start - AROUND_MS && entry.ms <= (end ?? Infinity) + AROUND_MS;
     const { job, verb: _verb, object: _object, step, ...fields } = entry.fields;
     const isOwn = job === uid || (isMeanwhile && !job && Object.values(entry.fields).includes(object));
-    return isOwn ? [{ ...entry, message: step ?? entry.message, fields }] : [];
+    return isOwn ? [{ ...entry, message: String(step ?? entry.message), fields }] : [];
   });
 }
 

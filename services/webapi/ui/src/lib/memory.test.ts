@@ -1,8 +1,11 @@
 import { expect, test } from "vitest";
-import type { Resource } from "../api/shapes";
+import type { Resource } from "../api/resource";
+import { sample } from "../api/samples";
+import type { SystemType } from "../api/schema";
 import { memoryChart, memoryShare } from "./memory";
 
-const system = (type?: string) => ({ spec: { type, memory_bytes: 128 }, stats: { memory_bytes: 32 } }) as Resource;
+const system = (type?: SystemType) =>
+  sample<Resource<"system">>({ spec: { type, memory_bytes: 128 }, stats: { memory_bytes: 32 } });
 
 test("only containers have a known share of used memory", () => {
   expect([memoryShare(system("container")), memoryShare(system())]).toEqual([0.25, undefined]);

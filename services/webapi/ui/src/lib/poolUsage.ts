@@ -1,6 +1,6 @@
 //! The used space of a pool on one of its nodes.
 
-import type { NodeStatus, Resource } from "../api/shapes";
+import type { NodeStatus, Resource } from "../api/resource";
 
 /** From the bottom of a tank to its top. */
 export const PARTS = { disks: "disks", snapshots: "snapshots", images: "images", others: "other files" } as const;
@@ -16,7 +16,7 @@ export interface PoolUsage {
   promised: number;
 }
 
-export function usageOf({ stats }: NodeStatus): PoolUsage {
+export function usageOf({ stats }: NodeStatus<"pool">): PoolUsage {
   const {
     capacity_bytes: whole = 0,
     free_bytes: free = 0,
@@ -30,10 +30,10 @@ export function usageOf({ stats }: NodeStatus): PoolUsage {
 }
 
 const FULL = 0.9;
-export const isFull = (place: NodeStatus): boolean => place.state === "full" || usageOf(place).used > FULL;
+export const isFull = (place: NodeStatus<"pool">): boolean => place.state === "full" || usageOf(place).used > FULL;
 
 /** Whether all its nodes see the same files there. */
-export const isShared = ({ spec }: Resource): boolean => !!spec.shared || spec.driver === "nfs";
+export const isShared = ({ spec }: Resource<"pool">): boolean => !!spec.shared || spec.driver === "nfs";
 /** The places that count when sizes are added up: of a shared pool one has it all. */
-export const counted = (pool: Resource): NodeStatus[] =>
+export const counted = (pool: Resource<"pool">): NodeStatus<"pool">[] =>
   isShared(pool) ? pool.places.filter((place) => place.stats.capacity_bytes).slice(0, 1) : pool.places;

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { toResource } from "../api/shapes";
+import { sampleResource } from "../api/samples";
 import { keepPlaces, nextSort, rowKey, rowsOf, sortedBy } from "./rows";
 
 const system = (name: string, node: string, cpu: number, address?: string) =>
-  toResource({
+  sampleResource({
     kind: "system",
     name,
     uid: name,
@@ -39,7 +39,7 @@ test("a column is sorted one way, then the other, then not at all", () => {
 });
 
 test("a system is listed under each of its tags", () => {
-  const tags = [{ web: "", rack: "12" }, {}, { web: "" }];
+  const tags: Record<string, string>[] = [{ web: "", rack: "12" }, {}, { web: "" }];
   const tagged = all.map((one, at) => ({ ...one, spec: { ...one.spec, notes: { tags: tags[at] } } }));
   expect(rowsOf(tagged, tagged, "tag").map(rowKey)).toEqual([
     "group rack=12",

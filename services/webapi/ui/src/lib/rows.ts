@@ -1,6 +1,6 @@
 //! The order of the rows of the list of systems, and lists that keep still under the pointer.
 
-import { named, nodeOf, type Resource } from "../api/shapes";
+import { named, nodeOf, type Resource } from "../api/resource";
 import { systemStyle } from "./states";
 import { tagWords } from "./tags";
 
@@ -8,7 +8,7 @@ export interface Group {
   group: string;
   /** Systems of the group without the filter. */
   all: number;
-  shown: Resource[];
+  shown: Resource<"system">[];
 }
 export type Grouping = "node" | "tag" | "flat";
 /** The group of systems without tags. No tag has this name, since tags contain no spaces. */
@@ -17,18 +17,18 @@ export const UNTAGGED = "No tags";
  * `isGone`: it is not in the list any more, and keeps its place until the pointer has left. `tag`: the row's group, since a system is listed under
  * each of its tags.
  */
-export type Row = Group | { system: Resource; tag?: string; isGone?: boolean };
+export type Row = Group | { system: Resource<"system">; tag?: string; isGone?: boolean };
 export const rowKey = (row: Row): string =>
   "group" in row ? `group ${row.group}` : row.tag ? `${row.system.uid} ${row.tag}` : row.system.uid;
 
-export const addressOf = (system: Resource): string | undefined =>
-  named(system.spec.nics).find((nic) => nic.address)?.address;
+export const addressOf = (system: Resource<"system">): string | undefined =>
+  named(system.spec.nics).find((nic) => nic.address)?.address ?? undefined;
 const inOrder = (address = ""): string => address.replace(/\d+/g, (digits) => digits.padStart(3, "0"));
-const cpuOf = ({ state, spec, stats }: Resource): number =>
+const cpuOf = ({ state, spec, stats }: Resource<"system">): number =>
   state === "running" ? (stats.cpu_percent ?? 0) / (spec.cpus || 1) : -1;
 
 /** What a column is sorted by. Numbers begin with the largest. */
-const COLUMNS: Record<string, (system: Resource) => string | number> = {
+const COLUMNS: Record<string, (system: Resource<"system">) => string | number> = {
   name: () => "",
   state: (system) => systemStyle(system).word,
   // Systems without tags come last.
@@ -41,13 +41,13 @@ const COLUMNS: Record<string, (system: Resource) => string | number> = {
 const beginsLargest = (column: string): boolean => column === "cpu" || column === "memory";
 
 /** `cpu`: ascending, `-cpu`: descending. Systems come by name, and stay so where they are equal. */
-export function sortedBy(systems: Resource[], sort: string | undefined): Resource[] {
+export function sortedBy(systems: Resource<"system">[], sort: string | undefined): Resource<"system">[] {
   const column = sort?.replace("-", "") ?? "";
   const read = COLUMNS[column];
   if (!read) return systems;
   const isDown = sort!.startsWith("-");
   if (column === "name") return isDown ? systems.toReversed() : systems;
-  const keyed = systems.map((system): [string | number, Resource] => [read(system), system]);
+  const keyed = systems.map((system): [string | number, Resource<"system">] => [read(system), system]);
   return keyed.sort(([a], [b]) => (a === b ? 0 : a < b === isDown ? 1 : -1)).map(([, system]) => system);
 }
 
@@ -57,8 +57,8 @@ export function nextSort(sort: string | undefined, column: string): string | und
   return sort === first ? then : sort === then ? undefined : first;
 }
 
-function byTag(systems: Resource[]): Map<string, Resource[]> {
-  const groups = new Map<string, Resource[]>();
+function byTag(systems: Resource<"system">[]): Map<string, Resource<"system">[]> {
+  const groups = new Map<string, Resource<"system">[]>();
   for (const system of systems) {
     const tags = tagWords(system);
     for (const tag of tags.length ? tags : [UNTAGGED]) {
@@ -69,11 +69,17 @@ function byTag(systems: Resource[]): Map<string, Resource[]> {
   return groups;
 }
 
-export function rowsOf(shown: Resource[], all: Resource[], grouping: Grouping, sort?: string): Row[] {
-  const toRows = (systems: Resource[], tag?: string): Row[] =>
+export function rowsOf(
+  shown: Resource<"system">[],
+  all: Resource<"system">[],
+  grouping: Grouping,
+  sort?: string,
+): Row[] {
+  const toRows = (systems: Resource<"system">[], tag?: string): Row[] =>
     sortedBy(systems, sort).map((system) => ({ system, tag }));
   if (grouping === "flat") return toRows(shown);
-  const grouped = (systems: Resource[]) => (grouping === "tag" ? byTag(systems) : Map.groupBy(systems, nodeOf));
+  const grouped = (systems: Resource<"system">[]) =>
+    grouping === "tag" ? byTag(systems) : Map.groupBy(systems, nodeOf);
   const totals = grouped(all);
   const groups = [...grouped(shown)].sort(
     ([a], [b]) => Number(a === UNTAGGED) - Number(b === UNTAGGED) || a.localeCompare(b, "en", { numeric: true }),

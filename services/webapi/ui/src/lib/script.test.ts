@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { change, create, start } from "../api/actions";
-import { toResource } from "../api/shapes";
+import { sampleResource } from "../api/samples";
 import { declarationOf, linesOf, type Step, scriptOf, titleOf, withStep } from "./script";
 
 const step = (command: string): Step => ({ ms: 0, label: "", command, curl: `curl ${command}` });
@@ -48,11 +48,11 @@ test("what was deleted again is left out, and so are undos", () => {
 });
 
 test("as YAML, the steps are the objects that they declare", () => {
-  const pool = toResource({ kind: "pool", name: "fast", uid: "u", version: 3, spec: {} });
+  const pool = sampleResource({ kind: "pool", name: "fast", uid: "u", version: 3, spec: {} });
   const actions = [
     create("system", "web", { cpus: 2, disks: { root: { image: "debian-13" } }, command: "sleep 5", autostart: true }),
     start("web"),
-    change(toResource({ kind: "system", name: "web", uid: "w", version: 4 }), { cpus: 4, autostart: null }),
+    change(sampleResource({ kind: "system", name: "web", uid: "w", version: 4 }), { cpus: 4, autostart: null }),
     change(pool, { nodes: ["n1", "n2"] }),
   ];
   const all = actions.map((action): Step => ({ ...step(action.command), declared: declarationOf(action) }));

@@ -1,7 +1,8 @@
 //! What the user has changed in this tab, as commands that can be run again. It never leaves the browser.
 
 import { type Action, asCurl } from "../api/action";
-import type { Json } from "../api/shapes";
+import { hasField } from "../api/request";
+import type { NewSystem } from "../api/schema";
 import { merged } from "./events";
 import { upper } from "./format";
 import { isParts } from "./spec";
@@ -14,7 +15,7 @@ export interface Step {
   command: string;
   curl: string;
   /** The declared object: the spec of a new one, or the changed fields. */
-  declared?: { kind: string; name: string; isNew: boolean; spec: Json };
+  declared?: { kind: string; name: string; isNew: boolean; spec: unknown };
   /** Why it is left out unless somebody ticks it. */
   omitted?: string;
 }
@@ -65,7 +66,8 @@ export function noteAction(action: Action, now = Date.now()): void {
 
 export function declarationOf({ method, path, body, command }: Action): Step["declared"] {
   const [, kind = ""] = command.split(" ");
-  if (method === "POST" && body?.spec) return { kind, name: body.name, isNew: true, spec: body.spec };
+  if (method === "POST" && hasField<NewSystem>(body, "spec"))
+    return { kind, name: body.name, isNew: true, spec: body.spec };
   const name = subjectOf(command, "set")?.split(" ")[1];
   return method === "PATCH" && path.startsWith("/v1/objects/") && name
     ? { kind, name, isNew: false, spec: body }
@@ -122,7 +124,7 @@ const mentions = (name: string): RegExp =>
   new RegExp(`(?<=^acpctl (?:--\\S+ )*\\S+ \\S+ (?:.*[\\s,=/@])?)${name}(?![\\w.-])`, "g");
 
 /** One merge patch for two: what they take away stays `null`. */
-const combined = (first: Json, second: Json): Json =>
+const combined = (first: unknown, second: unknown): unknown =>
   isParts(first) && isParts(second)
     ? {
         ...first,

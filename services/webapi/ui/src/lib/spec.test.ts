@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { declare } from "../api/actions";
-import { toResource } from "../api/shapes";
+import type { NodeStatus } from "../api/resource";
+import { sample, sampleResource } from "../api/samples";
 import { ruleWords, summary } from "../features/network";
 import type { Field } from "../forms/FormDialog";
 import { usageOf } from "./poolUsage";
@@ -72,7 +73,7 @@ test("of a part that was there, what is different is put back", () => {
 });
 
 test("of an object that is there, only what is different is asked for", () => {
-  const resource = toResource({
+  const resource = sampleResource({
     kind: "network",
     name: "lan",
     uid: "u",
@@ -114,7 +115,7 @@ test("rules are said in words", () => {
 });
 
 test("what fills a pool adds up to what is used", () => {
-  const place = {
+  const place = sample<NodeStatus<"pool">>({
     node: "n1",
     state: "ready",
     reason: "",
@@ -129,7 +130,7 @@ test("what fills a pool adds up to what is used", () => {
       promised_bytes: 120,
       used_percent: 12,
     },
-  };
+  });
   expect(usageOf(place)).toEqual({
     whole: 100,
     free: 20,

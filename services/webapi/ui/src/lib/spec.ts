@@ -1,45 +1,58 @@
 //! What is asked of an object: the patch that makes of one spec another, the flags of `acpctl` that say the same, and what two people ask at once.
 
-import type { Json } from "../api/shapes";
+import type { Exact } from "../api/request";
+import type { GrantSpec, MuteSpec, Patch, SystemSpec } from "../api/schema";
 import type { Field } from "../forms/FormDialog";
 import { flagSize, flagTime } from "./format";
 
-export const isParts = (value: Json): boolean => value !== null && typeof value === "object" && !Array.isArray(value);
+/** An object in code that walks through any spec, and names none of its fields. */
+export type JsonObject = Record<string, unknown>;
+export const isParts = (value: unknown): value is JsonObject =>
+  value !== null && typeof value === "object" && !Array.isArray(value);
 
 /** The merge patch that makes of one spec another: `null` takes away what the other has not. */
-export function patchBack(was: Json, is: Json): Json {
+export const patchBack = <T>(was: T, is: T) => difference(was, is) as Patch<T>;
+
+/** The merge patch that gives a part of a spec these fields. `undefined` removes a field. */
+export const patchFor = <T extends object, Fields extends Partial<T>>(before: T, fields: Exact<Fields, T>): Patch<T> =>
+  patchBack<T>({ ...before, ...fields }, before);
+
+function difference(was: unknown, is: unknown): unknown {
   if (!isParts(was) || !isParts(is)) return was ?? null;
   const fields = [...new Set([...Object.keys(was), ...Object.keys(is)])].filter(
     (field) => JSON.stringify(was[field]) !== JSON.stringify(is[field]),
   );
-  return Object.fromEntries(fields.map((field) => [field, patchBack(was[field], is[field])]));
+  return Object.fromEntries(fields.map((field) => [field, difference(was[field], is[field])]));
 }
 
 /** A word of a command line, in quotes where a shell needs them. */
 export const word = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
 
+const NODE: keyof SystemSpec = "node";
+const UNTIL: keyof GrantSpec & keyof MuteSpec = "until_ms";
+
 /** Without its unit, a system's `node` is `on`, and an end time is `for`. */
 const flagOf = (field: string): string =>
-  field === "node"
+  field === NODE
     ? "on"
-    : field === "until_ms"
+    : field === UNTIL
       ? "for"
       : field.replace(/_(bytes|s)$|(?<=_max)_percent$/, "").replaceAll("_", "-");
 
-function written(field: string, value: Json): string {
+function written(field: string, value: unknown): string {
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (Array.isArray(value)) return value.join(",");
-  if (field === "until_ms") return flagTime(Math.round((value - Date.now()) / 60_000) * 60);
-  if (field.endsWith("_bytes")) return flagSize(value);
-  return field.endsWith("_s") ? flagTime(value) : String(value);
+  if (field === UNTIL) return flagTime(Math.round((Number(value) - Date.now()) / 60_000) * 60);
+  if (field.endsWith("_bytes")) return flagSize(Number(value));
+  return field.endsWith("_s") ? flagTime(Number(value)) : String(value);
 }
 
 /** The flags for a spec or for a patch of one, as `services/acpctl/src/args/declared.rs` reads them. */
-export function flagsOf(spec: Json): string[] {
+export function flagsOf(spec: object): string[] {
   const flags: string[] = [];
   const gone: string[] = [];
-  const { notes, ...fields } = spec;
+  const { notes, ...fields }: Pick<SystemSpec, "notes"> = spec;
   for (const [field, value] of entries({ ...fields, ...notes })) {
     const flag = flagOf(field);
     if (value === null) gone.push(flag);
@@ -54,23 +67,23 @@ export function flagsOf(spec: Json): string[] {
 }
 
 /** The options of a verb, as `services/acpctl` reads them: one that is true stands alone. */
-export const switchesOf = (request: Json): string[] =>
+export const switchesOf = (request: object): string[] =>
   entries(request).map(([field, value]) => {
-    const [name, given] = field.endsWith("_ms") ? [field.replace(/_ms$/, "_s"), value / 1000] : [field, value];
+    const [name, given] = field.endsWith("_ms") ? [field.replace(/_ms$/, "_s"), Number(value) / 1000] : [field, value];
     return value === true ? `--${flagOf(name)}` : `--${flagOf(name)} ${word(written(name, given))}`;
   });
 
-const entries = (fields: Json): [string, Json][] =>
-  Object.entries<Json>(fields).filter(([, value]) => value !== undefined);
+const entries = (fields: object): [string, unknown][] =>
+  Object.entries(fields).filter(([, value]) => value !== undefined);
 
 /** One part, like a disk: what is given of it; what is taken away of it is added to `gone`. A variable is nothing but its value. */
-function partOf(flag: string, name: string, part: Json, gone: string[]): string[] {
+function partOf(flag: string, name: string, part: unknown, gone: string[]): string[] {
   if (part === null) {
     gone.push(`${flag}.${name}`);
     return [];
   }
   if (!isParts(part)) return [`--${flag} ${word(flag === "tag" && !part ? name : `${name}=${part}`)}`];
-  const fields = entries(part).flatMap(([field, value]): [string, Json][] =>
+  const fields = entries(part).flatMap(([field, value]): [string, unknown][] =>
     isParts(value) ? entries(value).map(([one, is]) => [`${field.replace(/s$/, "")}.${one}`, is]) : [[field, value]],
   );
   const given = fields.filter(([, value]) => value !== null);
@@ -112,7 +125,8 @@ const sortedParts = (text: string): string =>
     .join();
 /** A field of several things that somebody else has changed since it was typed into: what they have added would be taken away. */
 export const overtaken = (fields: [string, Field][], typed: Record<string, Typed>): [string, Field] | undefined =>
-  fields.find(([name, { lines, many, value = "" }]) => {
+  fields.find(([name, { lines, many, value: given }]) => {
+    const value = given ?? "";
     const mine = (lines || many) && typed[name];
     return mine && value !== mine.over && sortedParts(value) !== sortedParts(mine.text);
   });

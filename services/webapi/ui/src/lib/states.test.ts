@@ -1,9 +1,11 @@
 import { expect, test } from "vitest";
-import { type Member, named, type Quorum, statusOf, toResource } from "../api/shapes";
+import { named, statusOf } from "../api/resource";
+import { sample, sampleResource } from "../api/samples";
+import type { Facet, Node, QuorumStatus, Slot } from "../api/schema";
 import { heardVoters, isOff, memberStyle, systemStyle } from "./states";
 
 const system = (state: string, intent: string, trouble = "") =>
-  toResource(
+  sampleResource(
     {
       kind: "system",
       name: "web",
@@ -30,13 +32,13 @@ test("what a silent node said last is not shown as if it were so now", () => {
 });
 
 test("an object has a place on each of its nodes, with what was measured there", () => {
-  const slot = (reporter: string, facet: string, data: object) => ({ reporter, facet, age_ms: 5, data });
+  const slot = (reporter: string, facet: Facet, data: object) => ({ reporter, facet, age_ms: 5, data });
   const slots = [
     slot("storage@n1", "status", { state: "ready" }),
     slot("storage@n1", "stats", { free_bytes: 1 }),
     slot("storage@n2", "status", { state: "failed", reason: "no such directory" }),
   ];
-  const pool = toResource({ kind: "pool", name: "fast", uid: "u", slots }, 1000);
+  const pool = sampleResource({ kind: "pool", name: "fast", uid: "u", slots }, 1000);
   expect(pool.places.map(({ node, state, stats, heard }) => [node, state, stats, heard])).toEqual([
     ["n1", "ready", { free_bytes: 1 }, 995],
     ["n2", "failed", {}, 995],
@@ -45,13 +47,18 @@ test("an object has a place on each of its nodes, with what was measured there",
 });
 
 test("a system that started elsewhere does not say why its lost node could not start it", () => {
-  const slot = (node: string, data: object) => ({ reporter: `hypervisor@${node}`, facet: "status", age_ms: 5, data });
+  const slot = (node: string, data: object): Partial<Slot> => ({
+    reporter: `hypervisor@${node}`,
+    facet: "status",
+    age_ms: 5,
+    data,
+  });
   const slots = [
     slot("n1", { state: "failed", reason: "its disks cannot be opened" }),
     slot("n2", { state: "running", reason: "" }),
   ];
   const web = (node: string) =>
-    toResource({ kind: "system", name: "web", uid: "u", version: 3, spec: { node }, slots }, 1000);
+    sampleResource({ kind: "system", name: "web", uid: "u", version: 3, spec: { node }, slots }, 1000);
   expect([web("n2").state, web("n2").reason, statusOf(web("n2")).state]).toEqual(["running", "", "running"]);
   expect([web("n1").state, web("n1").reason]).toEqual(["failed", "its disks cannot be opened"]);
 });
@@ -66,7 +73,7 @@ test("a system whose disks cannot be made says so, and is off", () => {
 });
 
 test("members are offline, silent or parked, which are three things", () => {
-  const member = (change: Partial<Member>) => ({ name: "n1", uid: "1", ...change }) as Member;
+  const member = (change: Partial<Node>) => sample<Node>({ name: "n1", uid: "1", ...change });
   expect(memberStyle(member({ online: true, verdict: "online" })).glyph).toBe("runs");
   expect(memberStyle(member({ online: false, verdict: "online" })).glyph).toBe("unknown");
   expect(memberStyle(member({ online: false, verdict: "offline" })).glyph).toBe("down");
@@ -75,7 +82,7 @@ test("members are offline, silent or parked, which are three things", () => {
 
 test("in a minority, voters that nobody has measured count as silent", () => {
   const voters = ["n1", "n2", "n3"].map((name) => ({ uid: name, name, role: "follower" }));
-  const quorum = (degraded: string) => ({ node: "n1", degraded, voters }) as unknown as Quorum;
+  const quorum = (degraded: string) => sample<QuorumStatus>({ node: "n1", degraded, voters });
   expect(heardVoters(quorum(""), [])).toEqual([true, true, true]);
   expect(heardVoters(quorum("no majority"), [])).toEqual([true, false, false]);
 });

@@ -1,6 +1,7 @@
 //! The glyph and the word for the state of an object.
 
-import { type Json, type Member, named, nodeOf, type Quorum, type Resource, statusOf } from "../api/shapes";
+import { named, nodeOf, type Resource, statusOf } from "../api/resource";
+import type { Node, QuorumStatus } from "../api/schema";
 
 export type Glyph = "runs" | "stopped" | "paused" | "parked" | "moving" | "busy" | "warn" | "down" | "unknown";
 export interface StatusStyle {
@@ -9,22 +10,23 @@ export interface StatusStyle {
 }
 
 /** A system ought to run if somebody has started it and nobody has stopped it since. */
-export const oughtToRun = (system: Resource): boolean => statusOf(system).intent === "on";
+export const oughtToRun = (system: Resource<"system">): boolean => statusOf(system).intent === "on";
 
 /** Neither runs nor is on its way. */
-export const isOff = (system: Resource): boolean => ["stopped", "failed"].includes(system.state) || isStuck(system);
+export const isOff = (system: Resource<"system">): boolean =>
+  ["stopped", "failed"].includes(system.state) || isStuck(system);
 /** Its disks cannot be made, for the reason that it gives. */
-const isStuck = (system: Resource): boolean => system.state === "creating" && !!system.reason;
+const isStuck = (system: Resource<"system">): boolean => system.state === "creating" && !!system.reason;
 
 /** Whether a snapshot or a backup would contain anything. The image of a container is a disk without a volume. */
-export const hasVolumes = ({ spec }: Resource): boolean =>
+export const hasVolumes = ({ spec }: Resource<"system">): boolean =>
   named(spec.disks).some((disk) => spec.type !== "container" || disk.volume);
 
 /** Whether a part of its data is still only in a backup. */
-export const isRestoring = ({ spec }: Resource): boolean =>
-  Object.values<Json>(spec.disks ?? {}).some((disk) => disk.restoring);
+export const isRestoring = ({ spec }: Resource<"system">): boolean =>
+  Object.values(spec.disks ?? {}).some((disk) => disk.restoring);
 
-export function systemStyle(system: Resource, silent: ReadonlySet<string> = new Set()): StatusStyle {
+export function systemStyle(system: Resource<"system">, silent: ReadonlySet<string> = new Set()): StatusStyle {
   if (silent.has(nodeOf(system))) return { glyph: "unknown", word: "Unknown" };
   if (isStuck(system)) return { glyph: "warn", word: "Not created" };
   switch (system.state) {
@@ -48,7 +50,7 @@ export function systemStyle(system: Resource, silent: ReadonlySet<string> = new 
   }
 }
 
-export function memberStyle(member: Member): StatusStyle {
+export function memberStyle(member: Node): StatusStyle {
   if (member.parked || member.verdict === "parked") return { glyph: "parked", word: "Parked" };
   if (member.verdict === "offline") return { glyph: "down", word: "Offline" };
   if (member.online === false) return { glyph: "unknown", word: "Not responding" };
@@ -58,7 +60,7 @@ export function memberStyle(member: Member): StatusStyle {
 }
 
 /** Nodes whose objects are only known as they last were. */
-export const silentNodes = (members: Member[]): ReadonlySet<string> =>
+export const silentNodes = (members: Node[]): ReadonlySet<string> =>
   new Set(members.filter((one) => one.online === false || one.verdict === "offline").map((one) => one.name));
 
 /** Networks, pools, images, units and jobs. */
@@ -74,7 +76,7 @@ export function partGlyph(state: string): Glyph {
 const SILENT_MS = 5_000;
 
 /** Whether each voter is heard, as far as the node that answered knows: only a leader measures it. */
-export function heardVoters(quorum: Quorum, members: Member[]): boolean[] {
+export function heardVoters(quorum: QuorumStatus, members: Node[]): boolean[] {
   return quorum.voters.map((voter) => {
     if (voter.name === quorum.node) return true;
     if (voter.heard_ms != null) return voter.heard_ms < SILENT_MS;

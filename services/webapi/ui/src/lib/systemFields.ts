@@ -1,6 +1,6 @@
 //! What systems can be filtered by. Fields are called as the flags of `acpctl` are.
 
-import { type Json, named, nodeOf, type Resource } from "../api/shapes";
+import { named, nodeOf, type Resource } from "../api/resource";
 import type { Condition, Fields } from "./filter";
 import { systemStyle } from "./states";
 import { notesOf, tagWords } from "./tags";
@@ -24,7 +24,7 @@ export const FIELDS = [
 ];
 
 /** The fields that these conditions can use: if one has another field, the tags of all systems as well. */
-export function fieldNames(systems: Resource[], conditions: Condition[]): string[] {
+export function fieldNames(systems: Resource<"system">[], conditions: Condition[]): string[] {
   if (conditions.every(({ field }) => !field || FIELDS.includes(field))) return FIELDS;
   return [
     ...FIELDS,
@@ -32,10 +32,10 @@ export function fieldNames(systems: Resource[], conditions: Condition[]): string
   ];
 }
 
-const known = new WeakMap<Resource, { word: string; fields: Fields }>();
+const known = new WeakMap<Resource<"system">, { word: string; fields: Fields }>();
 
 /** The fields of a system. Most systems are the same as at the last look, and so are their fields. */
-export function fieldsOf(system: Resource, silent: ReadonlySet<string>): Fields {
+export function fieldsOf(system: Resource<"system">, silent: ReadonlySet<string>): Fields {
   const word = systemStyle(system, silent).word.toLowerCase();
   const before = known.get(system);
   if (before?.word === word) return before.fields;
@@ -44,20 +44,17 @@ export function fieldsOf(system: Resource, silent: ReadonlySet<string>): Fields 
   return fields;
 }
 
-function read(system: Resource, word: string): Fields {
+function read(system: Resource<"system">, word: string): Fields {
   const { spec, stats } = system;
   const { tags, description } = notesOf(system);
   const values = Object.entries(tags).flatMap(([name, value]) => [
     [`tag.${name}`, value],
     ...(FIELDS.includes(name) ? [] : [[name, value]]),
   ]);
-  const all = (parts: Json, field: string): string[] => [
-    ...new Set<string>(
-      named(parts)
-        .map((one) => one[field])
-        .filter(Boolean),
-    ),
-  ];
+  const all = <Field extends string, Part extends { [F in Field]?: string | null }>(
+    parts: Record<string, Part> | undefined,
+    field: Field & keyof Part,
+  ): string[] => [...new Set(named(parts).flatMap((one): string | [] => one[field] || []))];
   // Parts are looked through only if somebody asks for them: there may be 20,000 systems.
   return {
     ...Object.fromEntries(values),

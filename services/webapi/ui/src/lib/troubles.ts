@@ -2,12 +2,13 @@
 
 import type { Action } from "../api/action";
 import * as actions from "../api/actions";
-import { type Member, type Resource, type Score, type Step, statusOf } from "../api/shapes";
+import { type Resource, statusOf } from "../api/resource";
+import type { Node, Score, Step } from "../api/schema";
 import { listed, Some, span } from "./format";
 import { counted, isFull, usageOf } from "./poolUsage";
 import { type Glyph, memberStyle, systemStyle } from "./states";
 
-export interface Trouble {
+export interface ReportedProblem {
   id: string;
   glyph: Glyph;
   subject: string;
@@ -19,13 +20,13 @@ export interface Trouble {
 }
 
 export function troubles(
-  systems: Resource[],
-  pools: Resource[],
-  networks: Resource[],
-  members: Member[],
+  systems: Resource<"system">[],
+  pools: Resource<"pool">[],
+  networks: Resource<"network">[],
+  members: Node[],
   silent: ReadonlySet<string>,
-): Trouble[] {
-  const found: Trouble[] = [];
+): ReportedProblem[] {
+  const found: ReportedProblem[] = [];
   for (const system of systems) {
     const { since_ms: since, exit, trouble } = statusOf(system);
     const to = `/systems/${system.name}`;
@@ -96,7 +97,7 @@ export function troubles(
 }
 
 /** The summary at the top of the overview. */
-export function sentence(found: Trouble[]): string {
+export function sentence(found: ReportedProblem[]): string {
   const down = found.filter((one) => one.glyph === "down" && one.to.startsWith("/systems"));
   const nodes = found.filter((one) => one.glyph === "down" && one.to.startsWith("/nodes"));
   const rest = found.length - down.length - nodes.length;
@@ -136,7 +137,7 @@ export function remedyOf(all: { remedy?: Step[] }[]): Step[] {
  * Whether the problem of an alarm still exists. An alarm ends five minutes after its problem, so that one that comes and goes is a single
  * alarm; until then the monitor's score tells whether it exists.
  */
-export function isActive({ spec }: Resource, score: Score | undefined): boolean {
+export function isActive({ spec }: Resource<"alarm">, score: Score | undefined): boolean {
   if (spec.ended_ms) return false;
   const lines = score?.lines.filter((line) => line.rule === spec.rule && line.kind === spec.of);
   // A line lists 20 problems at most.
@@ -151,7 +152,7 @@ export function isActive({ spec }: Resource, score: Score | undefined): boolean 
 }
 
 /** Active alarms, grouped by problem: one alarm for each node that has it. */
-export const active = (alarms: Resource[], score: Score | undefined): Resource[][] =>
+export const active = (alarms: Resource<"alarm">[], score: Score | undefined): Resource<"alarm">[][] =>
   gathered(
     alarms.filter((one) => isActive(one, score)),
     ({ spec }) => [spec.rule, spec.object, spec.text, spec.acknowledged],

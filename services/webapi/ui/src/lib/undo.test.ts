@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
 import { remove } from "../api/actions";
-import type { Entry } from "../api/shapes";
+import type { Event } from "../api/schema";
 import { canUndo } from "./events";
 
 const log = (...actions: object[]) =>
-  actions.map((action, at) => ({ index: at + 1, action: { kind: "network", uid: "id", ...action } }) as Entry);
+  actions.map((action, at) => ({ index: at + 1, action: { kind: "network", uid: "id", ...action } }) as Event);
 const update = (patch: object, kind = "network") => ({ type: "update", kind, patch });
-const offers = (entries: Entry[]) => entries.map((entry) => canUndo(entry, undefined, entries));
+const offers = (entries: Event[]) => entries.map((entry) => canUndo(entry, undefined, entries));
 
 test("nothing is offered for a deleted object", () => {
   expect(offers(log(update({ nat: false })))).toEqual([true]);

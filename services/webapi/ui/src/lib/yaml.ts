@@ -1,6 +1,5 @@
 //! Writes values as YAML.
 
-import type { Json } from "../api/shapes";
 import { isParts } from "./spec";
 
 /** Words that YAML reads as something else than a text. */
@@ -10,12 +9,12 @@ const text = (value: string): string =>
   /^[A-Za-z/][\w./-]*$/.test(value) && !RESERVED.test(value) ? value : JSON.stringify(value);
 
 /** `indent`: the spaces before each line. */
-export function yaml(value: Json, indent = ""): string {
+export function yaml(value: unknown, indent = ""): string {
   if (typeof value === "string") return text(value);
   if (Array.isArray(value))
     return value.length ? value.map((one) => `\n${indent}- ${yaml(one, `${indent}  `).trimStart()}`).join("") : "[]";
   if (!isParts(value)) return JSON.stringify(value ?? null);
-  const fields = Object.entries<Json>(value).filter(([, one]) => one !== undefined);
+  const fields = Object.entries(value).filter(([, one]) => one !== undefined);
   if (!fields.length) return "{}";
   return fields
     .map(([key, one]) => {

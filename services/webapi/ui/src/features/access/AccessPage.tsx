@@ -5,8 +5,10 @@ import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useState } from "react";
 import { may } from "../../api/action";
 import { createToken, revokeKey, revokeToken, setRole, setVoters } from "../../api/actions";
-import { useAsked, useConnection, useMembers, useQuorum } from "../../api/live";
-import { type Asked, type Key, type List, paths, type Role, type Token } from "../../api/shapes";
+import { useApi } from "../../api/client";
+import { useConnection, useMembers, useQuorum } from "../../api/live";
+import { hasField } from "../../api/request";
+import type { CreateTokenReply, Role } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { ActionButton, Command } from "../../components/ActionButton";
@@ -23,10 +25,10 @@ import { Sessions, UserPanel, Users } from "./Users";
 const BROWSERS_MAX = 6;
 
 export function AccessPage() {
-  const keys = useAsked<List<Key>>(paths.keys);
-  const { data: requests } = useAsked<List<Asked>>("/v1/requests");
-  const { data: tokens } = useAsked<List<Token>>("/v1/tokens");
-  const { data: roles } = useAsked<List<Role>>("/v1/roles");
+  const keys = useApi("/v1/keys", { limit: 1000 });
+  const { data: requests } = useApi("/v1/requests", {});
+  const { data: tokens } = useApi("/v1/tokens", {});
+  const { data: roles } = useApi("/v1/roles", {});
   const { identity } = useConnection();
   const client = useQueryClient();
   const again = () => void client.invalidateQueries();
@@ -73,7 +75,7 @@ export function AccessPage() {
                 action={createToken()}
                 look="s"
                 done={({ body }) => {
-                  setToken(body.secret);
+                  if (hasField<CreateTokenReply>(body, "secret")) setToken(body.secret);
                   again();
                 }}
               />

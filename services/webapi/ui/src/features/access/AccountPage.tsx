@@ -4,9 +4,10 @@ import { Modal } from "@mantine/core";
 import { useQueryClient } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
-import { connection, type Identity } from "../../api/connection";
-import { useAsked, useConnection } from "../../api/live";
-import type { Declared } from "../../api/shapes";
+import { useApi } from "../../api/client";
+import { connection } from "../../api/connection";
+import { useConnection } from "../../api/live";
+import type { Principal } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { Failed, Head, Waiting } from "../../components/basics";
 import { Keys } from "./Keys";
@@ -36,8 +37,9 @@ export function AccountPage() {
   );
 }
 
-function Account({ identity: { name, user: uid } }: { identity: Identity }) {
-  const { data: user, error, refetch } = useAsked<Declared>(`/v1/users/${encodeURIComponent(name)}`);
+function Account({ identity }: { identity: Principal }) {
+  const [name, uid] = [identity.name ?? "", identity.user ?? ""];
+  const { data: user, error, refetch } = useApi("/v1/users/{name}", { name });
   const client = useQueryClient();
   const again = () => void client.invalidateQueries();
   const [change, setChange] = useState<keyof typeof TITLES>();
@@ -85,7 +87,7 @@ function Account({ identity: { name, user: uid } }: { identity: Identity }) {
           </ul>
         )}
       </section>
-      <Sessions owner={{ name, uid: uid! }} again={again} />
+      <Sessions owner={{ name, uid }} again={again} />
       <Keys owner={uid} again={again} />
       {change && (
         <Modal opened onClose={close} closeOnClickOutside={false} title={<b>{TITLES[change]}</b>} size={440} centered>

@@ -1,37 +1,20 @@
 //! Grants, and the ways to sign in: passwords and identity providers.
 
-import { type Action, may, SCOPES } from "../../api/action";
+import { may, SCOPES } from "../../api/action";
 import { change, declare, remove } from "../../api/actions";
 import { useConnection, useDeclared } from "../../api/live";
+import type { Resource } from "../../api/resource";
 import { redirectUri } from "../../api/session";
-import { type Declared, type Json, toResource } from "../../api/shapes";
 import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
+import { oneOf } from "../../forms/choices";
 import { ask, type Field, FormButton, More, type Question } from "../../forms/FormDialog";
 import { LOCAL, optionalList } from "./Users";
 
 const DAY_MS = 86_400_000;
 const KEEP = "keep";
-const nameField = (hint: string, existing?: Declared): Record<string, Field> =>
+const nameField = (hint: string, existing?: Resource): Record<string, Field> =>
   existing ? {} : { name: { label: "Name", hint } };
-const withSpec = (action: Action, fields: Json, flags: string): Action => ({
-  ...action,
-  command: `${action.command} ${flags}`,
-  body: action.body.spec ? { ...action.body, spec: { ...action.body.spec, ...fields } } : { ...action.body, ...fields },
-});
-/** Like `declare`, but also returns an action without changes if `hasMore`: the caller adds a field that has an option of its own. */
-function declared(
-  kind: "grant" | "provider",
-  name: string | undefined,
-  fields: Json,
-  existing: Declared | undefined,
-  hasMore = false,
-): Action | string {
-  const resource = existing && toResource({ ...existing, kind });
-  const made = declare(kind, name, fields, resource);
-  return typeof made === "string" && resource && hasMore ? change(resource, {}) : made;
-}
-
-const grantQuestion = (users: string[], grant?: Declared): Question =>
+const grantQuestion = (users: string[], grant?: Resource<"grant">): Question =>
   ask<string>({
     title: grant ? "Edit grant" : "New grant",
     about: "A grant gives users and groups a scope on the whole cluster. The highest scope of a user counts.",
@@ -65,14 +48,19 @@ const grantQuestion = (users: string[], grant?: Declared): Question =>
     },
     make: ({ name, scope, groups, users, days }) => {
       const until = days === KEEP ? grant?.spec.until_ms : days ? Date.now() + Number(days) * DAY_MS : undefined;
-      const fields = { may: scope, users: optionalList(users), groups: optionalList(groups), until_ms: until };
-      return fields.users || fields.groups ? declared("grant", name, fields, grant) : "Enter a group or select a user.";
+      const fields = {
+        may: oneOf(SCOPES, scope),
+        users: optionalList(users),
+        groups: optionalList(groups),
+        until_ms: until,
+      };
+      return fields.users || fields.groups ? declare("grant", name, fields, grant) : "Enter a group or select a user.";
     },
   });
 
 export function Grants({ again }: { again: () => void }) {
-  const { items: grants, error, retry } = useDeclared("grants");
-  const users = (useDeclared("users").items ?? []).map((one) => one.name);
+  const { items: grants, error, retry } = useDeclared("grant");
+  const users = (useDeclared("user").items ?? []).map((one) => one.name);
   const isAdmin = may(useConnection().identity?.scope, "admin");
   return (
     <section className="sec">
@@ -115,7 +103,7 @@ export function Grants({ again }: { again: () => void }) {
   );
 }
 
-const providerQuestion = (provider?: Declared): Question =>
+const providerQuestion = (provider?: Resource<"provider">): Question =>
   ask<string>({
     title: provider ? "Edit provider" : "Add provider",
     about: (
@@ -134,33 +122,29 @@ const providerQuestion = (provider?: Declared): Question =>
     },
     make: ({ name, issuer, client, secret, claim }) => {
       if (!issuer || !client) return "Enter the issuer and the client ID.";
-      const made = declared(
-        "provider",
-        name,
-        { issuer: issuer.trim(), client_id: client.trim(), groups_claim: claim || undefined },
-        provider,
-        !!secret,
-      );
+      const fields = { issuer: issuer.trim(), client_id: client.trim(), groups_claim: claim || undefined };
+      const made = declare("provider", name, fields, provider);
+      if (!secret || (typeof made === "string" && !provider)) return made;
+      const { command } = typeof made === "string" ? change(provider!, {}) : made;
+      const sent = declare("provider", name, { ...fields, client_secret: secret }, provider);
       // The command reads the secret from a file, so that it can be copied without it.
-      return typeof made === "string" || !secret
-        ? made
-        : withSpec(made, { client_secret: secret }, "--client-secret @FILE");
+      return typeof sent === "string" ? sent : { ...sent, command: `${command} --client-secret @FILE` };
     },
   });
 
-const policyQuestion = (local: Declared | undefined, isRequired: boolean): Question => ({
+const policyQuestion = (local: Resource<"provider"> | undefined, isRequired: boolean): Question => ({
   title: isRequired ? "Make optional" : "Require second factor",
   about: isRequired
     ? "Users who have a second factor keep it. The others sign in with their password alone."
     : "Users without a second factor have to set one up at their next sign-in.",
   make: () => {
-    const made = declared("provider", LOCAL, { second_factor: isRequired ? "optional" : "required" }, local);
+    const made = declare("provider", LOCAL, { second_factor: isRequired ? "optional" : "required" }, local);
     return typeof made === "string" ? made : { ...made, label: "Save" };
   },
 });
 
 export function Providers({ again }: { again: () => void }) {
-  const { items: all, error, retry } = useDeclared("providers");
+  const { items: all, error, retry } = useDeclared("provider");
   const isAdmin = may(useConnection().identity?.scope, "admin");
   const local = all?.find((one) => one.name === LOCAL);
   const isRequired = local?.spec.second_factor === "required";
@@ -198,9 +182,9 @@ export function Providers({ again }: { again: () => void }) {
                 <span className="grow wrapped">
                   <b>{provider.name}</b>
                   <small className="s3 small">{provider.spec.issuer}</small>
-                  {provider.status?.reason && (
+                  {provider.reason && (
                     <small className="warn small">
-                      <Said text={provider.status.reason} />
+                      <Said text={provider.reason} />
                     </small>
                   )}
                 </span>

@@ -3,7 +3,7 @@
 import { IconServerBolt } from "@tabler/icons-react";
 import { useState } from "react";
 import { approve, reject } from "../../api/actions";
-import type { Asked } from "../../api/shapes";
+import type { PendingJoinRequest } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Age } from "../../components/basics";
 import { Cmd } from "../../components/Cmd";
@@ -16,7 +16,7 @@ import { sameDigits } from "./fingerprint";
 const grouped = (digits: string): string =>
   (digits.match(/.{1,32}/g) ?? []).map((line) => line.match(/.{1,4}/g)!.join(" ")).join("\n");
 
-export function Joining({ asked, again }: { asked: Asked; again: () => void }) {
+export function Joining({ asked, again }: { asked: PendingJoinRequest; again: () => void }) {
   const [typed, setTyped] = useState("");
   const now = useClock();
   const same = sameDigits(asked.fingerprint, typed);

@@ -3,18 +3,21 @@
 import { Modal, NativeSelect, TextInput } from "@mantine/core";
 import { IconKey } from "@tabler/icons-react";
 import { useState } from "react";
-import { type Action, may, SCOPES, type Scope } from "../../api/action";
+import { type Action, may, rankOf, SCOPES } from "../../api/action";
 import { createKey, revokeKey } from "../../api/actions";
-import { useAsked, useConnection, useDeclared } from "../../api/live";
-import { type Key, type List, paths } from "../../api/shapes";
+import { useApi } from "../../api/client";
+import { useConnection, useDeclared } from "../../api/live";
+import { hasField } from "../../api/request";
+import type { CreateKeyReply, Key, Scope, UserScope } from "../../api/schema";
 import { ActionButton, Command } from "../../components/ActionButton";
 import { Failed, Head, Time, Waiting } from "../../components/basics";
 import { Cmd } from "../../components/Cmd";
+import { oneOf } from "../../forms/choices";
 import { browserSince, some } from "../../lib/format";
 import { type Line, useEventLines } from "../events";
 
 export const ScopeHeads = () => SCOPES.map((scope) => <th key={scope}>{scope}</th>);
-export const ScopeBars = ({ scope }: { scope: string | undefined }) =>
+export const ScopeBars = ({ scope }: { scope: Scope | null | undefined }) =>
   SCOPES.map((one) => (
     <td key={one} className="right">
       <i data-has={may(scope, one) || undefined} aria-label={may(scope, one) ? "yes" : "no"} role="img" />
@@ -30,9 +33,9 @@ const forAnyScope = (action: Action): Action => ({ ...action, scope: "read" });
 
 /** `owner`: lists only the keys of the user with this uid. */
 export function Keys({ owner, again }: { owner?: string; again: () => void }) {
-  const { data, error, refetch } = useAsked<List<Key>>(paths.keys);
+  const { data, error, refetch } = useApi("/v1/keys", { limit: 1000 });
   const [isNew, setNew] = useState(false);
-  const [made, setMade] = useState<{ name: string; scope: string; secret: string }>();
+  const [made, setMade] = useState<{ name: string; scope: Scope; secret: string }>();
   const list = (data?.items ?? []).filter((key) => !browserSince(key.name) && (!owner || key.owner === owner));
   const ending = list.filter((key) => key.expires_ms && key.expires_ms < Date.now() + 7 * 86_400_000).length;
   const create = useMayManage() && (
@@ -95,7 +98,7 @@ function Did({ line, made }: { line: Line | undefined; made: number }) {
 }
 
 function KeyTable({ keys, made, again }: { keys: Key[]; made: string | undefined; again: () => void }) {
-  const users = useDeclared("users").items;
+  const users = useDeclared("user").items;
   const mayManage = useMayManage();
   const did = new Map<string, Line>();
   const lines = useEventLines();
@@ -146,14 +149,14 @@ function KeyTable({ keys, made, again }: { keys: Key[]; made: string | undefined
 
 const reveal = (card: HTMLElement | null): void => void card?.scrollIntoView({ block: "nearest" });
 
-function Secret({ name, scope, secret, close }: { name: string; scope: string; secret: string; close: () => void }) {
+function Secret({ name, scope, secret, close }: { name: string; scope: Scope; secret: string; close: () => void }) {
   const can = [
     "Read everything",
     "Start and stop systems, use consoles",
     "Create, change and delete objects",
     "Manage nodes, users and keys",
   ];
-  const rank = SCOPES.indexOf(scope as Scope);
+  const rank = rankOf(scope);
   return (
     <section className="card stack" role="status" ref={reveal}>
       <div className="row">
@@ -181,10 +184,10 @@ function NewKey({
   made,
 }: {
   close: () => void;
-  made: (key: { name: string; scope: string; secret: string }) => void;
+  made: (key: { name: string; scope: Scope; secret: string }) => void;
 }) {
   const [name, setName] = useState("");
-  const [scope, setScope] = useState("read");
+  const [scope, setScope] = useState<UserScope>("read");
   const [days, setDays] = useState("");
   const { identity } = useConnection();
   const action = forAnyScope(createKey(name, scope, Number(days) || undefined));
@@ -201,7 +204,7 @@ function NewKey({
         <NativeSelect
           label="Scope"
           value={scope}
-          onChange={(event) => setScope(event.target.value)}
+          onChange={(event) => setScope(oneOf(SCOPES, event.target.value) ?? "read")}
           data={SCOPES.filter((one) => may(identity?.scope, one))}
         />
         <NativeSelect
@@ -225,7 +228,7 @@ function NewKey({
           action={action}
           look="pri"
           not={name ? undefined : "Enter a name."}
-          done={({ body }) => made({ name, scope, secret: body.secret })}
+          done={({ body }) => hasField<CreateKeyReply>(body, "secret") && made({ name, scope, secret: body.secret })}
         />
       </div>
     </Modal>

@@ -5,33 +5,38 @@ import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { may, SCOPES } from "../../api/action";
 import { declare, endSession, linkUser, remove, resetUser } from "../../api/actions";
+import { useApi } from "../../api/client";
 import type { ApiResponse } from "../../api/connection";
-import { useAsked, useConnection, useDeclared, useLacksAccount } from "../../api/live";
+import { useConnection, useDeclared, useLacksAccount } from "../../api/live";
+import { hasField } from "../../api/request";
+import { type Resource, statusOf } from "../../api/resource";
+import type { Key, ResetUserReply, UserSpec } from "../../api/schema";
 import { setupUrl } from "../../api/session";
-import { type Declared, type Json, type Key, type List, paths, type Session, toResource } from "../../api/shapes";
 import { Panel } from "../../app/Page";
 import { ActionButton, Command } from "../../components/ActionButton";
 import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
+import { oneOf } from "../../forms/choices";
 import { ask, type Field, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
 import { listed, some } from "../../lib/format";
 import { ScopeBars, ScopeHeads } from "./Keys";
 
 /** The provider of users with a password. */
 export const LOCAL = "local";
-export const providerOf = ({ spec }: Declared): string | undefined =>
+export const providerOf = ({ spec }: { spec: UserSpec }): string | undefined =>
   spec.provider === LOCAL ? undefined : (spec.provider ?? undefined);
 /** An empty list removes its field from a spec. */
 export const optionalList = (text = ""): string[] | undefined => (listOf(text).length ? listOf(text) : undefined);
 
-const isExternal = ({ provider }: Json): boolean => !!provider && provider !== LOCAL;
-const fieldsOf = (spec: Json): Record<string, Field> => ({
+type FormValues = Record<string, string>;
+const isExternal = ({ provider }: FormValues): boolean => !!provider && provider !== LOCAL;
+const fieldsOf = (spec: UserSpec): Record<string, Field> => ({
   display: { label: "Full name", hint: "optional", value: spec.display },
   scope: { label: "Scope", choices: [{ value: "", label: "only from grants" }, ...SCOPES], value: spec.may },
   groups: { label: "Groups, separated by commas", hint: "optional", value: spec.groups?.join(",") },
 });
-const specOf = ({ display, scope, groups }: Json): Json => ({
+const specOf = ({ display, scope, groups }: FormValues): UserSpec => ({
   display: display || undefined,
-  may: scope || undefined,
+  may: oneOf(SCOPES, scope),
   groups: optionalList(groups),
 });
 
@@ -59,10 +64,10 @@ const newUser = (providers: string[], isFirst: boolean): Question =>
     },
   });
 
-function questionsOf(user: Declared, keys: Key[], isMe: boolean): (Question | false)[] {
+function questionsOf(user: Resource<"user">, keys: Key[], isMe: boolean): (Question | false)[] {
   const { name, spec } = user;
-  const set = (fields: Json, label = "Save") => {
-    const made = declare("user", name, fields, toResource({ ...user, kind: "user" }));
+  const set = (fields: UserSpec, label = "Save") => {
+    const made = declare("user", name, fields, user);
     return typeof made === "string" ? made : { ...made, label };
   };
   const owned = keys.filter((key) => key.owner === user.uid).map((key) => key.name);
@@ -76,7 +81,7 @@ function questionsOf(user: Declared, keys: Key[], isMe: boolean): (Question | fa
       fields: fieldsOf(spec),
       make: (values) => set(specOf(values)),
     }),
-    user.status?.state === "unlinked" &&
+    user.state === "unlinked" &&
       ask<string>({
         title: "Link user",
         about: `The provider of ${name} has another issuer now. The next person who signs in there with this login becomes ${name}, and gets the API keys.`,
@@ -89,7 +94,7 @@ function questionsOf(user: Declared, keys: Key[], isMe: boolean): (Question | fa
       make: () => resetUser(name),
     },
     isLocal &&
-      !!user.status?.second_factor && {
+      !!statusOf(user).second_factor && {
         title: "Reset second factor",
         about: `Removes the second factor and the recovery codes of ${name}. The password stays.`,
         make: () => resetUser(name, true),
@@ -111,15 +116,15 @@ function questionsOf(user: Declared, keys: Key[], isMe: boolean): (Question | fa
 }
 
 export function Users({ shown, again }: { shown: string | undefined; again: () => void }) {
-  const { items: users, error, retry } = useDeclared("users");
-  const providers = (useDeclared("providers").items ?? []).map((one) => one.name).filter((name) => name !== LOCAL);
-  const keys = useAsked<List<Key>>(paths.keys).data?.items ?? [];
+  const { items: users, error, retry } = useDeclared("user");
+  const providers = (useDeclared("provider").items ?? []).map((one) => one.name).filter((name) => name !== LOCAL);
+  const keys = useApi("/v1/keys", { limit: 1000 }).data?.items ?? [];
   const { identity } = useConnection();
   const isAdmin = may(identity?.scope, "admin");
   const isFirst = useLacksAccount();
   const [setup, setSetup] = useState<{ url: string; isOwn: boolean }>();
-  const done = ({ body }: ApiResponse<Json>) => {
-    body?.secret &&
+  const done = ({ body }: ApiResponse) => {
+    if (hasField<ResetUserReply>(body, "secret"))
       setSetup({ url: setupUrl(body.secret), isOwn: identity?.kind !== "user" && (users?.length ?? 0) < 2 });
     again();
   };
@@ -151,7 +156,7 @@ export function Users({ shown, again }: { shown: string | undefined; again: () =
             </thead>
             <tbody>
               {users.map((user) => {
-                const { state, scope, second_factor: hasCode, signed_in_ms: last } = user.status ?? {};
+                const { state, scope, second_factor: hasCode, signed_in_ms: last } = statusOf(user);
                 return (
                   <tr key={user.uid} data-shown={user.name === shown || undefined}>
                     <td className="ell name">
@@ -222,7 +227,7 @@ export function Users({ shown, again }: { shown: string | undefined; again: () =
 
 /** The server's explanation of a user's scope. */
 export function AccessReason({ name }: { name: string }) {
-  const { data, error } = useAsked<{ scope?: string; reason: string }>(`/v1/users/${encodeURIComponent(name)}/access`);
+  const { data, error } = useApi("/v1/users/{name}/access", { name });
   if (!data) return error ? <Failed error={error} /> : <Waiting rows={1} />;
   return (
     <p className="s2 wrapped">
@@ -232,7 +237,8 @@ export function AccessReason({ name }: { name: string }) {
 }
 
 export function UserPanel({ name, close }: { name: string; close: () => void }) {
-  const { spec, status } = useDeclared("users").items?.find((one) => one.name === name) ?? {};
+  const user = useDeclared("user").items?.find((one) => one.name === name);
+  const [spec, groups] = [user?.spec, user && statusOf(user).groups];
   return (
     <Panel title={`Access of ${name}`} close={close}>
       <AccessReason name={name} />
@@ -241,7 +247,7 @@ export function UserPanel({ name, close }: { name: string; close: () => void }) 
           Login at {spec.provider}: {spec.login}
         </p>
       )}
-      {status?.groups?.length > 0 && <p className="s2 wrapped">Groups: {status.groups.join(", ")}</p>}
+      {!!groups?.length && <p className="s2 wrapped">Groups: {groups.join(", ")}</p>}
       <Link to="/events" search={{ by: name }} className="btn">
         Show events
       </Link>
@@ -254,7 +260,7 @@ const SESSIONS_SHOWN = 6;
 
 /** `owner`: lists only the sessions of this user. */
 export function Sessions({ owner, again }: { owner?: { name: string; uid: string }; again: () => void }) {
-  const { data, error, refetch } = useAsked<List<Session>>("/v1/sessions?limit=1000");
+  const { data, error, refetch } = useApi("/v1/sessions", { limit: 1000 });
   const { identity } = useConnection();
   const [isAll, setAll] = useState(false);
   const sessions = (data?.items ?? [])

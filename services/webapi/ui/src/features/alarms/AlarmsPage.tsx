@@ -4,12 +4,15 @@ import { IconCheck, IconPlayerPause } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import type { Action } from "../../api/action";
 import { change, create, declare, remove } from "../../api/actions";
-import { useAsked, useOthers } from "../../api/live";
-import { type Asked, type List, paths, type Resource } from "../../api/shapes";
+import { useApi } from "../../api/client";
+import { useObjects, useOthers } from "../../api/live";
+import type { Resource } from "../../api/resource";
+import type { Kind } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
+import { oneOf } from "../../forms/choices";
 import { ask, type Field, FormButton, More, type Question } from "../../forms/FormDialog";
 import { flagTime, listed, some, span, upper } from "../../lib/format";
 import { word } from "../../lib/spec";
@@ -21,14 +24,14 @@ const HOUR_MS = 3_600_000;
 /** Resolved alarms that are listed. */
 const RESOLVED_MAX = 50;
 
-function sentence(now: Resource[][]): string {
+function sentence(now: Resource<"alarm">[][]): string {
   if (!now.length) return "No active alarms";
   const urgent = now.filter(([one]) => one!.spec.severity === "error").length;
   return `${some(now.length, "active alarm")}${urgent ? `, ${some(urgent, "error")}` : ""}`;
 }
 
 /** `alarms`: those of one problem, one for each node that has it. */
-const acknowledging = (alarms: Resource[]): Question =>
+const acknowledging = (alarms: Resource<"alarm">[]): Question =>
   ask({
     title: "Acknowledge",
     about: "No more notifications are sent about this alarm until it is resolved or gets worse.",
@@ -70,7 +73,7 @@ const silencing = (name = "maintenance", only?: string): Question =>
   });
 
 /** The kinds that a rule can look at, each with a condition that fits. */
-const LOOKED_AT: Record<string, string> = {
+const LOOKED_AT = {
   system: "cpu>=90",
   node: "cpu>=95",
   pool: "volumes>=500",
@@ -80,29 +83,32 @@ const LOOKED_AT: Record<string, string> = {
   service: "restarts>=3",
   pipeline: "waiting>=1000",
   job: "state=failed",
-};
+} satisfies Partial<Record<Kind, string>>;
+const RULE_KINDS = Object.keys(LOOKED_AT) as (keyof typeof LOOKED_AT)[];
 const SEVERITIES = { warning: "warning", error: "error" } as const;
 
 /** Of a new rule, or of one that is there. */
-const ruleQuestion = (rule?: Resource): Question =>
+const ruleQuestion = (rule?: Resource<"rule">): Question =>
   ask({
     title: rule ? "Edit" : "Add rule",
     about: "Raises an alarm for each object that meets the condition, and lowers the health score.",
     fields: {
       ...(rule ? {} : { name: { label: "Name", hint: "busy" } }),
-      of: { label: "Objects", value: rule?.spec.of ?? "system", choices: Object.keys(LOOKED_AT) },
+      of: { label: "Objects", value: rule?.spec.of ?? "system", choices: RULE_KINDS },
       when: { label: "Condition", hint: "cpu>=90 node!=n2", value: rule?.spec.when },
       minutes: { label: "For, in minutes", value: String((rule?.spec.for_s ?? 60) / 60) },
       severity: {
         label: "Severity",
-        value: SEVERITIES[(rule?.spec.severity ?? "warning") as keyof typeof SEVERITIES],
+        value: rule?.spec.severity ?? "warning",
         choices: Object.values(SEVERITIES),
       },
       text: { label: "Text of the alarm", hint: "needs more CPUs", value: rule?.spec.text },
       remedy: { label: "Command that fixes it", hint: "acpctl system restart web", value: rule?.spec.remedy },
     } as Record<"name" | "of" | "when" | "minutes" | "severity" | "text" | "remedy", Field>,
-    make: ({ name, of, when, minutes, severity, text, remedy }) => {
-      if (!when) return `Enter a condition, like ${LOOKED_AT[of]}.`;
+    make: ({ name, of: chosen, when, minutes, severity, text, remedy }) => {
+      const kind = oneOf(RULE_KINDS, chosen);
+      const of = kind ?? rule?.spec.of;
+      if (!when) return `Enter a condition, like ${LOOKED_AT[kind ?? "system"]}.`;
       if (!(Number(minutes) >= 0)) return "Enter a number of minutes, like 5.";
       const error = severity === SEVERITIES.error ? "error" : rule ? "warning" : undefined;
       const said = (text: string) => text || (rule ? "" : undefined);
@@ -170,7 +176,7 @@ function Rules() {
 }
 
 export function AlarmsPage() {
-  const { data, refetch } = useAsked<List<Asked>>("/v1/requests");
+  const { data, refetch } = useApi("/v1/requests", {});
   const requests = data?.items ?? [];
   return (
     <Page title="Alarms" isNow>
@@ -197,7 +203,7 @@ export function AlarmsPage() {
 
 function Alarms() {
   const alarms = useOthers("alarm");
-  const { error } = useAsked(paths.all("alarm"));
+  const { error } = useObjects("alarm");
   const mutes = (useOthers("mute") ?? []).filter(({ spec }) => !spec.until_ms || spec.until_ms > Date.now());
   const newest = [...(alarms ?? [])].sort((a, b) => b.spec.since_ms - a.spec.since_ms);
   const score = useScore();
@@ -278,7 +284,7 @@ function Alarms() {
 }
 
 /** One problem, with an alarm for each node that has it. */
-function Alarm({ same }: { same: Resource[] }) {
+function Alarm({ same }: { same: Resource<"alarm">[] }) {
   const { name, spec } = same[0]!;
   const nodes = same.flatMap(({ spec: { at, object } }) => (at && at !== object ? [at] : []));
   const isBad = spec.severity === "error";

@@ -2,9 +2,9 @@
 
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
-import type { Action, Scope } from "../../api/action";
-import { useAsked } from "../../api/live";
-import type { Member, Score, Step, Trouble } from "../../api/shapes";
+import type { Action } from "../../api/action";
+import { useApi } from "../../api/client";
+import type { Node, Scope, Score, Step, Trouble } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Said } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
@@ -104,7 +104,7 @@ function Row({ kind, same, isBad, points, more }: RowProps) {
 
 /** The cluster's score; nothing while no monitor judges: what one has said before is none. */
 export function useScore(enabled = true): Score | undefined {
-  const { data, isError } = useAsked<Score>("/v1/score", 5_000, enabled);
+  const { data, isError } = useApi("/v1/score", {}, { enabled });
   return isError ? undefined : data;
 }
 
@@ -116,7 +116,7 @@ const lasting = ({ since_ms: since, first_ms: first }: Trouble): string =>
 export const isOfNode = ({ uid, name }: { uid: string; name: string }, kind: string, trouble: Trouble): boolean =>
   trouble.uid === uid || (trouble.node === name && kind !== "system");
 /** How nodes look with what is wrong on them. */
-export function useMemberStyle(): (member: Member) => StatusStyle {
+export function useMemberStyle(): (member: Node) => StatusStyle {
   const lines = useScore()?.lines ?? [];
   return (member) => {
     const look = memberStyle(member);

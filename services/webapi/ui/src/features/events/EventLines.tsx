@@ -4,7 +4,7 @@ import { Link } from "@tanstack/react-router";
 import { useMemo } from "react";
 import { undo } from "../../api/actions";
 import { nameOf, useDeclared, useLog, useMembers } from "../../api/live";
-import type { Entry } from "../../api/shapes";
+import type { Event } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Time } from "../../components/basics";
 import { useAt } from "../../lib/at";
@@ -16,9 +16,9 @@ export function useNames(): (uid: string) => string | undefined {
   const members = useMembers();
   const { entries } = useLog();
   const users = useDeclared(
-    "users",
+    "user",
     60_000,
-    entries.some(({ action }) => action?.type === "account" || action?.kind === "user"),
+    entries.some(({ action }) => action?.type === "account" || (action && "kind" in action && action.kind === "user")),
   ).items;
   return useMemo(() => {
     const names = new Map<string, string>();
@@ -29,7 +29,7 @@ export function useNames(): (uid: string) => string | undefined {
 }
 
 export interface Line {
-  entry: Entry;
+  entry: Event;
   told: Told;
   changes?: Change[];
 }
@@ -52,11 +52,12 @@ export function Undo({ line: { entry, changes } }: { line: Line }) {
   const { entries } = useLog();
   return (
     !isPast &&
+    entry.action?.type === "update" &&
     canUndo(entry, changes, entries) && <ActionButton action={undo(entry.index, entry.action.kind)} look="s" />
   );
 }
 
-export function who({ actor }: Entry): string {
+export function who({ actor }: Event): string {
   if (!actor) return "the cluster";
   return browserSince(actor.replace(/^key (\S+).*/, "$1")) ? "a browser (sign-in link)" : actor;
 }

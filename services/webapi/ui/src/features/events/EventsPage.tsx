@@ -4,20 +4,20 @@ import { IconEqual, IconMinus, IconPlus } from "@tabler/icons-react";
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { Fragment, useCallback, useEffect, useMemo, useRef, useState } from "react";
 import { asCurl } from "../../api/action";
-import { change } from "../../api/actions";
-import { connection } from "../../api/connection";
+import { restoreSpec } from "../../api/actions";
+import { get } from "../../api/client";
 import { readOlder, useLog, useNow, usePast } from "../../api/live";
 import { inWords } from "../../api/problem";
-import type { Entry, Kind, Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { Event, Kind } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { ActionButton } from "../../components/ActionButton";
 import { Time, Waiting } from "../../components/basics";
 import { useAt } from "../../lib/at";
-import { compare, type Difference } from "../../lib/events";
+import { compare, type Difference, objectUid } from "../../lib/events";
 import { count, moment, Some } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
-import { patchBack } from "../../lib/spec";
 import { type Line, Undo, useEventLines, who } from "./EventLines";
 import { Timeline } from "./Timeline";
 
@@ -167,9 +167,7 @@ function Verify() {
   const [said, setSaid] = useState("");
   const verify = async () => {
     setSaid("Verifying");
-    const found = await connection
-      .get<{ first: number; last: number; broken_at?: number | null }>("/v1/events/verification")
-      .catch(inWords);
+    const found = await get("/v1/events/verification", {}).catch(inWords);
     if (typeof found === "string") setSaid(found);
     else
       setSaid(
@@ -189,7 +187,7 @@ function Verify() {
   );
 }
 
-function Moment({ entry }: { entry: Entry }) {
+function Moment({ entry }: { entry: Event }) {
   return (
     <li className="moment violet">
       <b>{entry.time_ms ? moment(entry.time_ms) : `Entry ${entry.index}`}</b>
@@ -246,7 +244,7 @@ function Differences({ at }: { at: number }) {
         <Waiting rows={10} />
       </section>
     );
-  const last = (uid: string) => entries.find((entry) => entry.action?.uid === uid && entry.index > at);
+  const last = (uid: string) => entries.find((entry) => objectUid(entry) === uid && entry.index > at);
   return (
     <section>
       <h1 className="say">
@@ -263,8 +261,8 @@ function Differences({ at }: { at: number }) {
             key={one.uid}
             one={one}
             entry={last(one.uid)}
-            resource={now[one.kind as Kind]?.find((resource) => resource.uid === one.uid)}
-            was={past[DECLARED.indexOf(one.kind as Kind)]?.data?.find((resource) => resource.uid === one.uid)}
+            resource={now[one.kind]?.find((resource) => resource.uid === one.uid)}
+            was={past[DECLARED.indexOf(one.kind)]?.data?.find((resource) => resource.uid === one.uid)}
           />
         ))}
       </ul>
@@ -282,7 +280,7 @@ function Different({
   was,
 }: {
   one: Difference;
-  entry: Entry | undefined;
+  entry: Event | undefined;
   resource: Resource | undefined;
   was: Resource | undefined;
 }) {
@@ -322,7 +320,7 @@ function Different({
 }
 
 function PutBack({ resource, was }: { resource: Resource; was: Resource }) {
-  const action = change(resource, patchBack(was.spec, resource.spec));
+  const action = restoreSpec(resource, was);
   // `acpctl` sets some fields only; the request sets all.
   return <ActionButton action={{ ...action, label: "Restore", command: asCurl(action) }} look="s" inPast />;
 }

@@ -6,8 +6,9 @@ import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { may } from "../../api/action";
 import { cancelJob } from "../../api/actions";
-import { useAsked, useConnection, useNow } from "../../api/live";
-import { nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { useApi } from "../../api/client";
+import { useConnection, useNow } from "../../api/live";
+import { nodeOf, type Resource, statusOf } from "../../api/resource";
 import { ActionButton } from "../../components/ActionButton";
 import { Age, Bar, NodeLink, Said, Time, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
@@ -20,8 +21,8 @@ import { partGlyph } from "../../lib/states";
 import { see, seenAt, subscribeSeen } from "./seen";
 
 const SHOWN_MAX = 100;
-const uidOf = (job: Resource): string => job.uid;
-const glyphOf = (job: Resource) =>
+const uidOf = (job: Resource<"job">): string => job.uid;
+const glyphOf = (job: Resource<"job">) =>
   job.state === "succeeded" ? (
     <IconCheck size={14} stroke={2} className="icon ok" role="img" aria-label={job.state} />
   ) : (
@@ -136,8 +137,9 @@ export function Jobs({ end }: { end?: React.ReactNode }) {
 const isToday = (ms: number): boolean => new Date(ms).toDateString() === new Date().toDateString();
 
 /** The percentage of a running job, and the time left as soon as its speed is known. */
-export function JobProgress({ job }: { job: Resource }) {
-  const { percent = 0, step, verb } = statusOf(job);
+export function JobProgress({ job }: { job: Resource<"job"> }) {
+  const { step = "", verb } = statusOf(job);
+  const percent = statusOf(job).percent ?? 0;
   const seen = useRef<{ step: string; first: Progress; last: Progress }>(undefined);
   const now = { ms: Date.now(), percent };
   if (!seen.current || seen.current.step !== step || percent < seen.current.last.percent)
@@ -154,12 +156,13 @@ function Row({
   isGone,
   choose,
 }: {
-  job: Resource;
+  job: Resource<"job">;
   isChosen: boolean;
   isGone?: boolean;
   choose: () => void;
 }) {
-  const { percent, step, started_ms: start, ended_ms: end, error } = statusOf(job);
+  const { percent, step = "", started_ms: start = 0, error } = statusOf(job);
+  const end = statusOf(job).ended_ms ?? start;
   return (
     <li data-uid={job.uid} data-gone={isGone || undefined} aria-current={isChosen || undefined}>
       <button type="button" tabIndex={-1} onClick={choose}>
@@ -194,22 +197,23 @@ function Row({
 }
 
 /** The steps of a job, and what else its service has written about it. */
-function useJobLog(job: Resource): LogEntry[] {
-  const { object_name: name = "", started_ms: start, ended_ms: end } = statusOf(job);
-  const { data } = useAsked<{ lines: string[] }>(
-    `/v1/nodes/${encodeURIComponent(nodeOf(job))}/jobs/${job.uid}/log`,
-    isRunning(job) ? 3_000 : 30_000,
+function useJobLog(job: Resource<"job">): LogEntry[] {
+  const { object_name: name = "", started_ms: start = 0, ended_ms: end } = statusOf(job);
+  const { data } = useApi(
+    "/v1/nodes/{node}/jobs/{uid}/log",
+    { node: nodeOf(job), uid: job.uid },
+    { refetchInterval: isRunning(job) ? 3_000 : 30_000 },
   );
   return entriesOfJob(data?.lines ?? [], job.uid, name, start, end);
 }
 
 /** The log and the result of a job, with the link to its object. */
-function Details({ job }: { job: Resource }) {
+function Details({ job }: { job: Resource<"job"> }) {
   const { identity } = useConnection();
-  const { started_ms: start, ended_ms: end, step, percent, error, cancellable } = statusOf(job);
+  const { started_ms: start = 0, ended_ms: end, step, percent, error, cancellable } = statusOf(job);
   const object = objectOf(job);
   const entries = useJobLog(job);
-  const isDeleted = job.state === "succeeded" && statusOf(job).verb.endsWith("-delete");
+  const isDeleted = job.state === "succeeded" && statusOf(job).verb?.endsWith("-delete");
   return (
     <section className="job" aria-label={jobTitle(job)}>
       <div className="row wrap">
@@ -231,7 +235,7 @@ function Details({ job }: { job: Resource }) {
             , running for <Age since={start} />
           </>
         ) : (
-          `, took ${span(end - start)}`
+          `, took ${span((end ?? start) - start)}`
         )}
       </p>
       <ol className="mono">

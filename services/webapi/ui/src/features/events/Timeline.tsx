@@ -3,7 +3,7 @@
 import { useNavigate } from "@tanstack/react-router";
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
 import { readOlder, useConnection, useLog, useQuorum } from "../../api/live";
-import type { Entry } from "../../api/shapes";
+import type { Event } from "../../api/schema";
 import { useAt } from "../../lib/at";
 import { count, some, span } from "../../lib/format";
 import { useClock } from "../../lib/hooks";
@@ -25,7 +25,7 @@ export function useTravel(): (at: number | undefined) => void {
 }
 
 /** The newest entry that is not after this time. */
-const entryAt = (entries: Entry[], time: number): Entry | undefined =>
+const entryAt = (entries: Event[], time: number): Event | undefined =>
   entries.find((entry) => (entry.time_ms ?? 0) <= time);
 
 function ScriptButton({ open }: { open: () => void }) {

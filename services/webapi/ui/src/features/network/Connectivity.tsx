@@ -3,32 +3,15 @@
 import { SegmentedControl } from "@mantine/core";
 import { useQueries } from "@tanstack/react-query";
 import { useNavigate, useSearch } from "@tanstack/react-router";
-import { connection } from "../../api/connection";
-import type { Member } from "../../api/shapes";
+import { apiQuery } from "../../api/client";
+import type { Node, NodeConnection } from "../../api/schema";
 import type { Search } from "../../app/router";
 import { Glyph } from "../../components/Glyph";
 import { Some, upper } from "../../lib/format";
 import { memberStyle } from "../../lib/states";
 
-/** The way from one node to another, as the first one measures it. */
-interface Way {
-  node: string;
-  way: "multicast" | "unicast" | "relay";
-  via?: string | null;
-  multicast_loss_permille?: number | null;
-  unicast_loss_permille?: number | null;
-  round_trip_us?: number | null;
-  clock_offset_ms?: number | null;
-  mtu_bytes?: number | null;
-  problem?: string;
-}
-interface Connectivity {
-  trouble: string;
-  to: Way[];
-}
-
 const percent = (permille: number | null | undefined): string => (permille == null ? "" : `${permille / 10}%`);
-const VIEWS: Record<string, { title: string; unit: string; after?: string; value: (way: Way) => string }> = {
+const VIEWS: Record<string, { title: string; unit: string; after?: string; value: (way: NodeConnection) => string }> = {
   trip: {
     title: "Round trip",
     unit: "milliseconds",
@@ -58,7 +41,7 @@ const VIEWS: Record<string, { title: string; unit: string; after?: string; value
 /** Nodes in the matrix: each is asked, and more cannot be read side by side. */
 const NODES_MAX = 24;
 
-export function ConnectivityMatrix({ members }: { members: Member[] }) {
+export function ConnectivityMatrix({ members }: { members: Node[] }) {
   const { pair, way: view = "trip" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const set = (change: Partial<Search>) =>
@@ -66,13 +49,11 @@ export function ConnectivityMatrix({ members }: { members: Member[] }) {
   const nodes = members.filter((one) => !one.parked).slice(0, NODES_MAX);
   const answers = useQueries({
     queries: nodes.map(({ name }) => ({
-      queryKey: ["ways", name],
-      queryFn: () => connection.get<Connectivity>(`/v1/nodes/${encodeURIComponent(name)}/domain`),
-      refetchInterval: 5_000,
+      ...apiQuery("/v1/nodes/{node}/domain", { node: name }),
       retry: false,
     })),
   });
-  const wayOf = (from: number, to: string): Way | undefined => {
+  const wayOf = (from: number, to: string): NodeConnection | undefined => {
     const node = nodes[from];
     return node && memberStyle(node).glyph === "runs"
       ? answers[from]?.data?.to.find((one) => one.node === to)
@@ -160,7 +141,7 @@ export function ConnectivityMatrix({ members }: { members: Member[] }) {
   );
 }
 
-function Pair({ from, way }: { from: string; way: Way }) {
+function Pair({ from, way }: { from: string; way: NodeConnection }) {
   return (
     <div className="card stack" style={{ marginTop: 12 }} role="status">
       <h3 className="box-title">

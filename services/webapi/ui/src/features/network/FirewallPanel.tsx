@@ -4,11 +4,13 @@ import { NativeSelect } from "@mantine/core";
 import { useState } from "react";
 import { change, create, declare, remove } from "../../api/actions";
 import { useResources } from "../../api/live";
-import { type Json, named, type Resource } from "../../api/shapes";
+import { named, type Resource } from "../../api/resource";
+import type { FirewallRule, NicSpec, Protocol } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Head, SystemLink } from "../../components/basics";
 import { Tags } from "../../components/Tags";
+import { oneOf } from "../../forms/choices";
 import { ask, type Field, FormButton, More, type Question } from "../../forms/FormDialog";
 import { some, upper } from "../../lib/format";
 import { COMMON, fateOf, ruleWords } from "./firewall";
@@ -24,14 +26,15 @@ export const newFirewall = ask({
 const WAYS = { in: "incoming", out: "outgoing" } as const;
 const FATES = { accept: "allow", drop: "block" } as const;
 const ANY = "any";
-const keyOf = (words: Record<string, string>, word: string): string | undefined =>
-  Object.keys(words).find((key) => words[key] === word);
+const PROTOCOLS: Protocol[] = ["tcp", "udp", "icmp"];
+const keyOf = <Key extends string>(words: Record<Key, string>, word: string): Key | undefined =>
+  (Object.keys(words) as Key[]).find((key) => words[key] === word);
 const PORT_MAX = 65_535;
 
 /** Of a new rule, or of the one of this name. */
-function ruleQuestion(firewall: Resource, known?: string): Question {
-  const rules: Json = firewall.spec.rules ?? {};
-  const rule: Json = (known && rules[known]) || {};
+function ruleQuestion(firewall: Resource<"firewall">, known?: string): Question {
+  const rules = firewall.spec.rules ?? {};
+  const rule: FirewallRule = (known && rules[known]) || {};
   return ask({
     title: known ? "Edit" : "Add rule",
     about: "If several rules match, the most specific one applies. Replies are always allowed.",
@@ -40,19 +43,19 @@ function ruleQuestion(firewall: Resource, known?: string): Question {
       way: {
         label: "Direction",
         choices: Object.values(WAYS),
-        value: WAYS[(rule.direction ?? "in") as keyof typeof WAYS],
+        value: WAYS[rule.direction ?? "in"],
       },
       fate: {
         label: "Action",
         choices: Object.values(FATES),
-        value: FATES[(rule.action ?? "accept") as keyof typeof FATES],
+        value: FATES[rule.action ?? "accept"],
       },
       protocol: {
         label: "Protocol",
-        choices: [ANY, "tcp", "udp", "icmp"],
+        choices: [ANY, ...PROTOCOLS],
         value: rule.protocol ?? (known ? ANY : "tcp"),
       },
-      port: { label: "Port", hint: "empty: all", value: rule.port && String(rule.port) },
+      port: { label: "Port", hint: "empty: all", value: rule.port?.toString() },
       peer: { label: "Remote address", hint: "10.0.0.0/8, or a firewall: all guests that use it", value: rule.peer },
     } as Record<"name" | "way" | "fate" | "protocol" | "port" | "peer", Field>,
     make: ({ name = known, way, fate, protocol, port, peer }) => {
@@ -61,10 +64,10 @@ function ruleQuestion(firewall: Resource, known?: string): Question {
       if (port && !(Number(port) >= 1 && Number(port) <= PORT_MAX)) return `Enter a port from 1 to ${PORT_MAX}.`;
       if (port && !["tcp", "udp"].includes(protocol)) return "Only tcp and udp have ports.";
       const [direction, action] = [keyOf(WAYS, way), keyOf(FATES, fate)];
-      const wanted = {
+      const wanted: FirewallRule = {
         direction: direction === "in" ? undefined : direction,
         action: action === "accept" ? undefined : action,
-        protocol: protocol === ANY ? undefined : protocol,
+        protocol: oneOf(PROTOCOLS, protocol),
         port: port ? Number(port) : undefined,
         peer: peer || undefined,
       };
@@ -73,7 +76,7 @@ function ruleQuestion(firewall: Resource, known?: string): Question {
   });
 }
 
-export function FirewallPanel({ firewall, close }: { firewall: Resource; close: () => void }) {
+export function FirewallPanel({ firewall, close }: { firewall: Resource<"firewall">; close: () => void }) {
   const { name, spec } = firewall;
   const rules = named(spec.rules);
   const missing = Object.keys(COMMON).filter((rule) => !spec.rules?.[rule]);
@@ -120,8 +123,8 @@ export function FirewallPanel({ firewall, close }: { firewall: Resource; close: 
 }
 
 interface Interface {
-  system: Resource;
-  nic: Json;
+  system: Resource<"system">;
+  nic: NicSpec & { name: string };
   key: string;
   /** Whether the firewall is that of its network, not its own. */
   isByNetwork: boolean;
@@ -131,7 +134,7 @@ interface Interface {
 function useInterfaces(): Interface[] {
   const { resources: systems } = useResources("system");
   const { resources: networks } = useResources("network");
-  const ofNetwork = new Map(networks.map((one) => [one.name, one.spec.firewall as string | undefined]));
+  const ofNetwork = new Map(networks.map((one) => [one.name, one.spec.firewall ?? undefined]));
   return systems.flatMap((system) =>
     named(system.spec.nics).map((nic) => {
       const network = nic.network ?? nic.name;
@@ -149,7 +152,7 @@ function useInterfaces(): Interface[] {
 const LISTED = 20;
 const useBehind = (name: string): Interface[] => useInterfaces().filter((one) => one.firewall === name);
 
-function Behind({ firewall: { name } }: { firewall: Resource }) {
+function Behind({ firewall: { name } }: { firewall: Resource<"firewall"> }) {
   const [chosen, choose] = useState("");
   const all = useInterfaces();
   const behind = all.filter((one) => one.firewall === name);

@@ -2,12 +2,12 @@
 
 import { change, create, remove } from "../../api/actions";
 import { useOthers } from "../../api/live";
-import { named, type Resource } from "../../api/shapes";
+import { named, type Resource } from "../../api/resource";
 import { Head, SystemLink } from "../../components/basics";
 import { ask, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
 import { some } from "../../lib/format";
 
-const record = (zone: Resource): Question =>
+const record = (zone: Resource<"zone">): Question =>
   ask({
     title: "Add record",
     about: `A name in ${zone.spec.domain}. Systems and nodes have records already.`,
@@ -17,7 +17,7 @@ const record = (zone: Resource): Question =>
   });
 
 /** Whether clients outside of the cluster are answered. */
-const publish = (zone: Resource): Question =>
+const publish = (zone: Resource<"zone">): Question =>
   zone.spec.public
     ? {
         title: "Make private",
@@ -108,7 +108,7 @@ export function Ingresses() {
             </b>
             <span className="s2 ell grow">
               →{" "}
-              {(one.spec.systems as string[]).map((name, at) => (
+              {one.spec.systems.map((name, at) => (
                 <span key={name}>
                   {at ? ", " : ""}
                   <SystemLink name={name} />

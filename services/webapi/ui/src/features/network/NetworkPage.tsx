@@ -4,7 +4,9 @@ import { IconPlus, IconShield } from "@tabler/icons-react";
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback } from "react";
 import { useMembers, useResources } from "../../api/live";
-import { type Member, placeOn, type Resource } from "../../api/shapes";
+import { hasField } from "../../api/request";
+import { placeOn, type Resource } from "../../api/resource";
+import type { Firewall, Network, Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Head, Waiting } from "../../components/basics";
@@ -18,7 +20,7 @@ import { summary } from "./firewall";
 import { Ingresses, Zones } from "./Names";
 import { guests, NetworkPanel, type Sort, sortOf, useNetworkQuestion } from "./NetworkPanel";
 
-const isOn = ({ spec }: Resource, node: string): boolean => spec.nodes?.includes(node) ?? true;
+const isOn = ({ spec }: Resource<"network">, node: string): boolean => spec.nodes?.includes(node) ?? true;
 
 export function NetworkPage() {
   const { name } = useParams({ strict: false });
@@ -72,7 +74,9 @@ export function NetworkPage() {
           <Topology networks={networks} members={members} />
           <FormButton
             question={question}
-            done={({ body }) => void navigate({ to: "/network/$name", params: { name: body.name } })}
+            done={({ body }) =>
+              hasField<Network>(body, "name") && void navigate({ to: "/network/$name", params: { name: body.name } })
+            }
           >
             <IconPlus size={15} stroke={1.75} /> New network
           </FormButton>
@@ -96,7 +100,9 @@ export function NetworkPage() {
         <div style={{ marginTop: 8 }}>
           <FormButton
             question={newFirewall}
-            done={({ body }) => void navigate({ to: "/network", search: { show: body.name } })}
+            done={({ body }) =>
+              hasField<Firewall>(body, "name") && void navigate({ to: "/network", search: { show: body.name } })
+            }
           >
             <IconPlus size={15} stroke={1.75} /> New firewall
           </FormButton>
@@ -109,7 +115,7 @@ export function NetworkPage() {
 }
 
 /** Where it leads to, in a few words. */
-function about({ spec }: Resource, areMany: boolean): string {
+function about({ spec }: Resource<"network">, areMany: boolean): string {
   const words = {
     own: areMany && "separate on each node",
     overlay: spec.encrypt === false ? "overlay" : "overlay, encrypted",
@@ -122,7 +128,7 @@ function about({ spec }: Resource, areMany: boolean): string {
 const JOINTS: Record<Sort, string> = { own: "", overlay: "joint dashed", wire: "joint", vlan: "joint" };
 
 /** Nodes as columns, networks as rows, and how many systems are on each crossing. */
-function Topology({ networks, members }: { networks: Resource[]; members: Member[] }) {
+function Topology({ networks, members }: { networks: Resource<"network">[]; members: Node[] }) {
   return (
     <div className="scroll" tabIndex={0}>
       <table className="matrix topology">
@@ -149,7 +155,7 @@ function Topology({ networks, members }: { networks: Resource[]; members: Member
   );
 }
 
-function Row({ network, members }: { network: Resource; members: Member[] }) {
+function Row({ network, members }: { network: Resource<"network">; members: Node[] }) {
   const { resources: systems } = useResources("system");
   const { name, spec } = network;
   const on = members.map((member) => isOn(network, member.name));

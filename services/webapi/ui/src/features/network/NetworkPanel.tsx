@@ -5,7 +5,8 @@ import { useState } from "react";
 import { may } from "../../api/action";
 import { change, declare, remove, rename } from "../../api/actions";
 import { useConnection, useMembers, useNow, useResources } from "../../api/live";
-import { type Json, named, nodeOf, type Resource } from "../../api/shapes";
+import { named, nodeOf, type Resource } from "../../api/resource";
+import type { NetworkSpec } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Head, Said, SystemLink } from "../../components/basics";
@@ -17,7 +18,11 @@ import { silentNodes, systemStyle } from "../../lib/states";
 import { newNic } from "../systems";
 
 /** The systems of a node that have an interface on the network, whether they run or not. */
-export const guests = (systems: Resource[], network: Resource, node: string): Resource[] =>
+export const guests = (
+  systems: Resource<"system">[],
+  network: Resource<"network">,
+  node: string,
+): Resource<"system">[] =>
   systems.filter(
     (system) => nodeOf(system) === node && named(system.spec.nics).some((nic) => nic.network === network.name),
   );
@@ -31,9 +36,7 @@ export const renameQuestion = (kind: "network" | "firewall", name: string): Ques
 
 /** Unused links of the nodes, which can be an uplink. */
 function useFreeLinks(): string[] {
-  const links = (useNow().of.node ?? []).flatMap(
-    (node) => (node.stats.links ?? []) as { link: string; used_by: string }[],
-  );
+  const links = (useNow().of.node ?? []).flatMap((node) => node.stats.links ?? []);
   return [...new Set(links.filter((one) => !one.used_by).map((one) => one.link))];
 }
 
@@ -45,14 +48,14 @@ const SORTS = {
   vlan: "a VLAN of a physical network",
 } as const;
 export type Sort = keyof typeof SORTS;
-export const sortOf = ({ uplink, trunk, vni }: Json): Sort =>
+export const sortOf = ({ uplink, trunk, vni }: NetworkSpec): Sort =>
   uplink ? "wire" : trunk ? "vlan" : vni ? "overlay" : "own";
 const of = (...sorts: Sort[]) => ({
   only: ({ sort }: Record<string, string>) => sorts.some((one) => SORTS[one] === sort),
 });
 
 /** The gateway's address in a subnet that no network has: `10.78.0.1/24`, or the next one. */
-const freeAddress = (networks: Resource[]): string | undefined =>
+const freeAddress = (networks: Resource<"network">[]): string | undefined =>
   Array.from({ length: 256 - FIRST_SUBNET }, (_, at) => `10.${FIRST_SUBNET + at}.0.`)
     .filter((start) => !networks.some(({ spec }) => spec.address?.startsWith(start)))
     .map((start) => `${start}1/24`)[0];
@@ -66,7 +69,10 @@ const isSwitch = (uplink?: string): boolean => !!uplink?.startsWith("ovs:");
 const NONE = "none";
 
 /** What of a network depends on its sort; a text: what is missing or wrong. */
-function wayOf(sort: Sort, { uplink, trunk, vlan, vni, address, address6 }: Record<string, string>): Json | string {
+function wayOf(
+  sort: Sort,
+  { uplink, trunk, vlan, vni, address, address6 }: Record<string, string>,
+): NetworkSpec | string {
   if (sort === "wire" && vlan && isSwitch(uplink))
     return Number(vlan) >= 1 && Number(vlan) <= VLAN_MAX
       ? { uplink, vlan: Number(vlan) }
@@ -84,7 +90,7 @@ function wayOf(sort: Sort, { uplink, trunk, vlan, vni, address, address6 }: Reco
 }
 
 /** The form of a new or an existing network. */
-export function useNetworkQuestion(network?: Resource): Question {
+export function useNetworkQuestion(network?: Resource<"network">): Question {
   const nodes = useMembers().map((one) => one.name);
   const links = useFreeLinks();
   const { of: now } = useNow();
@@ -92,8 +98,8 @@ export function useNetworkQuestion(network?: Resource): Question {
   const trunks = (now.network ?? [])
     .filter((one) => one.spec.uplink && !/^(ovs|vpp):/.test(one.spec.uplink))
     .map((one) => one.name);
-  const spec = network?.spec ?? { dhcp: true, nat: true, address: freeAddress(now.network ?? []) };
-  const yes = (value: boolean) => (value ? "yes" : "no");
+  const spec: NetworkSpec = network?.spec ?? { dhcp: true, nat: true, address: freeAddress(now.network ?? []) };
+  const yes = (value?: boolean) => (value ? "yes" : "no");
   return ask({
     title: network ? "Edit" : "New network",
     about: network && "Running guests keep their addresses until they renew them.",
@@ -110,11 +116,11 @@ export function useNetworkQuestion(network?: Resource): Question {
       vlan: {
         label: "VLAN ID",
         hint: "40",
-        value: spec.vlan && String(spec.vlan),
+        value: spec.vlan?.toString(),
         only: ({ sort, uplink }: Record<string, string>) =>
           sort === SORTS.vlan || (sort === SORTS.wire && isSwitch(uplink)),
       },
-      vni: { label: "Overlay number (VNI)", hint: "7", value: spec.vni && String(spec.vni), ...of("overlay") },
+      vni: { label: "Overlay number (VNI)", hint: "7", value: spec.vni?.toString(), ...of("overlay") },
       address: { label: "Address of the gateway", hint: "10.78.0.1/24", value: spec.address, ...of("own", "overlay") },
       address6: {
         label: "IPv6 address of the gateway",
@@ -129,7 +135,7 @@ export function useNetworkQuestion(network?: Resource): Question {
         value: yes(spec.nat),
         ...of("own", "overlay"),
       },
-      mtu: { label: "MTU", hint: "1500", value: spec.mtu && String(spec.mtu) },
+      mtu: { label: "MTU", hint: "1500", value: spec.mtu?.toString() },
       ...(firewalls.length
         ? { firewall: { label: "Default firewall", choices: [NONE, ...firewalls], value: spec.firewall ?? NONE } }
         : {}),
@@ -183,7 +189,7 @@ export function useNetworkQuestion(network?: Resource): Question {
 }
 
 /** Adds an interface on the network to a system of one of its nodes. */
-function Attach({ network: { name, places } }: { network: Resource }) {
+function Attach({ network: { name, places } }: { network: Resource<"network"> }) {
   const { resources: systems } = useResources("system");
   const [picked, setPicked] = useState("");
   const scope = useConnection().identity?.scope;
@@ -208,7 +214,7 @@ function Attach({ network: { name, places } }: { network: Resource }) {
   );
 }
 
-export function NetworkPanel({ network, close }: { network: Resource; close: () => void }) {
+export function NetworkPanel({ network, close }: { network: Resource<"network">; close: () => void }) {
   const { resources: systems } = useResources("system");
   const silent = silentNodes(useMembers());
   const { name, spec, places } = network;

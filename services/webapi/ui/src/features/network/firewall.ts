@@ -1,9 +1,10 @@
 //! The rules of a firewall in words.
 
-import { type Json, named } from "../../api/shapes";
+import { named } from "../../api/resource";
+import type { FirewallRule, FirewallSpec } from "../../api/schema";
 
 /** `tcp 443 from 10.0.0.0/8`. */
-export function ruleWords({ direction, protocol, port, peer }: Json): string {
+export function ruleWords({ direction, protocol, port, peer }: FirewallRule): string {
   const what = [protocol, port && (protocol ? port : `port ${port}`)].filter(Boolean).join(" ") || "all traffic";
   return peer ? `${what} ${direction === "out" ? "to" : "from"} ${peer}` : what;
 }
@@ -13,11 +14,10 @@ export const FATES = {
   in: { accept: "allows", drop: "blocks" },
   out: { accept: "allows outgoing", drop: "blocks outgoing" },
 } as const;
-export const fateOf = ({ direction = "in", action = "accept" }: Json): string =>
-  FATES[direction as "in" | "out"][action as "accept" | "drop"];
+export const fateOf = ({ direction = "in", action = "accept" }: FirewallRule): string => FATES[direction][action];
 
 /** `allows tcp 443, icmp; blocks outgoing tcp 25`. */
-export function summary(rules: Json): string {
+export function summary(rules: FirewallSpec["rules"]): string {
   const all = named(rules);
   const said = (fate: string) =>
     `${fate} ${all
@@ -28,7 +28,7 @@ export function summary(rules: Json): string {
 }
 
 /** Rules that most firewalls have. */
-export const COMMON: Record<string, Json> = {
+export const COMMON: Record<string, FirewallRule> = {
   ssh: { protocol: "tcp", port: 22 },
   http: { protocol: "tcp", port: 80 },
   https: { protocol: "tcp", port: 443 },

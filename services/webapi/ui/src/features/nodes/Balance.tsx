@@ -3,26 +3,15 @@
 import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
 import { rebalance } from "../../api/actions";
-import { connection } from "../../api/connection";
+import { send } from "../../api/client";
 import { useNow } from "../../api/live";
+import { post } from "../../api/request";
+import type { BalanceMove } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Checkbox, Failed, Head, Waiting } from "../../components/basics";
 import { size, upper } from "../../lib/format";
 
-interface Move {
-  system: string;
-  from: string;
-  to: string;
-  why: string;
-  memory_bytes: number;
-  disk_bytes: number;
-}
-interface Plan {
-  moves: Move[];
-  remaining: string[];
-}
-
-function copies({ memory_bytes: memory, disk_bytes: disks }: Move): string {
+function copies({ memory_bytes: memory, disk_bytes: disks }: BalanceMove): string {
   const parts = [memory && `${size(memory)} of memory`, disks && `${size(disks)} of disks`].filter(Boolean);
   return `copies ${parts.join(" and ") || "nothing"}`;
 }
@@ -34,13 +23,13 @@ export function Balance() {
   const { of } = useNow();
   const { data, error, isFetching } = useQuery({
     queryKey: ["balance", disks, round],
-    queryFn: async () => (await connection.call<Plan>("POST", "/v1/balance/plan", { disks })).body,
+    queryFn: () => send(post("/v1/balance/plan", {}, { disks })),
     enabled: round > 0,
     retry: false,
     staleTime: Infinity,
     gcTime: 0,
   });
-  const hasLeft = (move: Move) => of.system?.find((one) => one.name === move.system)?.spec.node !== move.from;
+  const hasLeft = (move: BalanceMove) => of.system?.find((one) => one.name === move.system)?.spec.node !== move.from;
   const moves = data?.moves.filter((move) => !hasLeft(move)) ?? [];
   const check = (
     <button type="button" className="btn s" disabled={isFetching} onClick={() => setRound(round + 1)}>

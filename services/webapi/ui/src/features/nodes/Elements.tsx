@@ -2,7 +2,8 @@
 
 import { declare, remove } from "../../api/actions";
 import { useMembers, useOthers } from "../../api/live";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { ElementSpec } from "../../api/schema";
 import { Head } from "../../components/basics";
 import { ask, type Field, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
 import { listed } from "../../lib/format";
@@ -14,12 +15,12 @@ const TEXTS = {
   url: { label: "Management address", hint: "https://10.0.0.2" },
   support_until: { label: "Last day of support", hint: "2028-03-31" },
   source: { label: "Source that reports its state", hint: "ups@n1" },
-};
+} satisfies Partial<Record<keyof ElementSpec, Field>>;
 type Text = keyof typeof TEXTS;
 const FIELDS = Object.keys(TEXTS) as Text[];
 
 /** Adds an element, or edits one. */
-const elementQuestion = (nodes: string[], element?: Resource): Question =>
+const elementQuestion = (nodes: string[], element?: Resource<"element">): Question =>
   ask({
     title: element ? "Edit" : "Add equipment",
     about:

@@ -1,19 +1,12 @@
 //! Failover: whether systems start on another node when theirs fails, and how to pause that.
 
 import { arm, disarm, vouch } from "../../api/actions";
-import { useAsked } from "../../api/live";
+import { useApi } from "../../api/client";
 import { ActionButton } from "../../components/ActionButton";
 import { Head, NodeLink, Time } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { ask, FormButton } from "../../forms/FormDialog";
 import { some } from "../../lib/format";
-
-interface Failover {
-  disarmed_until_ms?: number;
-  systems: { name: string; node: string; has_lease: boolean }[];
-  /** Nodes that have not responded since failover was paused. */
-  unheard: { node: string; systems: number }[];
-}
 
 const HOURS_MAX = 168;
 const pausing = ask({
@@ -28,7 +21,7 @@ const pausing = ask({
 });
 
 export function FailoverPart() {
-  const { data } = useAsked<Failover>("/v1/failover", 5_000);
+  const { data } = useApi("/v1/failover", {});
   if (!data) return null;
   const { disarmed_until_ms: until, systems, unheard } = data;
   const waiting = systems.filter((one) => !one.has_lease).length;

@@ -2,16 +2,18 @@
 
 import { change, declare, remove } from "../../api/actions";
 import { useMembers, useOthers } from "../../api/live";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { WindowTask } from "../../api/schema";
 import { Head } from "../../components/basics";
+import { oneOf } from "../../forms/choices";
 import { ask, type Field, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
 import { flagTime, span } from "../../lib/format";
 import { nextOpening, WEEKDAYS } from "./windows";
 
-const TASKS = ["updates", "reboots", "balance"];
+const TASKS: WindowTask[] = ["updates", "reboots", "balance"];
 
 /** Adds a window, or edits one. */
-const windowQuestion = (nodes: string[], window?: Resource): Question =>
+const windowQuestion = (nodes: string[], window?: Resource<"window">): Question =>
   ask({
     title: window ? "Edit" : "Add window",
     about:
@@ -46,8 +48,8 @@ const windowQuestion = (nodes: string[], window?: Resource): Question =>
         {
           at,
           for_s: seconds,
-          days: days ? listOf(days) : undefined,
-          does: listOf(does),
+          days: days ? listOf(days).flatMap((day) => oneOf(WEEKDAYS, day) ?? []) : undefined,
+          does: listOf(does).flatMap((task) => oneOf(TASKS, task) ?? []),
           nodes: on ? listOf(on) : undefined,
         },
         window,
@@ -55,7 +57,7 @@ const windowQuestion = (nodes: string[], window?: Resource): Question =>
     },
   });
 
-function questions(nodes: string[], window: Resource): Question[] {
+function questions(nodes: string[], window: Resource<"window">): Question[] {
   const pause = window.spec.paused
     ? { title: "Resume", about: "The window opens again at its times.", make: () => change(window, { paused: false }) }
     : {
@@ -75,7 +77,7 @@ function questions(nodes: string[], window: Resource): Question[] {
   ];
 }
 
-function state({ spec }: Resource): string {
+function state({ spec }: Resource<"window">): string {
   const wait = nextOpening(spec, Date.now()) - Date.now();
   return spec.paused ? "paused" : wait > 0 ? `opens in ${span(wait)}` : "open now";
 }

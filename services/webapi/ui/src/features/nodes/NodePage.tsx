@@ -4,8 +4,10 @@ import { Link, useLocation, useNavigate, useParams } from "@tanstack/react-route
 import { useCallback } from "react";
 import * as actions from "../../api/actions";
 import { unpark } from "../../api/actions";
-import { useAsked, useMembers, useNow, useOthers, useQuorum } from "../../api/live";
-import { type Member, nodeOf, placeOn, type Resource, statusOf } from "../../api/shapes";
+import { useApi } from "../../api/client";
+import { useMembers, useNow, useOthers, useQuorum } from "../../api/live";
+import { nodeOf, placeOn, type Resource } from "../../api/resource";
+import type { Kind, Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Head, Meter, SystemLink, Waiting } from "../../components/basics";
@@ -15,12 +17,13 @@ import { Tags } from "../../components/Tags";
 import { ask, More, type Question } from "../../forms/FormDialog";
 import { listed, sizeOf, some, span, upper } from "../../lib/format";
 import { useNamed } from "../../lib/hooks";
+import { hostMemory } from "../../lib/memory";
 import { memberStyle, partGlyph, silentNodes } from "../../lib/states";
 import { isOfNode, Notes, useMemberStyle } from "../alarms";
 import { SystemMap } from "../overview";
 import { Drained, Park } from "./Park";
 import { Passthrough } from "./Passthrough";
-import { askToGoDown, type Maintenance, MaintenanceFailure, maintenanceWord, Progress } from "./Reboot";
+import { askToGoDown, MaintenanceFailure, maintenanceWord, Progress } from "./Reboot";
 import { Log, Units } from "./Services";
 
 export function NodePage() {
@@ -42,7 +45,7 @@ export function NodePage() {
   return (
     <Page title={name} isNow up={{ to: "/nodes", title: "Nodes" }} panel={panel}>
       {member ? (
-        <Node member={member} members={members} key={member.uid} />
+        <NodeDetails member={member} members={members} key={member.uid} />
       ) : members.length ? (
         <h1 className="say">There is no node {name}.</h1>
       ) : (
@@ -52,19 +55,20 @@ export function NodePage() {
   );
 }
 
-function Node({ member, members }: { member: Member; members: Member[] }) {
+function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
   const { of } = useNow();
   const systems = (of.system ?? []).filter((one) => nodeOf(one) === member.name);
   const node = of.node?.find((one) => one.uid === member.uid);
-  const host = node ? statusOf(node) : {};
+  const host = node?.places[0]?.status;
   const stats = node?.stats ?? {};
-  const maintenance: Maintenance | undefined = node?.spec.maintenance;
+  const maintenance = node?.spec.maintenance;
   const { glyph, word } = useMemberStyle()(member);
   const isOn = memberStyle(member).glyph === "runs";
   const series = useSeries("node", member.name);
   const [cpu, free] = [valuesOf(series, "cpu_percent"), valuesOf(series, "memory_available_bytes")];
-  const on = (kind: "pool" | "network") =>
-    (of[kind] ?? []).flatMap((resource) => {
+  const memory = hostMemory(node);
+  const on = <K extends Kind>(all: Resource<K>[] = []) =>
+    all.flatMap((resource) => {
       const place = placeOn(resource, member.name);
       return place ? [{ resource, place }] : [];
     });
@@ -78,8 +82,8 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
             isOn && stats.uptime_s && `up ${span(stats.uptime_s * 1000)}`,
             !isOn && member.for_ms && `for ${span(member.for_ms)}`,
             member.address,
-            host.cpu_model && host.cpu_model !== "host" && host.cpu_model,
-            host.kernel && `Linux ${host.kernel}`,
+            host?.cpu_model !== "host" && host?.cpu_model,
+            host?.kernel && `Linux ${host.kernel}`,
             stats.acp_version && `ACP ${stats.acp_version}`,
             isOn && stats.celsius && `${stats.celsius} °C`,
             isOn && stats.reboot_needed && `reboot needed: ${stats.reboot_needed}`,
@@ -115,7 +119,7 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
         </p>
       )}
       <Notes of={(kind, trouble) => isOfNode(member, kind, trouble)} />
-      {isOn && host.cpus && (
+      {isOn && host?.cpus && (
         <div className="measures">
           {cpu ? (
             <Chart
@@ -145,8 +149,8 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
           ) : (
             <Meter
               name="Memory used"
-              value={sizeOf(host.memory_bytes - stats.memory_available_bytes, host.memory_bytes)}
-              part={1 - stats.memory_available_bytes / host.memory_bytes}
+              value={sizeOf(memory ? memory.whole - memory.free : 0, host.memory_bytes)}
+              part={memory?.used ?? 0}
             />
           )}
           <Meter
@@ -158,11 +162,11 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
       )}
       {isOn && stats.hugepages_bytes && (
         <p className="s2 small" style={{ marginTop: 12 }}>
-          Huge pages: {sizeOf(stats.hugepages_bytes - stats.hugepages_available_bytes, stats.hugepages_bytes)}{" "}
+          Huge pages: {sizeOf(stats.hugepages_bytes - (stats.hugepages_available_bytes ?? 0), stats.hugepages_bytes)}{" "}
           allocated. All of them count as used memory.
         </p>
       )}
-      {host.accelerator_reason && (
+      {host?.accelerator_reason && (
         <p className="warn small" style={{ marginTop: 12 }}>
           Guests are slow: {host.accelerator_reason}
         </p>
@@ -172,8 +176,8 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
         <div>
           <section>
             <Head title="Pools" more={<Link to="/storage">all pools</Link>} />
-            {on("pool").map(({ resource: pool, place }) => {
-              const { capacity_bytes: whole, free_bytes: free } = place.stats;
+            {on(of.pool).map(({ resource: pool, place }) => {
+              const { capacity_bytes: whole, free_bytes: free = 0 } = place.stats;
               if (!whole)
                 return (
                   <p key={pool.uid} className="row small meter">
@@ -197,11 +201,11 @@ function Node({ member, members }: { member: Member; members: Member[] }) {
                 />
               );
             })}
-            {!on("pool").length && <p className="s2">No pools</p>}
+            {!on(of.pool).length && <p className="s2">No pools</p>}
           </section>
           <section className="sec">
             <Head title="Networks" more={<Link to="/network">all networks</Link>} />
-            {on("network").map(({ resource: network, place }) => (
+            {on(of.network).map(({ resource: network, place }) => (
               <div key={network.uid} className="row" style={{ height: 30 }}>
                 <Glyph shape={partGlyph(place.state)} title={place.state} />
                 <Link to="/network/$name" params={{ name: network.name }}>
@@ -246,7 +250,7 @@ function Pipelines({ node }: { node: string }) {
 }
 
 /** The menu of a node. Most actions need a cluster. */
-function useQuestions(member: Member, members: Member[]): (Question | false)[] {
+function useQuestions(member: Node, members: Node[]): (Question | false)[] {
   const { name, address } = member;
   const quorum = useQuorum();
   const isVoter = !!quorum?.voters.some((one) => one.name === name);
@@ -301,9 +305,7 @@ function useQuestions(member: Member, members: Member[]): (Question | false)[] {
 
 /** The effects of removing a node, and what prevents it. */
 function Removal({ node }: { node: string }) {
-  const { data, error } = useAsked<{ effects: string[]; clashes: string[] }>(
-    `/v1/nodes/${encodeURIComponent(node)}/removal`,
-  );
+  const { data, error } = useApi("/v1/nodes/{node}/removal", { node });
   if (error) return <Failed error={error} />;
   if (!data) return <Waiting rows={3} />;
   return (
@@ -322,7 +324,7 @@ function Removal({ node }: { node: string }) {
   );
 }
 
-function Systems({ systems, members }: { systems: Resource[]; members: Member[] }) {
+function Systems({ systems, members }: { systems: Resource<"system">[]; members: Node[] }) {
   const busiest = [...systems].sort((a, b) => (b.stats.cpu_percent ?? 0) - (a.stats.cpu_percent ?? 0)).slice(0, 3);
   return (
     <section className="sec">

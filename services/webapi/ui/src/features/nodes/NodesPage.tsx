@@ -2,12 +2,13 @@
 
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useMembers, useNow, useQuorum } from "../../api/live";
-import { nodeOf, statusOf } from "../../api/shapes";
+import { nodeOf, statusOf } from "../../api/resource";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Bar, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { listed, size, some, span } from "../../lib/format";
+import { hostMemory } from "../../lib/memory";
 import { memberStyle } from "../../lib/states";
 import { useMemberStyle } from "../alarms";
 import { WhatIf } from "../systems";
@@ -70,7 +71,7 @@ export function NodesPage() {
               const node = of.node?.find((one) => one.uid === member.uid);
               const host = node && statusOf(node);
               const isOn = glyph === "runs" && node && host?.cpus;
-              const free = node?.stats.memory_available_bytes;
+              const [memory, cpu] = [hostMemory(node), node?.stats.cpu_percent ?? 0];
               return (
                 <tr key={member.uid}>
                   <td>
@@ -90,18 +91,18 @@ export function NodesPage() {
                   <td className="optional">
                     {isOn && (
                       <span className="row measure">
-                        <Bar part={node.stats.cpu_percent / 100} />
+                        <Bar part={cpu / 100} />
                         <span className="s2 num">
-                          {Math.round(node.stats.cpu_percent)}% of {host.cpus}
+                          {Math.round(cpu)}% of {host.cpus}
                         </span>
                       </span>
                     )}
                   </td>
                   <td className="optional">
-                    {isOn && free !== undefined && (
+                    {isOn && memory && (
                       <span className="row measure">
-                        <Bar part={1 - free / host.memory_bytes} />
-                        <span className="s2 num">{size(host.memory_bytes)}</span>
+                        <Bar part={memory.used} />
+                        <span className="s2 num">{size(memory.whole)}</span>
                       </span>
                     )}
                   </td>

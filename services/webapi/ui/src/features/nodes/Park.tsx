@@ -1,30 +1,29 @@
 //! Draining and parking a node: where its systems go, which ones stay, and why.
 
 import { drain, park, undrain } from "../../api/actions";
-import { useAsked, useNow, useQuorum, useResources } from "../../api/live";
-import { type Member, nodeOf } from "../../api/shapes";
+import { useApi } from "../../api/client";
+import { useNow, useQuorum, useResources } from "../../api/live";
+import { nodeOf } from "../../api/resource";
+import type { Node, PlannedMove } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Bar, SystemLink, Waiting } from "../../components/basics";
 import { Cmd } from "../../components/Cmd";
 import { Glyph } from "../../components/Glyph";
-import type { Going } from "../../lib/failure";
 import { listed, some, upper } from "../../lib/format";
+import { hostMemory } from "../../lib/memory";
 import { spread } from "../systems";
 
-interface Drain {
-  goes: Going[];
-  stays: { system: string; why: string }[];
-}
 /** Systems that stay and are listed with their reasons. */
 const LISTED = 6;
 
-export function Park({ member: { name, uid }, close }: { member: Member; close: () => void }) {
+export function Park({ member: { name, uid }, close }: { member: Node; close: () => void }) {
   const here = useResources("system").resources.filter((one) => nodeOf(one) === name);
   const isDrained = useNow().of.node?.find((one) => one.uid === uid)?.spec.maintenance?.action === "drain";
-  const { data, error } = useAsked<Drain>(
-    `/v1/nodes/${encodeURIComponent(name)}/${isDrained ? "drain" : "drain-plan"}`,
-    3_000,
+  const { data, error } = useApi(
+    isDrained ? "/v1/nodes/{node}/drain" : "/v1/nodes/{node}/drain-plan",
+    { node: name },
+    { refetchInterval: 3_000 },
   );
   const votes = useQuorum()?.voters.some((one) => one.name === name);
   const [goes, stays] = [data?.goes ?? [], data?.stays ?? []];
@@ -119,7 +118,7 @@ function Line({
 }
 
 /** How many go to each node, and how full its memory is now. */
-function Spread({ goes }: { goes: Going[] }) {
+function Spread({ goes }: { goes: PlannedMove[] }) {
   const nodes = useNow().of.node ?? [];
   const counts = new Map<string, number>();
   for (const { to } of goes) counts.set(to, (counts.get(to) ?? 0) + 1);
@@ -128,13 +127,12 @@ function Spread({ goes }: { goes: Going[] }) {
       {[...counts]
         .sort((a, b) => b[1] - a[1])
         .map(([to, count]) => {
-          const node = nodes.find((one) => one.name === to);
-          const whole = node?.places[0]?.status.memory_bytes;
+          const memory = hostMemory(nodes.find((one) => one.name === to));
           return (
             <span key={to} className="spread">
               <b>{to}</b>
               <span className="s2 num">+{count}</span>
-              {whole > 0 && <Bar part={1 - node!.stats.memory_available_bytes / whole} />}
+              {memory && <Bar part={memory.used} />}
             </span>
           );
         })}
@@ -144,7 +142,8 @@ function Spread({ goes }: { goes: Going[] }) {
 
 /** Progress of a drain, on the page of the node. */
 export function Drained({ name }: { name: string }) {
-  const { goes = [], stays = [] } = useAsked<Drain>(`/v1/nodes/${encodeURIComponent(name)}/drain`, 2_000).data ?? {};
+  const { goes = [], stays = [] } =
+    useApi("/v1/nodes/{node}/drain", { node: name }, { refetchInterval: 2_000 }).data ?? {};
   return (
     <div className="card stack" style={{ marginBottom: 14 }}>
       <div className="row wrap">

@@ -3,16 +3,16 @@
 import { IconCpu2, IconUsb } from "@tabler/icons-react";
 import { change, create, remove } from "../../api/actions";
 import { useOthers } from "../../api/live";
-import { named, placeOn, type Resource, statusOf } from "../../api/shapes";
+import { named, placeOn, type Resource, statusOf } from "../../api/resource";
 import { Head, SystemLink } from "../../components/basics";
 import { ask, More, type Question, YES_NO } from "../../forms/FormDialog";
 import { isDisk } from "../storage";
 
 const isUsb = (device: string): boolean => device.startsWith("usb-");
-const devicesOn = (mapping: Resource, node: string): string[] => mapping.spec.devices[node] ?? [];
-const allDevices = (mapping: Resource): string[] => Object.values<string[]>(mapping.spec.devices).flat();
+const devicesOn = (mapping: Resource<"mapping">, node: string): string[] => mapping.spec.devices[node] ?? [];
+const allDevices = (mapping: Resource<"mapping">): string[] => Object.values(mapping.spec.devices).flat();
 
-function additions(node: string, device: string, mappings: Resource[]): Question[] {
+function additions(node: string, device: string, mappings: Resource<"mapping">[]): Question[] {
   const about = `Anyone who can change systems can then use the device.${isUsb(device) ? "" : " The host loses it until you remove it from the mapping."}`;
   const alike = mappings.filter((mapping) => allDevices(mapping).some(isUsb) === isUsb(device));
   const first = ask({
@@ -45,7 +45,7 @@ function additions(node: string, device: string, mappings: Resource[]): Question
   return alike.length ? [first, further] : [first];
 }
 
-function reach(mapping: Resource): Question {
+function reach(mapping: Resource<"mapping">): Question {
   if (mapping.spec.remote)
     return {
       title: "Allow on its own nodes only",
@@ -60,7 +60,7 @@ function reach(mapping: Resource): Question {
   };
 }
 
-function removal(node: string, device: string, mapping: Resource): Question {
+function removal(node: string, device: string, mapping: Resource<"mapping">): Question {
   const rest = devicesOn(mapping, node).filter((one) => one !== device);
   if (allDevices(mapping).length === 1)
     return {
@@ -81,7 +81,7 @@ function removal(node: string, device: string, mapping: Resource): Question {
 }
 
 /** `systems`: those of the node. */
-export function Passthrough({ node, systems }: { node: string; systems: Resource[] }) {
+export function Passthrough({ node, systems }: { node: string; systems: Resource<"system">[] }) {
   const mappings = useOthers("mapping");
   const present = useOthers("device")?.filter((device) => device.node === node && !isDisk(device));
   if (!mappings || !present) return null;

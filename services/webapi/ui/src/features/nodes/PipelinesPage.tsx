@@ -2,67 +2,38 @@
 
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef } from "react";
-import { create, declare, remove, replay, turnPipeline } from "../../api/actions";
-import { useAsked, useMembers, useOthers } from "../../api/live";
-import { type NodeStatus, paths, placeOn, type Resource } from "../../api/shapes";
-import { Page, Panel } from "../../app/Page";
+import { create } from "../../api/actions";
+import { useObjects, useOthers } from "../../api/live";
+import { type NodeStatus, placeOn, type Resource } from "../../api/resource";
+import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
-import { ActionButton } from "../../components/ActionButton";
 import { Age, Failed, Head, Said, Waiting } from "../../components/basics";
-import { Chart } from "../../components/Chart";
-import { Cmd } from "../../components/Cmd";
 import { Glyph } from "../../components/Glyph";
-import { LogLines } from "../../components/LogLines";
 import { Spark } from "../../components/Spark";
-import { Tags } from "../../components/Tags";
-import { ask, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
-import { count, some, span, upper, when } from "../../lib/format";
-import type { Glyph as Shape } from "../../lib/states";
-import { BEHIND, backlog, delayOf, inWords, noteSample, rateOf, samplesOf } from "./throughput";
+import { ask, FormButton, listOf, type Question } from "../../forms/FormDialog";
+import { count, some, span } from "../../lib/format";
+import { PipelinePanel } from "./PipelinePanel";
+import { about, isBehind, isReceiver, keyOf, type NodePipeline, rateNow, shapeOf, waitingOf } from "./pipelineState";
+import { delayOf, inWords, noteSample } from "./throughput";
 
-type Here = { pipeline: Resource; place: NodeStatus };
-const isBehind = ({ place }: Here): boolean => place.stats.waiting > BEHIND;
-const shapeOf = (here: Here): Shape =>
-  here.place.state === "failed"
-    ? "down"
-    : here.place.state === "off"
-      ? "stopped"
-      : isBehind(here) || here.place.reason
-        ? "warn"
-        : "runs";
-const keyOf = ({ pipeline, place }: Here): string => `${pipeline.uid} ${place.node}`;
-const rateNow = (here: Here): number | undefined => rateOf(samplesOf(keyOf(here)));
-const isReceiver = ({ pipeline }: Here): boolean => pipeline.spec.takes?.length > 0;
-
-/** What a pipeline is, in a few words. */
-function about({ spec }: Resource): string {
-  const words = [
-    spec.run && (spec.every_s ? `program, every ${spec.every_s} s` : "program"),
-    spec.to && (spec.run ? "server" : "forwards messages"),
-    spec.changed_only && "only changes",
-    spec.takes?.length > 0 && spec.gives && `sends ${spec.gives}`,
-  ];
-  return words.filter(Boolean).join(", ");
-}
-
-function sentence(here: Here[]): string {
+function sentence(here: NodePipeline[]): string {
   const failed = here.find(({ place }) => place.state === "failed");
   if (failed) return `${failed.pipeline.name} has failed.`;
-  const late = here.filter(isBehind).sort((a, b) => b.place.stats.waiting - a.place.stats.waiting)[0];
+  const late = here.filter(isBehind).sort((a, b) => waitingOf(b) - waitingOf(a))[0];
   if (late)
-    return `${late.pipeline.name} is behind: ${count(late.place.stats.waiting)} messages are waiting${!rateNow(late) ? "" : `, and it processes ${inWords(rateNow(late))} per second`}.`;
+    return `${late.pipeline.name} is behind: ${count(waitingOf(late))} messages are waiting${!rateNow(late) ? "" : `, and it processes ${inWords(rateNow(late))} per second`}.`;
   const odd = here.find(({ place }) => place.reason);
   if (odd) return `${odd.pipeline.name} has a problem.`;
   return here.length ? "All messages are processed." : "No pipelines yet.";
 }
 
-function losses(here: Here[]): string {
+function losses(here: NodePipeline[]): string {
   const lost = here.reduce((sum, { place }) => sum + (place.stats.lost_total ?? 0), 0);
   return lost ? `${some(lost, "message was", "messages were")} lost.` : "Nothing is lost.";
 }
 
 /** Notes the counters whenever they were read. */
-function useSamples(here: Here[], readAt: number): void {
+function useSamples(here: NodePipeline[], readAt: number): void {
   const last = useRef(here);
   last.current = here;
   useEffect(() => {
@@ -104,7 +75,7 @@ export function PipelinesPage() {
   const { name: node = "" } = useParams({ strict: false });
   const { show } = useSearch({ strict: false }) as Search;
   const pipelines = useOthers("pipeline");
-  const { error, dataUpdatedAt } = useAsked(paths.all("pipeline"));
+  const { error, dataUpdatedAt } = useObjects("pipeline");
   const sources = (useOthers("source") ?? []).filter((one) => one.node === node);
   const navigate = useNavigate();
   const close = useCallback(
@@ -155,7 +126,7 @@ export function PipelinesPage() {
   );
 }
 
-function Name({ one }: { one: Here }) {
+function Name({ one }: { one: NodePipeline }) {
   return (
     <Link to="." search={(now: Search) => ({ ...now, show: one.pipeline.name })} className="row pipeline">
       <Glyph shape={shapeOf(one)} title={one.place.state} />
@@ -168,19 +139,27 @@ function Name({ one }: { one: Here }) {
 }
 
 /** The numbers of the latest message of a source. */
-const latest = ({ stats }: NodeStatus): string =>
+const latest = ({ stats }: NodeStatus<"source">): string =>
   Object.entries(stats)
     .map(([key, value]) => `${key} ${typeof value === "object" ? "…" : value}`)
     .join(", ");
 
 /** Programs that produce messages, and the sources of which a dashboard keeps the latest message. */
-function Incoming({ pipelines, sources, show }: { pipelines: Here[]; sources: Resource[]; show: string | undefined }) {
-  const sourceOf = ({ pipeline, place }: Here) =>
+function Incoming({
+  pipelines,
+  sources,
+  show,
+}: {
+  pipelines: NodePipeline[];
+  sources: Resource<"source">[];
+  show: string | undefined;
+}) {
+  const sourceOf = ({ pipeline, place }: NodePipeline) =>
     sources.find((source) => source.name === `${pipeline.name}@${place.node}`);
   const own = pipelines.map(sourceOf);
   const others = sources.filter((source) => !own.includes(source));
   if (!pipelines.length && !others.length) return null;
-  const end = (source: Resource | undefined, rate?: number) => {
+  const end = (source: Resource<"source"> | undefined, rate?: number) => {
     const place = source?.places[0];
     return (
       <>
@@ -243,7 +222,7 @@ function Incoming({ pipelines, sources, show }: { pipelines: Here[]; sources: Re
 const SCALE = ["1M", "100k", "10k", "1k", "100", "10", "0"];
 
 /** Pipelines that receive messages, and where they are in the queue of the node. */
-function Outgoing({ pipelines, show }: { pipelines: Here[]; show: string | undefined }) {
+function Outgoing({ pipelines, show }: { pipelines: NodePipeline[]; show: string | undefined }) {
   if (!pipelines.length) return null;
   return (
     <section className="sec">
@@ -274,11 +253,8 @@ function Outgoing({ pipelines, show }: { pipelines: Here[]; show: string | undef
                   <td>
                     <Name one={one} />
                   </td>
-                  <td className="mono optional" title={one.pipeline.spec.takes.join(", ")}>
-                    {one.pipeline.spec.takes[0]}
-                    {one.pipeline.spec.takes.length > 1 && (
-                      <span className="s3"> +{one.pipeline.spec.takes.length - 1}</span>
-                    )}
+                  <td className="mono optional" title={one.pipeline.spec.takes?.join(", ")}>
+                    <Types types={one.pipeline.spec.takes} />
                   </td>
                   <td className="optional">
                     <Position one={one} />
@@ -296,8 +272,15 @@ function Outgoing({ pipelines, show }: { pipelines: Here[]; show: string | undef
   );
 }
 
-function Position({ one }: { one: Here }) {
-  const waiting = one.place.stats.waiting ?? 0;
+const Types = ({ types = [] }: { types?: string[] }) => (
+  <>
+    {types[0]}
+    {types.length > 1 && <span className="s3"> +{types.length - 1}</span>}
+  </>
+);
+
+function Position({ one }: { one: NodePipeline }) {
+  const waiting = waitingOf(one);
   const left = `${(1 - Math.min(1, Math.log10(1 + waiting) / (SCALE.length - 1))) * 100}%`;
   return (
     <span
@@ -313,7 +296,7 @@ function Position({ one }: { one: Here }) {
   );
 }
 
-function State({ one }: { one: Here }) {
+function State({ one }: { one: NodePipeline }) {
   const { waiting = 0, lost_total: lost = 0 } = one.place.stats;
   const delay = isBehind(one) ? delayOf(waiting, rateNow(one)) : undefined;
   return (
@@ -324,169 +307,5 @@ function State({ one }: { one: Here }) {
       {delay !== undefined && <small className="small warn">{span(delay)} behind</small>}
       {lost > 0 && <small className="small bad">{count(lost)} lost</small>}
     </>
-  );
-}
-
-const LINES = 100;
-
-/** Samples of a chart: fewer are no curve. */
-const CHARTED_MIN = 3;
-
-/** Selects the nodes that run a pipeline. */
-const placing = (pipeline: Resource, nodes: string[]): Question =>
-  ask({
-    title: "Select nodes",
-    about: "On several nodes, each one processes the messages that it receives.",
-    fields: {
-      on: {
-        label: "Nodes",
-        hint: "None selected: all nodes, including future ones.",
-        choices: nodes,
-        many: true,
-        value: (pipeline.spec.nodes ?? []).join(","),
-      },
-    },
-    make: ({ on }) => {
-      const made = declare("pipeline", undefined, { nodes: on ? listOf(on) : undefined }, pipeline);
-      return typeof made === "string" ? made : { ...made, scope: "admin" };
-    },
-  });
-
-/** The state of a pipeline, and the consequence if it is behind. */
-function explanation(here: Here): string {
-  const { state, stats } = here.place;
-  const waiting = stats.waiting
-    ? `${some(stats.waiting, "message is", "messages are")} waiting.`
-    : "No messages are waiting.";
-  if (state === "off")
-    return isReceiver(here) ? `Stopped. ${waiting} New ones are queued until it starts.` : "Stopped.";
-  if (!isReceiver(here))
-    return `${upper(about(here.pipeline))}. It has sent ${some(stats.given_total ?? 0, "message")}.`;
-  if (!isBehind(here)) return `It keeps up. ${waiting}`;
-  const delay = delayOf(stats.waiting, rateNow(here));
-  return `It is behind. ${waiting}${delay === undefined ? "" : ` At its current speed, they take ${span(delay)}.`} If the queue of the node fills up, the oldest ones are lost.`;
-}
-
-const RUNS_SHOWN = 5;
-
-/** The latest runs of a program, newest first. */
-function Runs({ node, name }: { node: string; name: string }) {
-  type Run = { id: string; started_ms: number; took_ms?: number; result: string };
-  const runs = useAsked<{ items: Run[] }>(
-    `/v1/nodes/${encodeURIComponent(node)}/pipelines/${encodeURIComponent(name)}/runs`,
-    15_000,
-  ).data?.items;
-  if (!runs?.length) return null;
-  return (
-    <section className="sec">
-      <Head title="Latest runs" />
-      <ul className="lines">
-        {runs
-          .slice(-RUNS_SHOWN)
-          .toReversed()
-          .map((run) => (
-            <li key={run.id} className="row">
-              <span className="s2 num">
-                <Age since={run.started_ms} after=" ago" />
-              </span>
-              <span className={run.result && run.result !== "exit status: 0" ? "grow wrapped warn" : "grow wrapped"}>
-                {run.result || "not ended"}
-              </span>
-              {run.took_ms !== undefined && (
-                <span className="s3 num">{run.took_ms < 10_000 ? `${run.took_ms} ms` : span(run.took_ms)}</span>
-              )}
-            </li>
-          ))}
-      </ul>
-    </section>
-  );
-}
-
-function PipelinePanel({ pipeline, place, close }: Here & { close: () => void }) {
-  const { name, spec } = pipeline;
-  const { node } = place;
-  const here = { pipeline, place };
-  const nodes = useMembers().map((one) => one.name);
-  const samples = samplesOf(keyOf(here));
-  const series = backlog(samples);
-  const isOn = place.state !== "off";
-  const log = useAsked<{ lines: string[] }>(
-    `/v1/nodes/${encodeURIComponent(node)}/services/${encodeURIComponent(`pipeline@${name}`)}/log?lines=${LINES}`,
-    5_000,
-    !!spec.run,
-  ).data?.lines;
-  const fact = (title: string, value: React.ReactNode) =>
-    value ? (
-      <>
-        <span>{title}</span> <span className="wrapped">{value}</span>
-      </>
-    ) : null;
-  const again = ask({
-    title: "Replay",
-    about: "Sends the messages of the last hours again, if they are still in the queue of the node.",
-    fields: { hours: { label: "Hours", value: "1" } },
-    make: ({ hours }) =>
-      /^[1-9]\d*$/.test(hours) ? replay(node, name, Number(hours)) : "Enter a number of hours, like 1.",
-  });
-  return (
-    <Panel
-      title={
-        <>
-          <Glyph shape={shapeOf(here)} size={14} /> {name}
-        </>
-      }
-      close={close}
-      plan
-    >
-      <p className={place.reason ? "warn" : "s2"}>
-        {place.reason ? <Said text={upper(place.reason)} /> : explanation(here)}
-      </p>
-      {spec.takes?.length > 0 && samples.length >= CHARTED_MIN && (
-        <Chart
-          small
-          title={`Waiting messages since ${when(series.from_ms)}`}
-          series={series}
-          lines={[{ values: series.fields[0]!.average, colour: isBehind(here) ? "var(--warn)" : "var(--ok)" }]}
-          say={(value) => count(Math.round(value))}
-        />
-      )}
-      <Tags resource={pipeline} />
-      <div className="facts sec">
-        {fact("Receives", (spec.takes ?? []).join(", "))}
-        {fact("Only", spec.only)}
-        {fact("Sends", spec.gives)}
-        {fact("Nodes", (spec.nodes ?? ["all"]).join(", "))}
-        {fact("Received", spec.takes?.length > 0 && some(place.stats.taken_total ?? 0, "message"))}
-        {fact("Sent", spec.gives && some(place.stats.given_total ?? 0, "message"))}
-        {fact("Lost", place.stats.lost_total && <span className="bad">{count(place.stats.lost_total)}</span>)}
-        {fact("Runs", spec.run && <code className="mono">{spec.run}</code>)}
-        {fact("To", spec.to && "a receiver that only admins can see")}
-      </div>
-      {spec.run && <Runs node={node} name={name} />}
-      {!!log?.length && (
-        <div className="short-log">
-          <LogLines lines={log} />
-        </div>
-      )}
-      <div className="panel-foot stack">
-        <Cmd text={turnPipeline(name, !isOn).command} />
-        <div className="row top-aligned wrap">
-          <ActionButton action={turnPipeline(name, !isOn)} look={isOn ? "" : "pri"} />
-          {spec.takes?.length > 0 && <FormButton question={again} />}
-          {nodes.length > 1 && <FormButton question={placing(pipeline, nodes)} />}
-          <More
-            questions={[
-              {
-                title: "Delete",
-                about: "Waiting messages are discarded.",
-                make: () => remove("pipeline", name),
-                danger: true,
-              },
-            ]}
-            done={close}
-          />
-        </div>
-      </div>
-    </Panel>
   );
 }

@@ -1,25 +1,13 @@
 //! Rebooting and shutting down a host: the dialog with its plan, and the progress on the page of the node.
 
 import { goDown, undrain } from "../../api/actions";
-import { useAsked } from "../../api/live";
+import { useApi } from "../../api/client";
+import type { Maintenance } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Waiting } from "../../components/basics";
 import { ask, type Question, YES_NO } from "../../forms/FormDialog";
-import type { Going } from "../../lib/failure";
 import { listed, some, upper } from "../../lib/format";
 import { spread } from "../systems";
-
-export interface Maintenance {
-  by: string;
-  action: "drain" | "reboot" | "shutdown" | "upgrade";
-  step: "install" | "migrate" | "stop" | "down" | "check" | "restore";
-}
-interface Plan {
-  goes: Going[];
-  stops: string[];
-  stays: { system: string; why: string }[];
-  no_quorum?: string;
-}
 
 /** The state of a node in maintenance, as `acpctl node list` shows it. */
 export const maintenanceWord = ({ action, step }: Maintenance): string =>
@@ -55,7 +43,7 @@ export const askToGoDown = (node: string, action: "reboot" | "shutdown", isAlone
   });
 
 function Effects({ node, moveAll }: { node: string; moveAll: boolean }) {
-  const { data, error } = useAsked<Plan>(`/v1/nodes/${encodeURIComponent(node)}/reboot-plan?move_all=${moveAll}`);
+  const { data, error } = useApi("/v1/nodes/{node}/reboot-plan", { node, move_all: moveAll });
   if (error) return <Failed error={error} />;
   if (!data) return <Waiting rows={2} />;
   const { goes, stops, stays, no_quorum } = data;

@@ -3,8 +3,9 @@
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import * as actions from "../../api/actions";
-import { useAsked, useNow } from "../../api/live";
-import type { List, Unit } from "../../api/shapes";
+import { useApi } from "../../api/client";
+import { useNow } from "../../api/live";
+import type { Unit } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Age, Failed, Head, Waiting } from "../../components/basics";
@@ -17,11 +18,7 @@ import { partGlyph } from "../../lib/states";
 const WORKERS = 4;
 
 export function Units({ node, isOn }: { node: string; isOn: boolean }) {
-  const { data, error, refetch } = useAsked<List<Unit>>(
-    `/v1/nodes/${encodeURIComponent(node)}/services?limit=1000`,
-    5_000,
-    isOn,
-  );
+  const { data, error, refetch } = useApi("/v1/nodes/{node}/services", { node, limit: 1000 }, { enabled: isOn });
   const units = data?.items ?? [];
   const isOwn = (unit: Unit) => !unit.name.includes("@");
   const [isOpen, setOpen] = useState(false);
@@ -115,11 +112,12 @@ function UnitName({ name, names }: { name: string; names: Map<string, string> })
 const LOG_LINES = 500;
 
 export function Log({ node, unit, close }: { node: string; unit: string; close: () => void }) {
-  const { data, error, refetch } = useAsked<{ lines: string[] }>(
-    `/v1/nodes/${encodeURIComponent(node)}/services/${encodeURIComponent(unit)}/log?lines=${LOG_LINES}`,
-    2_000,
+  const { data, error, refetch } = useApi(
+    "/v1/nodes/{node}/services/{unit}/log",
+    { node, unit, lines: LOG_LINES },
+    { refetchInterval: 2_000 },
   );
-  const units = useAsked<List<Unit>>(`/v1/nodes/${encodeURIComponent(node)}/services?limit=1000`).data?.items;
+  const units = useApi("/v1/nodes/{node}/services", { node, limit: 1000 }).data?.items;
   const isOff = ["stopped", "failed"].includes(units?.find((one) => one.name === unit)?.status.state ?? "");
   return (
     <Panel title={unit} close={close} wide>

@@ -3,8 +3,8 @@
 import { SegmentedControl } from "@mantine/core";
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback } from "react";
-import { useAsked, useOthers } from "../../api/live";
-import { paths, type Resource, statusOf } from "../../api/shapes";
+import { useObjects, useOthers } from "../../api/live";
+import { type Resource, statusOf } from "../../api/resource";
 import { Page, Panel } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Age, Failed, Head, Waiting } from "../../components/basics";
@@ -21,28 +21,28 @@ const HISTORY_DIGITS = 3;
 
 const exact = new Intl.NumberFormat("en", { maximumFractionDigits: 2 }).format;
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 }).format;
-const numbersOf = (source: Resource): string[] =>
+const numbersOf = (source: Resource<"source">): string[] =>
   Object.keys(source.stats).filter((field) => typeof source.stats[field] === "number");
 
 /** Returns a function that finds the unit and the maximum of a number in the dashboard of its source. */
-function useFields(): (source: Resource, field: string) => { max?: number; say: (value: number) => string } {
+function useFields(): (source: Resource<"source">, field: string) => { max?: number; say: (value: number) => string } {
   const pipelines = useOthers("pipeline");
   return (source, field) => {
     const { unit, max } = pipelines?.find(({ name }) => name === statusOf(source).pipeline)?.spec.fields?.[field] ?? {};
-    return { max, say: (value) => (unit ? `${exact(value)} ${unit}` : exact(value)) };
+    return { max: max ?? undefined, say: (value) => (unit ? `${exact(value)} ${unit}` : exact(value)) };
   };
 }
 
 export function SourcesPage() {
   const sources = useOthers("source");
-  const { error } = useAsked(paths.all("source"));
+  const { error } = useObjects("source");
   const { show } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const close = useCallback(
     () => void navigate({ to: ".", search: (now: Search) => ({ ...now, show: undefined }) }),
     [navigate],
   );
-  const types = [...new Set(sources?.map((source): string => statusOf(source).type))].sort();
+  const types = [...new Set(sources?.map((source) => statusOf(source).type ?? ""))].sort();
   const chosen = sources?.find((source) => source.name === show);
   const troubled = sources?.filter((source) => source.reason).length;
   return (
@@ -75,7 +75,7 @@ export function SourcesPage() {
   );
 }
 
-function OfType({ type, sources, show }: { type: string; sources: Resource[]; show: string | undefined }) {
+function OfType({ type, sources, show }: { type: string; sources: Resource<"source">[]; show: string | undefined }) {
   const fieldOf = useFields();
   const columns = [...new Set(sources.flatMap(numbersOf))].slice(0, COLUMNS_MAX);
   const rows = [...sources].sort((a, b) => Number(!a.reason) - Number(!b.reason)).slice(0, ROWS_MAX);
@@ -128,7 +128,7 @@ function OfType({ type, sources, show }: { type: string; sources: Resource[]; sh
   );
 }
 
-function SourcePanel({ source, close }: { source: Resource; close: () => void }) {
+function SourcePanel({ source, close }: { source: Resource<"source">; close: () => void }) {
   const { last = "1h" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const fieldOf = useFields();

@@ -1,29 +1,16 @@
 //! Rolling upgrades: the dialog that starts one, and its progress on the page of the nodes.
 
 import { useQuery } from "@tanstack/react-query";
-import { changeUpgrade, rollBackUpgrade, skipUpgrade, startUpgrade, type UpgradeRequest } from "../../api/actions";
-import { connection } from "../../api/connection";
+import { changeUpgrade, rollBackUpgrade, skipUpgrade, startUpgrade } from "../../api/actions";
+import { send } from "../../api/client";
 import { useNow, useOthers } from "../../api/live";
+import { post } from "../../api/request";
+import type { Maintenance, RebootPolicy, UpgradeRequest, UpgradeSpec } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Head, NodeLink, Waiting } from "../../components/basics";
+import { oneOf } from "../../forms/choices";
 import { ask, FormButton, type Question, YES_NO } from "../../forms/FormDialog";
 import { upper, when } from "../../lib/format";
-import type { Maintenance } from "./Reboot";
-
-interface Upgrade {
-  by: string;
-  started_ms: number;
-  state: "running" | "waiting" | "paused" | "aborted" | "done";
-  reason?: string;
-  earlier_version?: string;
-  work: { version?: string; back?: boolean; host?: boolean };
-  nodes: Record<string, { order: number; state: "waiting" | "working" | "watching" | "done" | "failed" | "skipped" }>;
-}
-interface Plan {
-  upgrade: Upgrade;
-  effects: string[];
-  obstacles: string[];
-}
 
 const STATES = {
   running: "is running",
@@ -40,13 +27,14 @@ const STEPS: Record<Maintenance["step"], string> = {
   check: "starting services",
   restore: "bringing back systems",
 };
-const titleOf = ({ work: { version, back, host } }: Upgrade): string =>
+const titleOf = ({ work: { version, back, host } }: UpgradeSpec): string =>
   version ? `${back ? "rollback of" : "upgrade to"} ${version}` : host ? "update of the hosts" : "rolling reboot";
-const inOrder = ({ nodes }: Upgrade) => Object.entries(nodes).sort(([, one], [, other]) => one.order - other.order);
+const inOrder = ({ nodes }: UpgradeSpec) => Object.entries(nodes).sort(([, one], [, other]) => one.order - other.order);
+const REBOOTS: RebootPolicy[] = ["never", "needed", "always"];
 const requestOf = ({ acp, host, reboot }: Record<"acp" | "host" | "reboot", string>): UpgradeRequest => ({
   keep_version: acp === "no",
   host: host === "yes",
-  reboot,
+  reboot: oneOf(REBOOTS, reboot),
 });
 
 const START: Question = ask({
@@ -56,7 +44,7 @@ const START: Question = ask({
   fields: {
     acp: { label: "Upgrade ACP", value: "yes", choices: YES_NO },
     host: { label: "Install the updates of the hosts", value: "no", choices: YES_NO },
-    reboot: { label: "Reboot the hosts", value: "never", choices: ["never", "needed", "always"] },
+    reboot: { label: "Reboot the hosts", value: "never", choices: REBOOTS },
   },
   preview: (values) => <Effects request={requestOf(values)} />,
   make: (values) => startUpgrade(requestOf(values)),
@@ -64,10 +52,10 @@ const START: Question = ask({
 
 /** A plan makes every node download its package lists, so it is not refreshed. */
 function Effects({ request }: { request: UpgradeRequest }) {
-  const path = "/v1/upgrade/plan";
+  const plan = post("/v1/upgrade/plan", {}, request);
   const { data, error } = useQuery({
-    queryKey: [path, request],
-    queryFn: async () => (await connection.call<Plan>("POST", path, request)).body,
+    queryKey: [plan],
+    queryFn: () => send(plan),
     retry: false,
     staleTime: Infinity,
     gcTime: 0,
@@ -101,7 +89,7 @@ function Effects({ request }: { request: UpgradeRequest }) {
 export function Upgrades() {
   const found = useOthers("upgrade");
   if (!found) return null;
-  const upgrade = found[0]?.spec as Upgrade | undefined;
+  const upgrade = found[0]?.spec;
   const isHeld = upgrade?.state === "running" || upgrade?.state === "paused";
   return (
     <section className="sec">
@@ -115,7 +103,7 @@ export function Upgrades() {
   );
 }
 
-function Progress({ upgrade }: { upgrade: Upgrade }) {
+function Progress({ upgrade }: { upgrade: UpgradeSpec }) {
   const { of } = useNow();
   const { state, reason, work } = upgrade;
   const [isActive, isOpen] = [state === "running" || state === "waiting", state !== "done" && state !== "aborted"];
@@ -139,7 +127,7 @@ function Progress({ upgrade }: { upgrade: Upgrade }) {
         {inOrder(upgrade)
           .filter(([, node]) => state !== "done" || node.state !== "done")
           .map(([name, node]) => {
-            const step = (of.node?.find((one) => one.name === name)?.spec.maintenance as Maintenance | undefined)?.step;
+            const step = of.node?.find((one) => one.name === name)?.spec.maintenance?.step;
             const text =
               node.state === "working" && step
                 ? STEPS[step]

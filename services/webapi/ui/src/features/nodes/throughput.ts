@@ -1,6 +1,6 @@
 //! Throughput of pipelines. The API tells totals, and the page compares them over time.
 
-import type { Series } from "../../api/shapes";
+import type { Series } from "../../api/schema";
 
 export interface Sample {
   ms: number;

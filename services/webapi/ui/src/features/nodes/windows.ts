@@ -1,12 +1,14 @@
 //! The times of maintenance windows.
 
-export const WEEKDAYS = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+import type { Spec, Weekday } from "../../api/schema";
+
+export const WEEKDAYS: Weekday[] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 
 const DAY_MS = 86_400_000;
 
 /** The start of the current opening of a window, or of the next one if it is closed. */
 export function nextOpening(
-  { at, for_s: seconds, days }: { at: string; for_s: number; days?: string[] },
+  { at, for_s: seconds, days }: Pick<Spec<"window">, "at" | "for_s" | "days">,
   now: number,
 ): number {
   const today = Date.parse(`${new Date(now).toISOString().slice(0, 10)}T${at}Z`);

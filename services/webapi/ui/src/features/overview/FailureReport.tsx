@@ -5,11 +5,12 @@ import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef, useState } from "react";
 import { useHeard, useMembers, useQuorum } from "../../api/live";
 import { inWords } from "../../api/problem";
+import type { Outcome } from "../../api/schema";
 import type { Search } from "../../app/router";
 import { isInDialog, isTyping } from "../../components/ActionButton";
 import { Head, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
-import { downOf, type Outcome, outcomeOf, votersWithout } from "../../lib/failure";
+import { downOf, outcomeOf, votersWithout } from "../../lib/failure";
 import { listed, some, upper } from "../../lib/format";
 import { simulate, spread } from "../systems";
 

@@ -5,7 +5,8 @@ import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { createToken } from "../../api/actions";
 import { useCluster, useLacksAccount, useMembers, useNow } from "../../api/live";
-import { statusOf } from "../../api/shapes";
+import { hasField } from "../../api/request";
+import type { CreateTokenReply } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Ring } from "../../components/Glyph";
 import { size, some } from "../../lib/format";
@@ -19,7 +20,7 @@ export function FirstRun() {
   const lacksAccount = useLacksAccount();
   const me = members[0]!;
   const [node, pool, network, image] = [of.node?.[0], of.pool?.[0], of.network?.[0], of.image?.[0]];
-  const host = node && statusOf(node);
+  const host = node?.places[0]?.status;
   const row = (Icon: typeof IconDisc, what: string, value: React.ReactNode, more: React.ReactNode) => (
     <li className="row" style={{ height: 38 }}>
       <Icon size={17} stroke={1.75} className="icon s2" />
@@ -121,7 +122,12 @@ export function FirstRun() {
                   ? "Anyone with this token can join a node. It is shown only once."
                   : "The request appears under Access and waits for your approval. Guests on that node keep running."}
               </p>
-              {!token && <ActionButton action={createToken()} done={({ body }) => setToken(body.secret)} />}
+              {!token && (
+                <ActionButton
+                  action={createToken()}
+                  done={({ body }) => hasField<CreateTokenReply>(body, "secret") && setToken(body.secret)}
+                />
+              )}
             </>
           ) : (
             <>

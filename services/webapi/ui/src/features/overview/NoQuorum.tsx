@@ -3,7 +3,8 @@
 import { IconCheck, IconClock } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import { useHeard } from "../../api/live";
-import { type Member, nodeOf, type Quorum, type Resource } from "../../api/shapes";
+import { nodeOf, type Resource } from "../../api/resource";
+import type { Node, QuorumStatus } from "../../api/schema";
 import { Head } from "../../components/basics";
 import { Glyph, Ring } from "../../components/Glyph";
 import { listed, some, span } from "../../lib/format";
@@ -14,9 +15,9 @@ import { SystemMap } from "./SystemMap";
 const WORKS = ["Starting and stopping systems", "Consoles and logs", "Viewing everything, with its age"];
 const WAITS = ["Creating and changing systems, pools and networks", "Adding and removing nodes", "API keys and roles"];
 
-const needed = (quorum: Quorum): number => Math.floor(quorum.voters.length / 2) + 1;
+const needed = (quorum: QuorumStatus): number => Math.floor(quorum.voters.length / 2) + 1;
 
-export function NoQuorumBanner({ quorum }: { quorum: Quorum }) {
+export function NoQuorumBanner({ quorum }: { quorum: QuorumStatus }) {
   const heard = useHeard();
   const here = quorum.voters.filter((_, at) => heard[at]).map((voter) => voter.name);
   const silent = quorum.voters.filter((_, at) => !heard[at]).map((voter) => voter.heard_ms ?? 0);
@@ -37,7 +38,15 @@ export function NoQuorumBanner({ quorum }: { quorum: Quorum }) {
   );
 }
 
-export function NoQuorum({ quorum, systems, members }: { quorum: Quorum; systems: Resource[]; members: Member[] }) {
+export function NoQuorum({
+  quorum,
+  systems,
+  members,
+}: {
+  quorum: QuorumStatus;
+  systems: Resource<"system">[];
+  members: Node[];
+}) {
   const heard = useHeard();
   const silent = silentNodes(members);
   const replicas = useReplicas();

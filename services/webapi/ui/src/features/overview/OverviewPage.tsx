@@ -3,14 +3,15 @@
 import { Link } from "@tanstack/react-router";
 import { cancelJob, unpark } from "../../api/actions";
 import { useConnection, useMembers, useNow, useQuorum, useResources } from "../../api/live";
-import { type Member, nodeOf, type Resource } from "../../api/shapes";
+import { nodeOf, type Resource } from "../../api/resource";
+import type { Node, PlannedMove } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Bar, Head, Meter, Waiting } from "../../components/basics";
 import { ErrorBoundary } from "../../components/ErrorBoundary";
 import { Glyph } from "../../components/Glyph";
 import { useAt } from "../../lib/at";
-import { fates, type Going } from "../../lib/failure";
+import { fates } from "../../lib/failure";
 import { count, sizeOf, some, span } from "../../lib/format";
 import { jobTitle } from "../../lib/jobs";
 import { counted, usageOf } from "../../lib/poolUsage";
@@ -75,7 +76,7 @@ export function OverviewPage() {
   );
 }
 
-function Health({ systems, members }: { systems: Resource[]; members: Member[] }) {
+function Health({ systems, members }: { systems: Resource<"system">[]; members: Node[] }) {
   const pools = useResources("pool").resources;
   const networks = useResources("network").resources;
   const at = useAt();
@@ -109,8 +110,8 @@ function SystemsByNode({
   members,
   failure: { lost, outcome, point },
 }: {
-  systems: Resource[];
-  members: Member[];
+  systems: Resource<"system">[];
+  members: Node[];
   failure: Failure;
 }) {
   const fate = lost && outcome ? fates(outcome, lost) : undefined;
@@ -191,11 +192,11 @@ function SystemsByNode({
 }
 
 /** `lost`: the node whose failure is simulated. Its memory is left out. */
-function Capacity({ members, lost, goes }: { members: Member[]; lost?: string; goes?: Going[] }) {
+function Capacity({ members, lost, goes }: { members: Node[]; lost?: string; goes?: PlannedMove[] }) {
   const { of } = useNow();
   const online = new Set(members.filter((one) => memberStyle(one).glyph === "runs").map((one) => one.uid));
   const nodes = (of.node ?? []).filter((node) => online.has(node.uid) && node.places[0]);
-  const total = (pick: (node: Resource) => number | undefined) =>
+  const total = (pick: (node: Resource<"node">) => number | undefined) =>
     nodes.reduce((sum, node) => sum + (pick(node) ?? 0), 0);
   const memory = total((node) => node.places[0]!.status.memory_bytes);
   // Without the largest node, which is the worst that one failure can take.
@@ -254,7 +255,15 @@ function Capacity({ members, lost, goes }: { members: Member[]; lost?: string; g
 }
 
 /** The memory of the remaining nodes, including the systems that would restart on them. */
-function CapacityWithout({ lost, nodes, goes = [] }: { lost: string; nodes: Resource[]; goes?: Going[] }) {
+function CapacityWithout({
+  lost,
+  nodes,
+  goes = [],
+}: {
+  lost: string;
+  nodes: Resource<"node">[];
+  goes?: PlannedMove[];
+}) {
   const restarted = new Set(goes.map(({ system }) => system));
   const added = (useNow().of.system ?? []).reduce(
     (sum, { name, spec }) => sum + (restarted.has(name) ? spec.memory_bytes : 0),

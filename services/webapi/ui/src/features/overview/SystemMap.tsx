@@ -3,7 +3,7 @@
 import { useMantineColorScheme } from "@mantine/core";
 import { useNavigate } from "@tanstack/react-router";
 import { useEffect, useRef, useState } from "react";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
 import { SystemLink } from "../../components/basics";
 import { Glyph as Shape } from "../../components/Glyph";
 import { type Glyph, systemStyle } from "../../lib/states";
@@ -14,13 +14,13 @@ export const NAMED_MAX = 48;
 const SMALL_FROM = 2_500;
 
 export interface Cell {
-  system: Resource;
+  system: Resource<"system">;
   glyph: Glyph;
 }
 
 const RANK: Glyph[] = ["down", "warn", "paused", "moving", "busy", "runs", "unknown", "stopped"];
-const load = (system: Resource): number => (system.stats.cpu_percent ?? 0) / 100 / (system.spec.cpus || 1);
-const step = (system: Resource): number => Math.min(4, Math.floor(Math.sqrt(load(system)) * 5));
+const load = (system: Resource<"system">): number => (system.stats.cpu_percent ?? 0) / 100 / (system.spec.cpus || 1);
+const step = (system: Resource<"system">): number => Math.min(4, Math.floor(Math.sqrt(load(system)) * 5));
 
 /** Sorts once; what comes later is put at the end, so that nothing moves under the pointer. */
 function useFixed(cells: Cell[]): Cell[] {
@@ -32,11 +32,11 @@ function useFixed(cells: Cell[]): Cell[] {
 }
 
 interface MapProps {
-  systems: Resource[];
+  systems: Resource<"system">[];
   silent: ReadonlySet<string>;
   total: number;
   /** What a system is shown as in a simulation, if that is another state than now. */
-  glyphOf?: (system: Resource) => Glyph | undefined;
+  glyphOf?: (system: Resource<"system">) => Glyph | undefined;
 }
 
 export function SystemMap({ systems, silent, total, glyphOf }: MapProps) {

@@ -4,9 +4,10 @@ import { Modal, TextInput } from "@mantine/core";
 import { IconCornerLeftUp, IconFile, IconFolder, IconLink } from "@tabler/icons-react";
 import { useState } from "react";
 import { may } from "../../api/action";
-import { connection } from "../../api/connection";
+import { send } from "../../api/client";
 import { useConnection } from "../../api/live";
 import { inWords } from "../../api/problem";
+import { post } from "../../api/request";
 import { Command } from "../../components/ActionButton";
 import { Age } from "../../components/basics";
 import { ErrorBoundary } from "../../components/ErrorBoundary";
@@ -70,8 +71,15 @@ function Browser({ source: first }: { source: FileSource }) {
   // Each listing starts a virtual machine, so going back uses the earlier answer.
   const [known] = useState(() => new Map<string, Listing>());
   const list = async (path: string) => {
-    const { system, ...from } = source;
-    const body = { ...from, path, filesystem: filesystem || undefined, passphrase: passphrase || undefined };
+    const body = {
+      repository: "repository" in source ? source.repository : undefined,
+      at: "at" in source ? source.at : undefined,
+      snapshot: "snapshot" in source ? source.snapshot : undefined,
+      path,
+      filesystem: filesystem || undefined,
+      passphrase: passphrase || undefined,
+    };
+    const listed = post("/v1/systems/{name}/files", { name: source.system, timeout_ms: LIST_MS }, body);
     const key = JSON.stringify(body);
     setPath(path);
     setChosen(undefined);
@@ -80,14 +88,8 @@ function Browser({ source: first }: { source: FileSource }) {
     if (known.has(key)) return;
     setSince(Date.now());
     try {
-      const answer = await connection.call<{ lines: string[]; notes: string[] }>(
-        "POST",
-        `/v1/systems/${encodeURIComponent(system)}/files?timeout_ms=${LIST_MS}`,
-        body,
-        undefined,
-        LIST_MS,
-      );
-      known.set(key, { path, files: readListing(path, answer.body.lines), notes: answer.body.notes });
+      const { lines, notes } = await send(listed, LIST_MS);
+      known.set(key, { path, files: readListing(path, lines), notes });
       setListing(known.get(key));
     } catch (error) {
       setError(inWords(error));

@@ -3,7 +3,7 @@
 import { IconPlus } from "@tabler/icons-react";
 import { declare } from "../../api/actions";
 import { useResources } from "../../api/live";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
 import { Said } from "../../components/basics";
 import { Effect } from "../../components/Effect";
 import { free } from "../../forms/choices";
@@ -15,7 +15,7 @@ import { Remedy } from "../alarms";
 import { type Cause, widened } from "./backups";
 import { rhythm, selectionChange } from "./schedule";
 
-export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Resource[] }) {
+export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Resource<"schedule">[] }) {
   const names = cause.rows.map((row) => row.name);
   const count = names.length;
   return (
@@ -46,7 +46,11 @@ export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Resou
 }
 
 /** Creates a schedule like an existing one, for other systems. */
-function secondSchedule({ name, spec }: Resource, names: string[], schedules: Resource[]): Question {
+function secondSchedule(
+  { name, spec }: Resource<"schedule">,
+  names: string[],
+  schedules: Resource<"schedule">[],
+): Question {
   const { backup, every_s, at, keep } = spec;
   return ask({
     title: "Schedule backups",
@@ -74,7 +78,7 @@ function secondSchedule({ name, spec }: Resource, names: string[], schedules: Re
 /** Names that a preview lists. */
 const NAMES_MAX = 20;
 
-function AddToSchedule({ names, schedules }: { names: string[]; schedules: Resource[] }) {
+function AddToSchedule({ names, schedules }: { names: string[]; schedules: Resource<"schedule">[] }) {
   const systems = useResources("system").resources.filter(hasVolumes);
   // The health report names the same schedule.
   const all = schedules.filter(({ spec }) => spec.backup).sort((a, b) => (a.name < b.name ? -1 : 1));

@@ -3,7 +3,7 @@
 import { Link } from "@tanstack/react-router";
 import { Fragment } from "react";
 import { useMembers, useOthers } from "../../api/live";
-import { nodeOf, type Resource } from "../../api/shapes";
+import { nodeOf, type Resource } from "../../api/resource";
 import { Head, Said, Time } from "../../components/basics";
 import { FormButton } from "../../forms/FormDialog";
 import { upper } from "../../lib/format";
@@ -16,7 +16,7 @@ import { NewestSnapshots, useSnapshots } from "./Snapshots";
 import { BackUpNow, useCopies } from "./SystemBackups";
 import { backupSchedules, often } from "./schedule";
 
-export function Protection({ system }: { system: Resource }) {
+export function Protection({ system }: { system: Resource<"system"> }) {
   const { name, spec } = system;
   const members = useMembers();
   const repositories = useOthers("repository");

@@ -5,7 +5,8 @@ import { Link } from "@tanstack/react-router";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
 import { useConnection, useMembers, useOthers, useQuorum } from "../../api/live";
-import { nodeOf, type Quorum, type Resource } from "../../api/shapes";
+import { nodeOf, type Resource } from "../../api/resource";
+import type { QuorumStatus } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Age, Head, NodeLink, Said, SystemLink } from "../../components/basics";
 import { Effect } from "../../components/Effect";
@@ -18,7 +19,11 @@ import { useCopies } from "./SystemBackups";
 
 export const useReplicas = (): SystemReplica[] => useOthers("replica")?.map(toReplica) ?? [];
 
-function promotion({ node, taken = 0, restorePoint }: SystemReplica, system: Resource, quorum?: Quorum): Question {
+function promotion(
+  { node, taken = 0, restorePoint }: SystemReplica,
+  system: Resource<"system">,
+  quorum?: QuorumStatus,
+): Question {
   const [{ name }, home] = [system, nodeOf(system)];
   const voters = quorum?.degraded ? quorum.voters.map((one) => one.name).filter((one) => one !== quorum.node) : [];
   const lost = [...new Set([home, ...voters])];
@@ -60,7 +65,7 @@ export function ReplicaActions({
   look,
 }: {
   replica: SystemReplica;
-  system?: Resource;
+  system?: Resource<"system">;
   look?: string;
 }) {
   const silent = silentNodes(useMembers());
@@ -97,7 +102,7 @@ export function ReplicaActions({
 }
 
 /** Says what happens to a pinned system whose node does not respond, and offers its newest replica. */
-export function NodeDown({ system }: { system: Resource }) {
+export function NodeDown({ system }: { system: Resource<"system"> }) {
   const silent = silentNodes(useMembers());
   const quorum = useQuorum();
   const mayAdminister = may(useConnection().identity?.scope, "admin");
@@ -154,7 +159,7 @@ export const ReplicaProblem = ({ replica: { error, obsolete } }: { replica: Syst
 const LISTED = 20;
 
 /** All replicas: first those that can be promoted, then those with a problem. */
-export function Replicas({ replicas, systems }: { replicas: SystemReplica[]; systems: Resource[] }) {
+export function Replicas({ replicas, systems }: { replicas: SystemReplica[]; systems: Resource<"system">[] }) {
   const silent = silentNodes(useMembers());
   if (!replicas.length) return null;
   const rows = replicas.map((replica) => {

@@ -2,8 +2,8 @@
 
 import { IconArchive } from "@tabler/icons-react";
 import type { Action } from "../../api/action";
-import { change, declare, remove } from "../../api/actions";
-import type { Json, Resource } from "../../api/shapes";
+import { change, create, remove } from "../../api/actions";
+import type { Resource } from "../../api/resource";
 import { Head, Said } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { ask, FormButton, More, type Question, YES_NO } from "../../forms/FormDialog";
@@ -24,11 +24,7 @@ const LOCATIONS = [
 ];
 const typeOf = (location: string) => LOCATIONS.find(({ value }) => location.startsWith(value));
 /** The command reads the login from a file, so that it can be copied without the secret. */
-function withLogin(action: Action, login: string): Action {
-  if (!login) return action;
-  const body = action.body.spec ? { ...action.body, spec: { ...action.body.spec, login } } : { login };
-  return { ...action, body, command: `${action.command} --login @FILE` };
-}
+const withLoginFile = (sent: Action, { command }: Action): Action => ({ ...sent, command: `${command} --login @FILE` });
 
 export const newRepository: Question = ask<string>({
   title: "New repository",
@@ -39,13 +35,13 @@ export const newRepository: Question = ask<string>({
     ...Object.fromEntries(
       LOCATIONS.map(({ value, hint }) => [
         `at${value}`,
-        { label: "Location", hint, only: ({ type }: Json) => type === value },
+        { label: "Location", hint, only: ({ type }: Record<string, string>) => type === value },
       ]),
     ),
     ...Object.fromEntries(
       LOCATIONS.filter(({ login }) => login).map(({ value, login }) => [
         `as${value}`,
-        { label: "Login", hint: login, lines: true, only: ({ type }: Json) => type === value },
+        { label: "Login", hint: login, lines: true, only: ({ type }: Record<string, string>) => type === value },
       ]),
     ),
     only: { label: "Append-only: ACP never deletes backups", choices: YES_NO, value: "no" },
@@ -54,22 +50,22 @@ export const newRepository: Question = ask<string>({
     const [text, login] = [typed[`at${type}`]?.trim() ?? "", typed[`as${type}`] ?? ""];
     if (!text || (type === "/" && !/^\/./.test(text))) return `Enter a location like ${typeOf(type)?.hint}.`;
     if (!login && (type === "sftp:" || type === "s3:")) return "Enter the login.";
-    const made = declare("repository", name, {
-      location: text.startsWith(type) ? text : type + text,
-      append_only: only === "yes" || undefined,
-    });
-    return typeof made === "string" ? made : withLogin(made, login);
+    if (!name) return "Enter a name.";
+    const spec = { location: text.startsWith(type) ? text : type + text, append_only: only === "yes" || undefined };
+    const made = create("repository", name, spec);
+    return login ? withLoginFile(create("repository", name, { ...spec, login }), made) : made;
   },
 });
 
-const newLogin = (repository: Resource): Question =>
+const newLogin = (repository: Resource<"repository">): Question =>
   ask({
     title: "Change login",
     fields: { login: { label: "Login", hint: typeOf(repository.spec.location)?.login, lines: true } },
-    make: ({ login }) => (login ? withLogin(change(repository, {}), login) : "Enter the login."),
+    make: ({ login }) =>
+      login ? withLoginFile(change(repository, { login }), change(repository, {})) : "Enter the login.",
   });
 
-const key = (repository: Resource): Question => ({
+const key = (repository: Resource<"repository">): Question => ({
   title: "Show key",
   about:
     !repository.spec.key || repository.spec.key === CONCEALED ? (
@@ -86,7 +82,7 @@ const key = (repository: Resource): Question => ({
       : { ...change(repository, tagPatch(EXPORTED)), label: "I have stored it" },
 });
 
-export function Repositories({ repositories }: { repositories: Resource[] }) {
+export function Repositories({ repositories }: { repositories: Resource<"repository">[] }) {
   return (
     <section className="sec">
       <Head title="Repositories" more={<FormButton question={newRepository} look="s" />} />

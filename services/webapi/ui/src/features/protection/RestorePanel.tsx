@@ -15,7 +15,7 @@ import { useEffect, useState } from "react";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
 import { useConnection, useMembers, useOthers, useResources } from "../../api/live";
-import { nodeOf, type Resource } from "../../api/shapes";
+import { nodeOf, type Resource } from "../../api/resource";
 import { Panel } from "../../app/Page";
 import { ActionButton, isInDialog, isTyping } from "../../components/ActionButton";
 import { Checkbox, Failed, SystemLink, Waiting } from "../../components/basics";
@@ -35,7 +35,7 @@ interface Props {
   /** The id of the backup that was chosen; absent: the newest one. */
   id?: string;
   choose: (repository: string, id?: string) => void;
-  repositories: Resource[];
+  repositories: Resource<"repository">[];
   close: () => void;
 }
 
@@ -101,7 +101,7 @@ function Choice({
   id,
   setId,
 }: {
-  system?: Resource;
+  system?: Resource<"system">;
   from: Copies;
   id?: string;
   setId: (id?: string) => void;
@@ -181,7 +181,7 @@ function Choice({
 }
 
 /** Names the shares of a system, whose files no backup contains. */
-function Omissions({ system }: { system?: Resource }) {
+function Omissions({ system }: { system?: Resource<"system"> }) {
   const shares = Object.keys(system?.spec.shares ?? {});
   return shares.length ? (
     <p className="warn small">Shares are not in the backup, and are not restored: {shares.join(", ")}.</p>
@@ -189,7 +189,7 @@ function Omissions({ system }: { system?: Resource }) {
 }
 
 /** Restores on a node that the user chooses. `system`: its node has failed; absent: it was deleted, or belongs to another cluster. */
-function OnNode({ system, copies, backup }: { system?: Resource; copies: Copies; backup: Backup }) {
+function OnNode({ system, copies, backup }: { system?: Resource<"system">; copies: Copies; backup: Backup }) {
   const { system: name, repository, from, formerName } = copies;
   const members = useMembers();
   const targets = restoreTargets(
@@ -273,7 +273,7 @@ function OnNode({ system, copies, backup }: { system?: Resource; copies: Copies;
   );
 }
 
-function Plan({ system, repository, backup }: { system: Resource; repository: string; backup: Backup }) {
+function Plan({ system, repository, backup }: { system: Resource<"system">; repository: string; backup: Backup }) {
   const { name } = system;
   const [only, setDisk] = useState("");
   const [target, setTarget] = useState("itself");

@@ -1,16 +1,14 @@
 //! The note on the page of a system that runs from its backup.
 
 import { useNow } from "../../api/live";
-import { named, type Resource, statusOf } from "../../api/shapes";
+import { named, type Resource, statusOf } from "../../api/resource";
 import { Bar } from "../../components/basics";
 import { listed } from "../../lib/format";
 import { isOff } from "../../lib/states";
 
-export function Restoring({ system }: { system: Resource }) {
+export function Restoring({ system }: { system: Resource<"system"> }) {
   const jobs = (useNow().of.job ?? []).filter((job) => job.state === "running").map(statusOf);
-  const percent: number | undefined = jobs.find(
-    (job) => job.verb === "backup-restore" && job.object_name === system.name,
-  )?.percent;
+  const percent = jobs.find((job) => job.verb === "backup-restore" && job.object_name === system.name)?.percent;
   const disks = named(system.spec.disks)
     .filter((disk) => disk.restoring)
     .map((disk) => disk.name);
@@ -18,9 +16,9 @@ export function Restoring({ system }: { system: Resource }) {
     <section className="card stack restoring" aria-label="Restore">
       <div className="row">
         <h2 className="box-title grow">{system.name} is being restored from a backup</h2>
-        {percent !== undefined && <span className="s2 num">{percent}%</span>}
+        {percent != null && <span className="s2 num">{percent}%</span>}
       </div>
-      {percent !== undefined && <Bar part={percent / 100} look="busy" />}
+      {percent != null && <Bar part={percent / 100} look="busy" />}
       <p className="s2 small">
         {isOff(system)
           ? "The restore continues when you start the system."

@@ -3,7 +3,8 @@
 import { IconClock } from "@tabler/icons-react";
 import { declare, remove } from "../../api/actions";
 import { useMembers, useOthers } from "../../api/live";
-import type { Json, Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { ScheduleSpec } from "../../api/schema";
 import { Head, Time } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { ask, type Field, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
@@ -11,8 +12,8 @@ import { EVERY, often, purpose, retention, rhythm } from "./schedule";
 
 /** The choice for replicas. No repository can have this name. */
 const REPLICAS = "/replicas";
-const isReplicating = ({ creates }: Json): boolean => creates === REPLICAS;
-const isKeeping = (values: Json): boolean => !isReplicating(values);
+const isReplicating = ({ creates }: Record<string, string>): boolean => creates === REPLICAS;
+const isKeeping = (values: Record<string, string>): boolean => !isReplicating(values);
 
 function frequency(seconds: number, only: Field["only"]): Field {
   return {
@@ -23,8 +24,12 @@ function frequency(seconds: number, only: Field["only"]): Field {
   };
 }
 
-function scheduleQuestion(repositories: Resource[], members: string[], schedule?: Resource): Question {
-  const spec = schedule?.spec ?? {};
+function scheduleQuestion(
+  repositories: Resource<"repository">[],
+  members: string[],
+  schedule?: Resource<"schedule">,
+): Question {
+  const spec: Partial<ScheduleSpec> = schedule?.spec ?? {};
   const nodes = [...new Set<string>([...members, ...(spec.replicate ?? [])])];
   const choices = [
     { value: "", label: "snapshots, beside the disks" },
@@ -90,7 +95,7 @@ function scheduleQuestion(repositories: Resource[], members: string[], schedule?
   });
 }
 
-export function Schedules({ repositories }: { repositories: Resource[] }) {
+export function Schedules({ repositories }: { repositories: Resource<"repository">[] }) {
   const schedules = useOthers("schedule");
   const nodes = useMembers().map((one) => one.name);
   if (!schedules) return null;

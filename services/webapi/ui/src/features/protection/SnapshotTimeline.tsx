@@ -1,18 +1,16 @@
 //! The snapshots, clones and backups of a system over time.
 
 import { useElementSize } from "@mantine/hooks";
-import { named, type Resource } from "../../api/shapes";
+import { named, type Resource } from "../../api/resource";
 import { listed, size, some, when } from "../../lib/format";
 import type { Snapshot } from "./Snapshots";
 import { axisOf } from "./timeAxis";
 
 /** The systems that were cloned from a snapshot. */
-export function clonesOf(system: Resource, snapshot: string, systems: Resource[]): string[] {
+export function clonesOf(system: Resource<"system">, snapshot: string, systems: Resource<"system">[]): string[] {
   const layers = named(system.spec.disks).map((disk) => `${disk.volume}@${snapshot}`);
   return systems
-    .filter((one) =>
-      Object.values<{ snapshot?: string }>(one.spec.disks ?? {}).some((disk) => layers.includes(disk.snapshot ?? "")),
-    )
+    .filter((one) => Object.values(one.spec.disks ?? {}).some((disk) => layers.includes(disk.snapshot ?? "")))
     .map((one) => one.name);
 }
 

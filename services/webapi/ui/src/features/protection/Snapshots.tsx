@@ -5,7 +5,8 @@ import { Link } from "@tanstack/react-router";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
 import { useConnection, useOthers } from "../../api/live";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { Consistency } from "../../api/schema";
 import { Time } from "../../components/basics";
 import { RollbackEffects } from "../../components/Effect";
 import { ask, FormButton, type Question, YES_NO } from "../../forms/FormDialog";
@@ -16,12 +17,12 @@ export const nextName = (): string =>
   `before-${new Date().toLocaleDateString("en-GB", { day: "numeric", month: "short" }).toLowerCase().replace(/\W+/g, "-")}`;
 
 /** How a snapshot affects the system. */
-export const snapshotAbout = ({ spec }: Resource): string =>
+export const snapshotAbout = ({ spec }: Resource<"system">): string =>
   spec.type === "container"
     ? "A snapshot copies the disks of the container, without its image. The container is paused meanwhile; on ext4, this takes as long as copying the data."
     : "A snapshot keeps the current contents of the disks, also while the guest runs. It uses space only for data that changes afterwards.";
 
-const taking = (system: Resource, taken: string[]): Question =>
+const taking = (system: Resource<"system">, taken: string[]): Question =>
   ask({
     title: "Take snapshot",
     about: snapshotAbout(system),
@@ -46,7 +47,7 @@ const taking = (system: Resource, taken: string[]): Question =>
   });
 
 /** Copies of the disks as they are now, or as of a snapshot. A clone needs a snapshot, which a container without disks cannot have. */
-export function copies(system: Resource, from?: string): Question[] {
+export function copies(system: Resource<"system">, from?: string): Question[] {
   const { name } = system;
   const isContainer = system.spec.type === "container";
   const effect = !isContainer
@@ -74,12 +75,12 @@ export interface Snapshot {
   name: string;
   taken: number;
   /** When it is deleted by itself. */
-  until?: number;
+  until?: number | null;
   bytes: number;
   /** `memory`: the guest continues from that moment. */
-  consistency: string;
+  consistency: Consistency;
   /** The uid of the schedule that took it. */
-  schedule?: string;
+  schedule?: string | null;
   /** Why it cannot be used. */
   reason: string;
 }
@@ -95,7 +96,7 @@ export function useSnapshots(system: string): Snapshot[] | undefined {
         taken_ms: taken,
         until_ms: until,
         allocated_bytes: bytes,
-        consistency,
+        consistency = "crash",
         schedule,
         reason,
       } = place.status;
@@ -105,7 +106,15 @@ export function useSnapshots(system: string): Snapshot[] | undefined {
 }
 
 /** `isShort`: it stands among the main actions of a system; `not`: why it is disabled there. */
-export function TakeSnapshot({ system, isShort, not }: { system: Resource; isShort?: boolean; not?: string }) {
+export function TakeSnapshot({
+  system,
+  isShort,
+  not,
+}: {
+  system: Resource<"system">;
+  isShort?: boolean;
+  not?: string;
+}) {
   const question = taking(system, useSnapshots(system.name)?.map((one) => one.name) ?? []);
   if (!may(useConnection().identity?.scope, "operate")) return null;
   if (!isShort) return <FormButton question={question} look="s" />;
@@ -133,7 +142,7 @@ export const deletion = (system: string, name: string): Question => ({
 /** Snapshots that the page of a system lists. */
 const LISTED = 3;
 
-export function NewestSnapshots({ system, all }: { system: Resource; all: Snapshot[] }) {
+export function NewestSnapshots({ system, all }: { system: Resource<"system">; all: Snapshot[] }) {
   return (
     <ul>
       {all.slice(0, LISTED).map(({ uid, name, taken, consistency, reason }) => {

@@ -6,7 +6,8 @@ import { useCallback, useEffect, useState } from "react";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
 import { useConnection, useOthers, useResources } from "../../api/live";
-import { nodeOf, type Resource } from "../../api/shapes";
+import { nodeOf, type Resource } from "../../api/resource";
+import type { Consistency } from "../../api/schema";
 import { Page, Panel } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { ActionButton, isInDialog, isTyping } from "../../components/ActionButton";
@@ -24,7 +25,7 @@ import { clonesOf, SnapshotTimeline } from "./SnapshotTimeline";
 import { BackUpNow, type Backup, useBackups, useCopies } from "./SystemBackups";
 import { backupSchedules, retention, rhythm } from "./schedule";
 
-const CONSISTENCY: Record<string, string> = {
+const CONSISTENCY: Record<Consistency, string> = {
   memory: "disks and memory",
   files: "frozen file systems",
   off: "system was off",
@@ -93,8 +94,8 @@ function RestorePoints({
   chosen,
   choose,
 }: {
-  system: Resource;
-  systems: Resource[];
+  system: Resource<"system">;
+  systems: Resource<"system">[];
   all: Snapshot[];
   chosen?: Snapshot;
   choose: (name?: string) => void;
@@ -107,7 +108,7 @@ function RestorePoints({
   const { all: backups, isPending, error, retry } = useBackups(stored);
   const backedUp = stored.reduce((sum, one) => sum + one.count, 0);
   const clones = (snapshot: string) => clonesOf(system, snapshot, systems);
-  const by = (uid: string | undefined) =>
+  const by = (uid: string | null | undefined) =>
     uid ? `schedule ${schedules.find((one) => one.uid === uid)?.name ?? "(deleted)"}` : "a user";
   const destinations = destinationsOf(system, backupSchedules(schedules)(system), own, repositories);
   const plans = destinations.flatMap(({ schedule, repository }) =>
@@ -229,7 +230,7 @@ function BackupTable({
 }: {
   name: string;
   backups: Backup[];
-  by: (schedule: string | undefined) => string;
+  by: (schedule: string | null | undefined) => string;
 }) {
   return (
     <div className="scroll">
@@ -287,8 +288,8 @@ function Plans({
   snapshot,
   close,
 }: {
-  system: Resource;
-  systems: Resource[];
+  system: Resource<"system">;
+  systems: Resource<"system">[];
   snapshot: Snapshot;
   close: () => void;
 }) {

@@ -2,9 +2,10 @@
 
 import { useQueries } from "@tanstack/react-query";
 import * as actions from "../../api/actions";
-import { connection } from "../../api/connection";
+import { apiQuery } from "../../api/client";
 import { useOthers } from "../../api/live";
-import type { List, Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import { type StoredBackup, toStoredBackup } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { ask, FormButton } from "../../forms/FormDialog";
 import { type Copies, copiesOf, DAYS } from "./backups";
@@ -28,7 +29,7 @@ export function BackUpNow({
   look = "s",
 }: {
   name: string;
-  repositories: Resource[];
+  repositories: Resource<"repository">[];
   look?: string;
 }) {
   const [first, ...others] = repositories.map((one) => one.name);
@@ -48,24 +49,21 @@ export function BackUpNow({
 export const useCopies = (): Copies[] | undefined => useOthers("backup")?.map((backup) => copiesOf(backup));
 
 /** A complete backup, as its repository lists it. */
-export interface Backup {
-  id: string;
-  repository: string;
-  /** Why its time cannot be trusted. */
-  warning?: string;
-  state: { sequence: number; taken_ms: number; until_ms?: number; schedule?: string };
-  disks: Record<string, number>;
-  effort: { read_bytes: number; stored_bytes: number; duration_ms: number };
-}
+export type Backup = StoredBackup & { repository: string };
 
 /** The backups of a system in these repositories, the newest first. */
 export function useBackups(copies: Copies[]): { all: Backup[]; isPending: boolean; error: unknown; retry: () => void } {
   const answers = useQueries({
     queries: copies.map(({ repository, system, from, count, taken }) => {
-      const path = `/v1/backups/${encodeURIComponent(repository)}/${encodeURIComponent(system)}?limit=1000${from ? `&from=${from}` : ""}`;
+      const { queryKey, queryFn } = apiQuery("/v1/backups/{repository}/{system}", {
+        repository,
+        system,
+        limit: 1000,
+        from,
+      });
       return {
-        queryKey: [path, count, taken],
-        queryFn: async () => (await connection.get<List<Backup>>(path)).items.map((one) => ({ ...one, repository })),
+        queryKey: [...queryKey, count, taken],
+        queryFn: async () => (await queryFn()).items.map((one): Backup => ({ ...toStoredBackup(one), repository })),
         refetchInterval: 30_000,
       };
     }),
@@ -75,7 +73,9 @@ export function useBackups(copies: Copies[]): { all: Backup[]; isPending: boolea
     all: answers
       .flatMap((one) => one.data ?? [])
       .sort(
-        (a, b) => (copies.length === 1 && b.state.sequence - a.state.sequence) || b.state.taken_ms - a.state.taken_ms,
+        (a, b) =>
+          (copies.length === 1 && (b.state.sequence ?? 0) - (a.state.sequence ?? 0)) ||
+          b.state.taken_ms - a.state.taken_ms,
       ),
     isPending: answers.some((one) => one.isPending),
     error: answers.find((one) => one.error && !one.data)?.error,

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { restore, takeOver } from "../../api/actions";
-import type { Resource, Score } from "../../api/shapes";
+import { type Sample, sample, sampleResource } from "../../api/samples";
+import type { Kind, Kinds, Line, Score, Spec } from "../../api/schema";
 import {
   causesOf,
   copiesOf,
@@ -16,19 +17,19 @@ import {
 const DAY = 86_400_000;
 const NOW = 20_000 * DAY + 5;
 
-const resource = (kind: string, name: string, spec: object, ...said: object[]): Resource =>
-  ({
+const resource = <K extends Kind>(
+  kind: K,
+  name: string,
+  spec: Sample<Spec<K>>,
+  ...said: Sample<Kinds[K]["status"]>[]
+) =>
+  sampleResource({
     kind,
     name,
     uid: name,
-    version: 1,
     spec,
-    state: "",
-    reason: "",
-    node: "n1",
-    places: said.map((status) => ({ node: "n1", state: "", reason: "", status, stats: {}, heard: 0 })),
-    stats: {},
-  }) as Resource;
+    slots: said.map((data) => ({ reporter: "backup@n1", facet: "status", age_ms: 0, data })),
+  });
 
 test("the days end today, and begin 30 days ago", () => {
   const days = daysUntil("#-#", NOW - 2 * DAY, NOW);
@@ -58,7 +59,7 @@ test("systems without a recent backup come first, and those that are gone last",
   const copies = ["db", "old"].map((system) =>
     copiesOf(resource("backup", `nas/${system}`, {}, { repository: "nas", system, taken_ms: NOW }), NOW),
   );
-  const line = {
+  const line: Sample<Line> = {
     rule: "unprotected",
     kind: "system",
     severity: "warning",
@@ -66,7 +67,7 @@ test("systems without a recent backup come first, and those that are gone last",
     count: 1,
     troubles: [{ name: "web", uid: "web", text: "", since_ms: 0 }],
   };
-  const score = { score: 99, state: "warning", summary: "", lines: [line] } as unknown as Score;
+  const score = sample<Score>({ score: 99, state: "warning", summary: "", lines: [line] });
   expect(protectedSystems(systems, copies, score).map((one) => one.name)).toEqual(["web", "db", "old"]);
   expect([exposedOf(score), exposedOf(undefined)]).toEqual([1, 0]);
 });
@@ -83,7 +84,7 @@ test("systems without a recent backup are grouped by the cause", () => {
     copiesOf(resource("backup", `nas/${system}`, {}, { repository: "nas", system, reason }), NOW),
   );
   const line = (rule: string, ...names: string[]) => ({ rule, troubles: names.map((name) => ({ name })) });
-  const score = { lines: [line("late", "a", "b", "c"), line("unprotected", "box", "d")] } as unknown as Score;
+  const score = sample<Score>({ lines: [line("late", "a", "b", "c"), line("unprotected", "box", "d")] });
   const causes = causesOf(
     protectedSystems(systems, copies, score, { failure: (_, own) => own[0]?.reason ?? "" }),
     score,

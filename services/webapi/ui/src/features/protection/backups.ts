@@ -1,6 +1,7 @@
 //! Backups of systems: which systems lack one, and on which days there is one.
 
-import { nodeOf, placeOn, type Resource, type Score, type Trouble } from "../../api/shapes";
+import { nodeOf, placeOn, type Resource } from "../../api/resource";
+import type { Score, Trouble } from "../../api/schema";
 import { hasVolumes } from "../../lib/states";
 
 const DAY_MS = 86_400_000;
@@ -48,7 +49,7 @@ export interface Copies {
 }
 
 /** After a migration, two nodes can report the backups of a system: the one with the later backup counts. */
-export function copiesOf(backup: Resource, now = Date.now()): Copies {
+export function copiesOf(backup: Resource<"backup">, now = Date.now()): Copies {
   const place = [...backup.places].sort(
     (a, b) => (b.status.sequence ?? 0) - (a.status.sequence ?? 0) || b.heard - a.heard,
   )[0];
@@ -78,7 +79,7 @@ export function daysUntil(days: string, taken: number, now: number): boolean[] {
 export interface Protected {
   name: string;
   /** Absent: it was deleted, and its backups are still there. */
-  system?: Resource;
+  system?: Resource<"system">;
   copies: Copies[];
   /** It needs attention. */
   isExposed: boolean;
@@ -92,7 +93,7 @@ export interface Protected {
 export interface Destination {
   repository: string;
   /** The schedule that runs next. */
-  schedule?: Resource;
+  schedule?: Resource<"schedule">;
   copies?: Copies;
   /** Why backups to it fail; empty: no failure is known. */
   failure: string;
@@ -100,13 +101,13 @@ export interface Destination {
 
 /** Lists the repositories that have backups of a system, or should get some. `schedules` and `copies`: those of the system. */
 export function destinationsOf(
-  system: Resource,
-  schedules: Resource[],
+  system: Resource<"system">,
+  schedules: Resource<"schedule">[],
   copies: Copies[],
-  repositories: Resource[],
+  repositories: Resource<"repository">[],
 ): Destination[] {
   const names = new Set<string>([
-    ...schedules.map(({ spec }) => spec.backup),
+    ...schedules.flatMap(({ spec }) => spec.backup ?? []),
     ...copies.filter((one) => one.count || one.reason).map((one) => one.repository),
   ]);
   return [...names].map((repository) => {
@@ -128,15 +129,15 @@ export const failureOf = (all: Destination[]): string =>
 
 /** Problems that the page sees at once. The health report names them only after a delay. */
 export interface Checks {
-  failure?: (system: Resource, copies: Copies[]) => string;
-  isUnscheduled?: (system: Resource) => boolean;
+  failure?: (system: Resource<"system">, copies: Copies[]) => string;
+  isUnscheduled?: (system: Resource<"system">) => boolean;
   /** Systems whose last transfer to a replica failed. */
   unreplicated?: string[];
 }
 
 /** All systems with disks or backups, those that need attention first. */
 export function protectedSystems(
-  systems: Resource[],
+  systems: Resource<"system">[],
   copies: Copies[],
   score: Score | undefined,
   checks: Checks = {},
@@ -215,5 +216,5 @@ export const shortId = (id: string): string => id.slice(0, 16);
 export const restoreTargets = (
   members: string[],
   silent: ReadonlySet<string>,
-  repository: Resource | undefined,
+  repository: Resource<"repository"> | undefined,
 ): string[] => members.filter((name) => !silent.has(name) && (repository?.spec.nodes?.includes(name) ?? true));

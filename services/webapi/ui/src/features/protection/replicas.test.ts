@@ -1,21 +1,22 @@
 import { expect, test } from "vitest";
-import { toResource } from "../../api/shapes";
+import { sampleResource } from "../../api/samples";
+import type { Slot } from "../../api/schema";
 import { canPromote, replicasOf, toReplica } from "./replicas";
 
-const status = {
+const status: Partial<Slot> = {
   reporter: "storage@n2",
   facet: "status",
   age_ms: 0,
   data: { system_uid: "id", restore_point: "point", taken_ms: 5 },
 };
-const stats = (node: string, error: string, age: number) => ({
+const stats = (node: string, error: string, age: number): Partial<Slot> => ({
   reporter: `backup@${node}`,
   facet: "stats",
   age_ms: age,
   data: { error },
 });
-const replica = (...slots: object[]) => toReplica(toResource({ kind: "replica", name: "n2/db", slots }));
-const db = toResource({ kind: "system", name: "db", uid: "id", spec: { node: "n1" } });
+const replica = (...slots: Partial<Slot>[]) => toReplica(sampleResource({ kind: "replica", name: "n2/db", slots }));
+const db = sampleResource({ kind: "system", name: "db", uid: "id", spec: { node: "n1" } });
 
 test("the error of a transfer comes from the node of the system", () => {
   expect(replica(status, stats("n3", "old", 900), stats("n1", "pool is full", 10))).toMatchObject({

@@ -1,6 +1,6 @@
 //! Replicas: recent copies of a system's disks on other nodes.
 
-import { nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { nodeOf, type Resource, statusOf } from "../../api/resource";
 
 export interface SystemReplica {
   /** `NODE/SYSTEM`. */
@@ -21,7 +21,7 @@ export interface SystemReplica {
 }
 
 /** If the first transfer has failed, there are only statistics, so node and system are read from the name. */
-export function toReplica(resource: Resource): SystemReplica {
+export function toReplica(resource: Resource<"replica">): SystemReplica {
   const [node = "", system = ""] = resource.name.split("/");
   const {
     system_uid: systemUid,
@@ -44,13 +44,13 @@ export function toReplica(resource: Resource): SystemReplica {
 }
 
 /** A new system can have the name of a deleted one. */
-export const isReplicaOf = (replica: SystemReplica, system: Resource): boolean =>
+export const isReplicaOf = (replica: SystemReplica, system: Resource<"system">): boolean =>
   replica.systemUid ? replica.systemUid === system.uid : replica.system === system.name;
 
 /** The replicas of a system, the newest first. */
-export const replicasOf = (all: SystemReplica[], system: Resource): SystemReplica[] =>
+export const replicasOf = (all: SystemReplica[], system: Resource<"system">): SystemReplica[] =>
   all.filter((one) => isReplicaOf(one, system)).sort((a, b) => (b.taken ?? 0) - (a.taken ?? 0));
 
 /** `silent`: the nodes that are not online. */
-export const canPromote = (replica: SystemReplica, system: Resource, silent: ReadonlySet<string>): boolean =>
+export const canPromote = (replica: SystemReplica, system: Resource<"system">, silent: ReadonlySet<string>): boolean =>
   !!replica.restorePoint && silent.has(nodeOf(system)) && !silent.has(replica.node);

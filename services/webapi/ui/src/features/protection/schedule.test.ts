@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { toResource } from "../../api/shapes";
+import { sampleResource } from "../../api/samples";
 import { backupSchedules, nextRun, often, purpose, retention, selectionChange } from "./schedule";
 import { axisOf } from "./timeAxis";
 
@@ -23,13 +23,13 @@ test("intervals and retention are said in words", () => {
 
 test("a bare word in a schedule selects only the system of that name", () => {
   const schedule = (name: string, systems: string, backup?: string) =>
-    toResource({ kind: "schedule", name, spec: { systems, backup, every_s: 60 } });
+    sampleResource({ kind: "schedule", name, spec: { systems, backup, every_s: 60 } });
   const of = backupSchedules([
     schedule("exact", "web", "nas"),
     schedule("star", "*web", "nas"),
     schedule("snapshots", "*"),
   ]);
-  const names = (name: string) => of(toResource({ kind: "system", name, spec: {} })).map((one) => one.name);
+  const names = (name: string) => of(sampleResource({ kind: "system", name, spec: {} })).map((one) => one.name);
   expect([names("web"), names("intraweb"), names("db")]).toEqual([["exact", "star"], ["star"], []]);
 });
 
@@ -41,8 +41,8 @@ test("snapshots that follow each other closely keep their distance on the axis",
 
 test("a new filter names the systems that it adds and removes", () => {
   const systems = [
-    toResource({ name: "shop", spec: { notes: { tags: { prod: "" } } } }),
-    toResource({ name: "lab", spec: {} }),
+    sampleResource({ kind: "system", name: "shop", spec: { notes: { tags: { prod: "" } } } }),
+    sampleResource({ kind: "system", name: "lab", spec: {} }),
   ];
   expect(selectionChange(systems, "tag=prod", "lab")).toEqual({ added: ["lab"], removed: ["shop"] });
   expect(selectionChange(systems, "tag=prod", "*")).toEqual({ added: ["lab"], removed: [] });

@@ -1,6 +1,7 @@
 //! Schedules: the systems that they select, and the time of their next run.
 
-import type { Json, Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { ScheduleSpec, Spec } from "../../api/schema";
 import { matches, parse } from "../../lib/filter";
 import { listed } from "../../lib/format";
 import { fieldsOf } from "../../lib/systemFields";
@@ -27,11 +28,11 @@ export function often(seconds: number): string {
   return Object.keys(EVERY).find((words) => EVERY[words] === seconds) ?? `every ${seconds / unit} ${name}`;
 }
 /** For a schedule that runs once a day or less often, people look for the time of the day. */
-export const rhythm = ({ every_s: every, at }: Json): string =>
+export const rhythm = ({ every_s: every, at }: Spec<"schedule">): string =>
   every % DAY_S === 0 && at ? `${often(every)} at ${at} UTC` : often(every);
 
 /** Where a schedule stores its copies, in words that follow its systems. */
-export const purpose = ({ backup, replicate }: Json): string =>
+export const purpose = ({ backup, replicate }: Pick<ScheduleSpec, "backup" | "replicate">): string =>
   backup ? `backups in ${backup}` : replicate ? `replicas on ${listed(replicate)}` : "snapshots";
 
 /** `daily=7,weekly=4` in words. */
@@ -42,8 +43,11 @@ export const retention = (keep: string): string =>
     .join(", ");
 
 /** The start of the next period, computed as in `crates/core/system/src/schedule.rs`. */
-export function nextRun({ every_s: seconds, at = "00:00" }: Json, now: number): number {
-  const [hours = 0, minutes = 0] = String(at).split(":").map(Number);
+export function nextRun(
+  { every_s: seconds, at = "00:00" }: Pick<Spec<"schedule">, "every_s" | "at">,
+  now: number,
+): number {
+  const [hours = 0, minutes = 0] = at.split(":").map(Number);
   const every = seconds * 1000;
   return now - ((now + (DAY_S - hours * 3_600 - minutes * 60) * 1000) % every) + every;
 }
@@ -51,25 +55,28 @@ export function nextRun({ every_s: seconds, at = "00:00" }: Json, now: number): 
 const NO_NODES: ReadonlySet<string> = new Set();
 
 /** Returns a function that lists the schedules that back up a system, the next one first. */
-export function backupSchedules(schedules: Resource[], now = Date.now()): (system: Resource) => Resource[] {
+export function backupSchedules(
+  schedules: Resource<"schedule">[],
+  now = Date.now(),
+): (system: Resource<"system">) => Resource<"schedule">[] {
   const all = schedules.filter(({ spec }) => spec.backup).sort((a, b) => nextRun(a.spec, now) - nextRun(b.spec, now));
   const filters = all.map(({ spec }) => selector(spec.systems));
   return (system) => all.filter((_, at) => filters[at]!(system));
 }
 
 /** Returns the test for the filter of a schedule. The server compares a bare word with the whole name. */
-export function selector(filter: string): (system: Resource) => boolean {
+export function selector(filter: string): (system: Resource<"system">) => boolean {
   const conditions = parse(filter).map((condition) => ({ ...condition, parts: undefined }));
   return (system) => matches(conditions, fieldsOf(system, NO_NODES));
 }
 
 /** Names the systems that a schedule gains and loses with another filter. */
 export function selectionChange(
-  systems: Resource[],
+  systems: Resource<"system">[],
   before: string,
   after: string,
 ): { added: string[]; removed: string[] } {
   const [was, is] = [selector(before), selector(after)];
-  const names = (test: (system: Resource) => boolean) => systems.filter(test).map((one) => one.name);
+  const names = (test: (system: Resource<"system">) => boolean) => systems.filter(test).map((one) => one.name);
   return { added: names((one) => is(one) && !was(one)), removed: names((one) => was(one) && !is(one)) };
 }

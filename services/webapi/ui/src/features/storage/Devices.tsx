@@ -2,11 +2,12 @@
 
 import { IconDatabase } from "@tabler/icons-react";
 import { useOthers } from "../../api/live";
-import { type Resource, statusOf } from "../../api/shapes";
+import { type Resource, statusOf } from "../../api/resource";
 import { Head, NodeLink } from "../../components/basics";
 import { size, some } from "../../lib/format";
 
-export const isDisk = (device: Resource): boolean => ["disk", "lun"].includes(device.places[0]?.status.class ?? "disk");
+export const isDisk = (device: Resource<"device">): boolean =>
+  ["disk", "lun"].includes(device.places[0]?.status.class ?? "disk");
 
 /** A device on which a pool can be created. */
 export interface EmptyDevice {
@@ -18,9 +19,9 @@ export interface EmptyDevice {
 }
 
 /** Lists the empty disks, and once each LUN that all its nodes have found empty. */
-export function emptyDevices(devices: Resource[]): EmptyDevice[] {
+export function emptyDevices(devices: Resource<"device">[]): EmptyDevice[] {
   return devices.flatMap((device) => {
-    const { class: kind, path, size_bytes: bytes } = statusOf(device);
+    const { class: kind, path = "", size_bytes: bytes } = statusOf(device);
     const isLun = kind === "lun";
     const views = isLun ? devices.filter((other) => other.name === device.name) : [device];
     if (views[0] !== device || !views.every((view) => statusOf(view).is_empty)) return [];
@@ -53,7 +54,7 @@ export function Devices() {
   );
 }
 
-function about({ state, places }: Resource): string {
+function about({ state, places }: Resource<"device">): string {
   const { model, size_bytes: bytes, pools, paths, is_empty: isEmpty } = places[0]?.status ?? {};
   return [
     model,
@@ -67,7 +68,7 @@ function about({ state, places }: Resource): string {
     .join(", ");
 }
 
-function heat({ places }: Resource): string {
+function heat({ places }: Resource<"device">): string {
   const { celsius, wear_percent: wear } = places[0]?.status ?? {};
-  return [celsius !== undefined && `${celsius} °C`, wear !== undefined && `${wear}% worn`].filter(Boolean).join(", ");
+  return [celsius != null && `${celsius} °C`, wear != null && `${wear}% worn`].filter(Boolean).join(", ");
 }

@@ -3,10 +3,11 @@
 import { NativeSelect, TextInput } from "@mantine/core";
 import { useEffect, useState } from "react";
 import { type Action, may } from "../../api/action";
-import { useAsked, useConnection, useMembers, useNoQuorum, useNow } from "../../api/live";
+import { useApi } from "../../api/client";
+import { useConnection, useMembers, useNoQuorum, useNow } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { NO_QUORUM } from "../../api/quorum";
-import type { List } from "../../api/shapes";
+import { post } from "../../api/request";
 import { type Progress, sendImage } from "../../api/upload";
 import { ActionButton, followed } from "../../components/ActionButton";
 import { sizeOf, upper } from "../../lib/format";
@@ -17,9 +18,7 @@ export function importAction(node: string, name: string, url: string): Action {
   return {
     label: "Import",
     command: `acpctl --node ${word(node)} image import ${word(name || "NAME")}${url && ` ${word(url)}`}`,
-    method: "POST",
-    path: `/v1/nodes/${encodeURIComponent(node)}/images`,
-    body: { name, url: url || undefined },
+    ...post("/v1/nodes/{node}/images", { node }, { name, url: url || undefined }),
     scope: "write",
     isJob: true,
   };
@@ -98,8 +97,7 @@ export function ImportImage({ done }: { done?: () => void }) {
   const [on, setOn] = useState("");
   const node = on || nodes[0]?.name || "";
   const known =
-    useAsked<List<{ name: string; about: string }>>(`/v1/nodes/${encodeURIComponent(node)}/catalogue`, 60_000, !!node)
-      .data?.items ?? [];
+    useApi("/v1/nodes/{node}/catalogue", { node }, { refetchInterval: 60_000, enabled: !!node }).data?.items ?? [];
   const [chosen, setPicked] = useState<string>();
   // An image of the catalogue needs no URL.
   const picked = chosen ?? known.find((one) => !images.some(({ name }) => name === one.name))?.name ?? "";
@@ -116,8 +114,8 @@ export function ImportImage({ done }: { done?: () => void }) {
       !/^(https?|docker):\/\/./.test(url) &&
       "Enter a URL that begins with https://, http://, or docker:// for a container image.";
   const send: Uploaded["send"] = async (tell, signal, say) => {
-    const { href } = await sendImage(node, name, file!, tell, signal);
-    await followed(href, (job) => say(upper(job.step || "importing")));
+    const accepted = await sendImage(node, name, file!, tell, signal);
+    await followed(accepted, (job) => say(upper(job.step || "importing")));
   };
   const isLost = useNoQuorum();
   const fault = isLost

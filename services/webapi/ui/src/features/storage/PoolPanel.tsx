@@ -5,9 +5,11 @@ import { useQueryClient } from "@tanstack/react-query";
 import { useState } from "react";
 import { may } from "../../api/action";
 import { copyVolume, createVolume, declare, deleteVolume, expandVolume, remove, resetTpm } from "../../api/actions";
-import { useAsked, useConnection, useMembers, useResources, useVolumes } from "../../api/live";
+import { useApi } from "../../api/client";
+import { useConnection, useMembers, useResources, useVolumes } from "../../api/live";
 import { withPage } from "../../api/pageSecret";
-import { type NodeStatus, named, nodeOf, type Resource, type Series } from "../../api/shapes";
+import { type NodeStatus, named, nodeOf, type Resource, splitVolume } from "../../api/resource";
+import type { PoolDriver } from "../../api/schema";
 import { sendVolume, volumeFile } from "../../api/upload";
 import { Panel } from "../../app/Page";
 import { followed } from "../../components/ActionButton";
@@ -31,7 +33,7 @@ const DRIVERS = {
   lvm: "SAN (shared LVM)",
   rbd: "Ceph RBD",
   cephfs: "Ceph file system",
-} as const;
+} as const satisfies Record<PoolDriver, string>;
 type Driver = keyof typeof DRIVERS;
 const driverOf = (words: string): Driver =>
   (Object.keys(DRIVERS) as Driver[]).find((one) => DRIVERS[one] === words) ?? "directory";
@@ -64,7 +66,7 @@ function fault(driver: Driver, source: string, isShared: boolean, on: string): s
 }
 
 /** The form of a new or an existing pool. */
-export function poolQuestion(nodes: string[], pool?: Resource, empty: EmptyDevice[] = []): Question {
+export function poolQuestion(nodes: string[], pool?: Resource<"pool">, empty: EmptyDevice[] = []): Question {
   const fieldOf = ({ driver }: Record<string, string>) =>
     driver === DRIVERS.lvm ? "lun" : driver === DRIVERS.btrfs || driver === DRIVERS.lvm_thin ? "disk" : "";
   const picked = (values: Record<string, string>) => empty.find((one) => one.value === values[fieldOf(values)]);
@@ -181,8 +183,8 @@ function UploadVolume({ pool, node, done }: { pool: string; node: string; done: 
         ? `Volume ${name} exists already.`
         : undefined;
   const send: Uploaded["send"] = async (tell, signal, say) => {
-    const { href } = await sendVolume(node, `${pool}/${name}`, file!, tell, signal);
-    await followed(href, (job) => say(upper(job.step || "checking")));
+    const accepted = await sendVolume(node, `${pool}/${name}`, file!, tell, signal);
+    await followed(accepted, (job) => say(upper(job.step || "checking")));
   };
   const close = () => {
     setOpen(false);
@@ -230,7 +232,7 @@ export function PoolPanel({
   nodes,
   close,
 }: {
-  pool: Resource;
+  pool: Resource<"pool">;
   node: string | undefined;
   nodes: string[];
   close: () => void;
@@ -262,14 +264,15 @@ export function PoolPanel({
   );
 }
 
-function Filling({ pool, place }: { pool: Resource; place: NodeStatus }) {
+function Filling({ pool, place }: { pool: Resource<"pool">; place: NodeStatus<"pool"> }) {
   const room = usageOf(place);
   const { volumes = 0, images = 0 } = place.stats;
   const counts: Partial<Record<Part, number>> = { disks: volumes, images };
   const over = room.promised - room.whole;
-  const days = useAsked<Series>(
-    `/v1/series/pool/${encodeURIComponent(pool.name)}?on=${encodeURIComponent(place.node)}&points=1`,
-    60_000,
+  const days = useApi(
+    "/v1/series/{kind}/{object}",
+    { kind: "pool", object: pool.name, on: place.node, points: 1 },
+    { refetchInterval: 60_000 },
   ).data?.full_in_days;
   return (
     <>
@@ -328,7 +331,7 @@ function Filling({ pool, place }: { pool: Resource; place: NodeStatus }) {
 }
 
 /** The largest first. */
-function Volumes({ pool, node }: { pool: Resource; node: string }) {
+function Volumes({ pool, node }: { pool: Resource<"pool">; node: string }) {
   const { resources: systems } = useResources("system");
   const volumes = useVolumes(node)
     .filter(({ status }) => status.pool === pool.name)
@@ -385,7 +388,7 @@ function VolumeMore({
   isBusy: boolean;
 }) {
   const client = useQueryClient();
-  const [pool = "", volume = ""] = name.split("/");
+  const { pool, volume } = splitVolume(name);
   const { resources: pools } = useResources("pool");
   const nodes = useMembers().map((one) => one.name);
   const isAllowed = may(useConnection().identity?.scope, "write");

@@ -3,16 +3,16 @@
 import { IconFolderShare } from "@tabler/icons-react";
 import { create, declare, remove } from "../../api/actions";
 import { useNow, useOthers } from "../../api/live";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
 import { Head } from "../../components/basics";
 import { offered, preferred } from "../../forms/choices";
 import { ask, FormButton, More, type Question } from "../../forms/FormDialog";
 import { readSize, size } from "../../lib/format";
 
 /** Where shares can lie: the node itself has to see their files. */
-export const hasShares = (pool: Resource): boolean => (pool.spec.driver ?? "directory") === "directory";
+export const hasShares = (pool: Resource<"pool">): boolean => (pool.spec.driver ?? "directory") === "directory";
 
-const larger = (share: Resource): Question =>
+const larger = (share: Resource<"share">): Question =>
   ask({
     title: "Expand",
     about: "Guests see the new size after their next restart.",
@@ -21,7 +21,7 @@ const larger = (share: Resource): Question =>
       const bytes = readSize(room);
       return !bytes
         ? "Enter a size like 20 GiB."
-        : bytes < share.spec.size_bytes
+        : bytes < (share.spec.size_bytes ?? 0)
           ? "Enter a larger size: shares cannot shrink."
           : declare("share", undefined, { size_bytes: bytes }, share);
     },
@@ -62,7 +62,7 @@ export function Shares() {
             <More
               look="quiet s"
               questions={[
-                share.spec.size_bytes && larger(share),
+                !!share.spec.size_bytes && larger(share),
                 {
                   title: "Delete",
                   about: "The files are kept in the pool.",

@@ -6,7 +6,8 @@ import { useCallback, useState } from "react";
 import { may } from "../../api/action";
 import { change, deleteImage } from "../../api/actions";
 import { useConnection, useMembers, useNow, useOthers, useResources } from "../../api/live";
-import { type Member, named, nodeOf, placeOn, type Resource } from "../../api/shapes";
+import { named, nodeOf, placeOn, type Resource } from "../../api/resource";
+import type { ImageFormat, Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { ActionButton } from "../../components/ActionButton";
@@ -23,7 +24,7 @@ import { ImportImage } from "./ImportImage";
 import { PoolPanel, poolQuestion } from "./PoolPanel";
 import { Shares } from "./Shares";
 
-function sentence(pools: Resource[]): string {
+function sentence(pools: Resource<"pool">[]): string {
   const failed = pools.filter((pool) => pool.places.some((place) => place.state === "failed")).length;
   const full = pools.filter((pool) => pool.places.some(isFull)).length;
   const words = [
@@ -102,7 +103,7 @@ export function StoragePage() {
   );
 }
 
-function Nodes({ members }: { members: Member[] }) {
+function Nodes({ members }: { members: Node[] }) {
   return (
     <thead>
       <tr>
@@ -120,7 +121,7 @@ function Nodes({ members }: { members: Member[] }) {
 }
 
 /** `chosen`: the node whose place is shown beside; empty: none in particular. */
-function PoolRow({ pool, members, chosen }: { pool: Resource; members: Member[]; chosen: string | undefined }) {
+function PoolRow({ pool, members, chosen }: { pool: Resource<"pool">; members: Node[]; chosen: string | undefined }) {
   const rooms = counted(pool).map(usageOf);
   const total = (pick: (room: (typeof rooms)[number]) => number) => rooms.reduce((sum, room) => sum + pick(room), 0);
   const whole = total((room) => room.whole);
@@ -156,7 +157,7 @@ function Tank({
   isSilent,
   isChosen,
 }: {
-  pool: Resource;
+  pool: Resource<"pool">;
   node: string;
   isSilent: boolean;
   isChosen: boolean;
@@ -198,7 +199,7 @@ function Tank({
   );
 }
 
-function Images({ members }: { members: Member[] }) {
+function Images({ members }: { members: Node[] }) {
   const { resources: images } = useResources("image");
   const mayWrite = may(useConnection().identity?.scope, "write");
   const [isImporting, setImporting] = useState(false);
@@ -271,16 +272,16 @@ function Images({ members }: { members: Member[] }) {
 }
 
 /** Copies an image to a node, from one that has it. */
-const fetching = (image: Resource, node: string): Question => ({
+const fetching = (image: Resource<"image">, node: string): Question => ({
   title: `Copy to ${node}`,
   about: `Copies ${image.name} (${size(image.spec.size_bytes)}) from another node. Nodes also do this by themselves when a new system needs the image.`,
   make: () => ({ ...change(image, { nodes: [...(image.spec.nodes ?? []), node].sort() }), label: "Copy" }),
 });
 
 /** Types of images that are not disks. */
-const KINDS: Record<string, string> = { oci: "container", iso: "ISO" };
+const KINDS: Partial<Record<ImageFormat, string>> = { oci: "container", iso: "ISO" };
 
-function ImageMenu({ image, node }: { image: Resource; node: string }) {
+function ImageMenu({ image, node }: { image: Resource<"image">; node: string }) {
   const [isOpen, setOpen] = useState(false);
   const { resources: systems } = useResources("system");
   const users = systems.filter(

@@ -2,11 +2,12 @@
 
 import { NativeSelect, TextInput } from "@mantine/core";
 import { useState } from "react";
-import { type Action, may, type Scope } from "../../api/action";
+import { type Action, may } from "../../api/action";
 import * as actions from "../../api/actions";
 import { useConnection, useMembers } from "../../api/live";
 import { inWords } from "../../api/problem";
-import { named, nodeOf, type Resource } from "../../api/shapes";
+import { named, nodeOf, type Resource } from "../../api/resource";
+import type { Scope } from "../../api/schema";
 import { Confirm, perform, useObstacle } from "../../components/ActionButton";
 import { listed, size, some } from "../../lib/format";
 import { hasVolumes, isOff, memberStyle } from "../../lib/states";
@@ -25,41 +26,42 @@ interface Task {
   /** The words before "3 systems"; default: the label. */
   verb?: string;
   scope: Scope;
-  fits: (system: Resource) => boolean;
+  fits: (system: Resource<"system">) => boolean;
   /** `value`: the answer to its question. */
-  make: (system: Resource, value: string) => Action;
+  make: (system: Resource<"system">, value: string) => Action;
   atOnce?: number;
   /** Whether there is nothing to do for a system. */
-  isDone?: (system: Resource, value: string) => boolean;
-  about?: (on: Resource[]) => string;
+  isDone?: (system: Resource<"system">, value: string) => boolean;
+  about?: (on: Resource<"system">[]) => string;
   /** What has to be chosen or typed first. */
   question?: { label: string; value: string; choices?: string[]; wanted?: string };
 }
 interface Plan {
   task: Task;
-  on: Resource[];
+  on: Resource<"system">[];
   value?: string;
 }
 interface Outcome extends Plan {
   done: number;
   all: number;
-  failed: { system: Resource; why: string }[];
+  failed: { system: Resource<"system">; why: string }[];
 }
 
 /** The systems for which there is something to do. */
-const left = ({ task, on }: Plan, value: string): Resource[] => on.filter((system) => !task.isDone?.(system, value));
-const isRunning = ({ state }: Resource): boolean => state === "running";
+const left = ({ task, on }: Plan, value: string): Resource<"system">[] =>
+  on.filter((system) => !task.isDone?.(system, value));
+const isRunning = ({ state }: Resource<"system">): boolean => state === "running";
 /** A task that does the same to each system, with the confirmation of a single one. */
 const simple = (make: (name: string) => Action, fits: Task["fits"]): Task => {
   const { label, scope, ask } = make("");
   return { label, scope, fits, make: ({ name }) => make(name), about: () => ask?.about ?? "" };
 };
 
-function deletionOf(on: Resource[]): string {
+function deletionOf(on: Resource<"system">[]): string {
   // A disk without a size was attached from an existing volume, which is kept.
   const disks = on.flatMap((system) => named(system.spec.disks)).filter((disk) => disk.size_bytes);
   const running = on.filter((system) => !isOff(system)).length;
-  const bytes = disks.reduce((sum, disk) => sum + disk.size_bytes, 0);
+  const bytes = disks.reduce((sum, disk) => sum + (disk.size_bytes ?? 0), 0);
   return `${running ? `${some(running, "system is", "systems are")} powered off first. ` : ""}${disks.length ? `${some(disks.length, "disk")} with ${size(bytes)} ${disks.length === 1 ? "is" : "are"} deleted as well. ` : ""}This cannot be undone.`;
 }
 
@@ -108,7 +110,7 @@ const tasks = (nodes: string[]): Task[] => [
 ];
 
 /** `systems`: the selected ones that the list shows. */
-export function Bulk({ systems, clear }: { systems: Resource[]; clear: () => void }) {
+export function Bulk({ systems, clear }: { systems: Resource<"system">[]; clear: () => void }) {
   const [plan, setPlan] = useState<Plan>();
   const [outcome, setOutcome] = useState<Outcome>();
   const { identity } = useConnection();

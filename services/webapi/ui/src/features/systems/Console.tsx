@@ -1,11 +1,13 @@
 //! The consoles of a system, serial and screen, on its page and in a page of their own.
 
 import { IconArrowsMaximize, IconExternalLink } from "@tabler/icons-react";
+import { useQuery } from "@tanstack/react-query";
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useRef, useState } from "react";
 import { start } from "../../api/actions";
-import { useAsked, useLog } from "../../api/live";
-import { nodeOf, type Resource } from "../../api/shapes";
+import { apiQuery } from "../../api/client";
+import { useLog } from "../../api/live";
+import { nodeOf, type Resource } from "../../api/resource";
 import type { Search } from "../../app/router";
 import { ActionButton } from "../../components/ActionButton";
 import { ErrorBoundary, onDemand } from "../../components/ErrorBoundary";
@@ -16,7 +18,15 @@ const Terminal = onDemand(() => import("./Terminal"));
 const Screen = onDemand(() => import("./Screen"));
 
 /** `isAlone`: it fills the page; `leave`: where `Ctrl ]` leads then. */
-export function Console({ system, isAlone, leave }: { system: Resource; isAlone?: boolean; leave?: () => void }) {
+export function Console({
+  system,
+  isAlone,
+  leave,
+}: {
+  system: Resource<"system">;
+  isAlone?: boolean;
+  leave?: () => void;
+}) {
   const { console: shown } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const box = useRef<HTMLDivElement>(null);
@@ -119,13 +129,18 @@ async function toggleFull(box: HTMLElement): Promise<void> {
 
 const LAST_LINES = 200;
 
-/** The path of what a guest has written to its console. */
-export const outputPath = (system: Resource, lines: number): string =>
-  `/v1/nodes/${nodeOf(system)}/services/${system.spec.type === "container" ? "container" : "qemu"}@${system.uid.replaceAll("-", "")}/log?log=consolelog&lines=${lines}`;
+/** The query of what a guest has written to its console. */
+export const outputQuery = (system: Resource<"system">, lines: number) =>
+  apiQuery("/v1/nodes/{node}/services/{unit}/log", {
+    node: nodeOf(system),
+    unit: `${system.spec.type === "container" ? "container" : "qemu"}@${system.uid.replaceAll("-", "")}`,
+    log: "consolelog",
+    lines,
+  });
 
 /** `hasLog`: the page shows the output elsewhere. */
-function LastLines({ system, hasLog }: { system: Resource; hasLog: boolean }) {
-  const { data } = useAsked<{ lines: string[] }>(outputPath(system, LAST_LINES), 10_000, !hasLog);
+function LastLines({ system, hasLog }: { system: Resource<"system">; hasLog: boolean }) {
+  const { data } = useQuery({ ...outputQuery(system, LAST_LINES), refetchInterval: 10_000, enabled: !hasLog });
   return (
     <div className="console-off stack">
       <p>{isOff(system) ? `${system.name} is not running.` : `${system.name} is ${system.state}.`}</p>

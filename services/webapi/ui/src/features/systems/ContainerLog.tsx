@@ -2,25 +2,25 @@
 
 import { SegmentedControl } from "@mantine/core";
 import { IconFilter } from "@tabler/icons-react";
+import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
-import { useAsked } from "../../api/live";
 import { statusOf } from "../../api/problem";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
 import { Failed, Head, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { LogLines } from "../../components/LogLines";
 import { some } from "../../lib/format";
 import { isProblem } from "../../lib/log";
-import { outputPath } from "./Console";
+import { outputQuery } from "./Console";
 
 const LINES = 500;
 const NOT_FOUND = 404;
 
 /** The output of its program, live. */
-export function ContainerLog({ system }: { system: Resource }) {
+export function ContainerLog({ system }: { system: Resource<"system"> }) {
   const [text, setText] = useState("");
   const [shown, setShown] = useState("all");
-  const { data, error, refetch } = useAsked<{ lines: string[] }>(outputPath(system, LINES), 2_000);
+  const { data, error, refetch } = useQuery({ ...outputQuery(system, LINES), refetchInterval: 2_000 });
   const lines = data?.lines ?? [];
   const problems = lines.filter(isProblem);
   const found = (shown === "all" ? lines : problems).filter((line) => line.toLowerCase().includes(text.toLowerCase()));

@@ -16,7 +16,7 @@ import type { Action } from "../../api/action";
 import { useMembers, useNow } from "../../api/live";
 import { ActionButton, useRun } from "../../components/ActionButton";
 import { Cmd } from "../../components/Cmd";
-import { OPERATING_SYSTEMS, offered, preferred } from "../../forms/choices";
+import { FIRMWARES, OPERATING_SYSTEMS, offered, preferred } from "../../forms/choices";
 import { Lines } from "../../forms/FormDialog";
 import { nameFault, readSize, size, some } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
@@ -190,11 +190,7 @@ export function Create({ close }: { close: () => void }) {
         label="Firmware"
         value={firmware}
         onChange={(event) => setFirmware(event.target.value)}
-        data={[
-          { value: "", label: "as the image requires" },
-          { value: "bios", label: "BIOS" },
-          { value: "uefi", label: "UEFI" },
-        ]}
+        data={[{ value: "", label: "as the image requires" }, ...FIRMWARES]}
       />
     ),
     firewalls.length > 0 && (
@@ -280,10 +276,9 @@ export function Create({ close }: { close: () => void }) {
                     {
                       value: "image",
                       title: "As image",
-                      lines: [
-                        template.cpus && some(template.cpus, "CPU"),
-                        template.memory_bytes && size(template.memory_bytes),
-                      ].filter(Boolean),
+                      lines: [template.cpus ? some(template.cpus, "CPU") : "", size(template.memory_bytes)].filter(
+                        Boolean,
+                      ),
                     },
                   ]
                 : []),

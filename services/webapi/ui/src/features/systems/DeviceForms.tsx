@@ -3,9 +3,10 @@
 import { NativeSelect, TextInput } from "@mantine/core";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
+import type { Action } from "../../api/action";
 import { adapt, change } from "../../api/actions";
 import { useNow, useOthers, useVolumes } from "../../api/live";
-import { type Json, named, nodeOf, placeOn, type Resource, statusOf } from "../../api/shapes";
+import { named, nodeOf, placeOn, type Resource, statusOf } from "../../api/resource";
 import { ActionButton, useObstacle } from "../../components/ActionButton";
 import { Checkbox } from "../../components/basics";
 import { free, offered, preferred } from "../../forms/choices";
@@ -15,12 +16,12 @@ import { isOff } from "../../lib/states";
 import { diskQuestion, newNic, nicQuestion } from "./hardwareChanges";
 
 export function DiskChange({ system, name, close }: FormProps & { name: string }) {
-  const { pool, volume, size_bytes: bytes } = system.spec.disks[name];
+  const { pool, volume, size_bytes: bytes, bus } = system.spec.disks?.[name] ?? {};
   const written = useVolumes(nodeOf(system)).find((one) => one.name === `${pool}/${volume}`)?.status.size_bytes;
   const pools = offered(useNow().of.pool ?? [], nodeOf(system));
   return (
     <>
-      {system.spec.disks[name].bus === "sata" && !isOff(system) && (
+      {bus === "sata" && !isOff(system) && (
         <div className="row">
           <span className="s2 grow">Virtio is faster than SATA.</span>
           <ActionButton action={adapt(system.name)} look="s" />
@@ -48,12 +49,11 @@ export function NicChange({ system, name, close }: FormProps & { name: string })
 }
 
 export interface FormProps {
-  system: Resource;
+  system: Resource<"system">;
   close: () => void;
 }
 
-export function Save({ system, close, patch, fault }: FormProps & { patch: Json; fault: string | undefined }) {
-  const action = change(system, patch);
+export function Save({ system, close, action, fault }: FormProps & { action: Action; fault: string | undefined }) {
   const obstacle = useObstacle()(action);
   return (
     <>
@@ -74,7 +74,7 @@ export function Save({ system, close, patch, fault }: FormProps & { patch: Json;
 export function Disk({ system, close }: FormProps) {
   const { of } = useNow();
   const own = named(system.spec.disks);
-  const disks = own.map((disk) => disk.name as string);
+  const disks = own.map((disk) => disk.name);
   const pools = offered(of.pool ?? [], nodeOf(system));
   const [chosenPool, setPool] = useState<string>();
   const pool = chosenPool ?? preferred(pools, own[0]?.pool);
@@ -147,7 +147,7 @@ export function Disk({ system, close }: FormProps) {
       <Save
         system={system}
         close={close}
-        patch={{ disks: { [name]: { ...disk, mount: mount || undefined } } }}
+        action={change(system, { disks: { [name]: { ...disk, mount: mount || undefined } } })}
         fault={fault}
       />
       {nowhere && <p className="s2 small">{nowhere}</p>}
@@ -158,7 +158,7 @@ export function Disk({ system, close }: FormProps) {
 /** A directory that several systems use at the same time. */
 export function Share({ system, close }: FormProps) {
   // Shares that are being added stay selected until the change is saved.
-  const [before] = useState<Json>(system.spec.shares ?? {});
+  const [before] = useState(system.spec.shares ?? {});
   const shares = offered(
     (useOthers("share") ?? []).filter((share) => !before[share.name]),
     nodeOf(system),
@@ -189,7 +189,7 @@ export function Share({ system, close }: FormProps) {
       <Save
         system={system}
         close={close}
-        patch={{ shares: { [name]: fixed ? { read_only: true } : {} } }}
+        action={change(system, { shares: { [name]: { read_only: fixed || undefined } } })}
         fault={undefined}
       />
     </>
@@ -229,7 +229,7 @@ export function Device({ system, close }: FormProps) {
       <Save
         system={system}
         close={close}
-        patch={{ devices: { [name]: name === mapping ? {} : { mapping } } }}
+        action={change(system, { devices: { [name]: { mapping: name === mapping ? undefined : mapping } } })}
         fault={undefined}
       />
     </>
@@ -249,7 +249,7 @@ export function Disc({ system, close }: FormProps) {
       <Save
         system={system}
         close={close}
-        patch={{ cd: disc }}
+        action={change(system, { cd: disc })}
         fault={
           !disc
             ? `No ISO image on ${nodeOf(system)}. Import one under Storage.`
@@ -306,7 +306,7 @@ export function Nic({ system, close }: FormProps) {
       <Save
         system={system}
         close={close}
-        patch={patch}
+        action={change(system, patch)}
         fault={network ? undefined : `No network on ${nodeOf(system)} works.`}
       />
     </>

@@ -19,7 +19,7 @@ import { useState } from "react";
 import { type Action, may } from "../../api/action";
 import { change } from "../../api/actions";
 import { useConnection, useVolumes } from "../../api/live";
-import { type Json, named, nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
 import { ActionButton, isTyping } from "../../components/ActionButton";
 import { Bar } from "../../components/basics";
 import { size, some } from "../../lib/format";
@@ -29,7 +29,7 @@ import { Device, Disc, Disk, DiskChange, type FormProps, Nic, NicChange, Share }
 import { Firmware, Size } from "./MachineForms";
 
 interface PartsProps {
-  system: Resource;
+  system: Resource<"system">;
   /** The row that is being changed in its place, like `disk data`; one at a time. */
   open?: string;
   /** Absent: the hardware is only shown. */
@@ -114,7 +114,8 @@ export function Parts({ system, open, edit }: PartsProps) {
     event.preventDefault();
     edit(part);
   };
-  const { cpus_now: cpus = spec.cpus, memory_now_bytes: memory = spec.memory_bytes } = statusOf(system);
+  const cpus = statusOf(system).cpus_now ?? spec.cpus;
+  const memory = statusOf(system).memory_now_bytes ?? spec.memory_bytes;
   const next = [cpus !== spec.cpus && some(spec.cpus, "CPU"), memory !== spec.memory_bytes && size(spec.memory_bytes)]
     .filter(Boolean)
     .join(", ");
@@ -137,8 +138,8 @@ export function Parts({ system, open, edit }: PartsProps) {
               spec.autostart && "starts with its node",
               spec.hotplug && "hot-plug",
               spec.hugepages && "huge pages",
-              spec.numa_nodes > 1 && `${spec.numa_nodes} NUMA nodes`,
-              spec.nic_queues > 1 && `${spec.nic_queues} network queues`,
+              (spec.numa_nodes ?? 1) > 1 && `${spec.numa_nodes} NUMA nodes`,
+              (spec.nic_queues ?? 1) > 1 && `${spec.nic_queues} network queues`,
             ]
               .filter(Boolean)
               .join(", "),
@@ -201,7 +202,7 @@ export function Parts({ system, open, edit }: PartsProps) {
           nic.address,
           nic.model !== "virtio" && nic.model?.replace("_", "-"),
           nic.firewall && `behind ${nic.firewall}`,
-          ...Object.values<string>(nic.forwards ?? {}).map((ports) => `port ${ports.replace(":", " → ")}`),
+          ...Object.values(nic.forwards ?? {}).map((ports) => `port ${ports.replace(":", " → ")}`),
           nic.mac,
         ]
           .filter(Boolean)
@@ -209,7 +210,7 @@ export function Parts({ system, open, edit }: PartsProps) {
         return row(
           `nic ${nic.name}`,
           IconWorld,
-          <Link to="/network/$name" params={{ name: nic.network }}>
+          <Link to="/network/$name" params={{ name: nic.network ?? nic.name }}>
             {nic.name}
           </Link>,
           about,
@@ -232,7 +233,7 @@ export function Parts({ system, open, edit }: PartsProps) {
           `device ${device.name}`,
           device.class === "usb" ? IconUsb : IconCpu2,
           device.name,
-          `${device.class.toUpperCase()} device from mapping ${device.mapping}`,
+          `${device.class?.toUpperCase()} device from mapping ${device.mapping}`,
           device.class === "pci" && later("devices"),
         ),
       )}
@@ -271,7 +272,7 @@ const Fill = ({ used, whole }: { used: number; whole: number }) => (
   </span>
 );
 
-function Removal({ system, part }: { system: Resource; part: string }) {
+function Removal({ system, part }: { system: Resource<"system">; part: string }) {
   const action = part.includes(" ") && removal(system, part);
   return action ? (
     <ActionButton action={action} label={<IconCircleMinus size={14} stroke={1.75} />} look="quiet s" />
@@ -281,36 +282,36 @@ function Removal({ system, part }: { system: Resource; part: string }) {
 }
 
 /** The action that removes a part, like `disk data`; `undefined` for the boot disk of a running guest. */
-export function removal(system: Resource, part: string): Action | undefined {
+export function removal(system: Resource<"system">, part: string): Action | undefined {
   const [kind = "", name = ""] = part.split(" ");
   const { spec } = system;
   const isRunning = !isOff(system);
-  const without = (label: string, patch: Json, about?: string): Action => ({
-    ...change(system, patch),
+  const without = (label: string, action: Action, about?: string): Action => ({
+    ...action,
     label,
     ask: about ? { title: `${label}?`, about } : undefined,
   });
-  if (kind === "cd") return without("Eject CD", { cd: null });
-  if (kind === "share") return without(`Remove share ${name}`, { shares: { [name]: null } });
+  if (kind === "cd") return without("Eject CD", change(system, { cd: null }));
+  if (kind === "share") return without(`Remove share ${name}`, change(system, { shares: { [name]: null } }));
   if (kind === "device")
     return without(
       `Remove device ${name}`,
-      { devices: { [name]: null } },
+      change(system, { devices: { [name]: null } }),
       !isRunning
         ? undefined
-        : spec.devices[name].class === "usb"
+        : spec.devices?.[name]?.class === "usb"
           ? "The guest loses the device at once."
           : "The guest keeps the device until its next restart.",
     );
   if (kind === "nic")
     return without(
       `Remove interface ${name}`,
-      { nics: { [name]: null } },
+      change(system, { nics: { [name]: null } }),
       isRunning
-        ? `The guest loses its connection to the network ${spec.nics[name].network ?? name} at once.`
+        ? `The guest loses its connection to the network ${spec.nics?.[name]?.network ?? name} at once.`
         : undefined,
     );
-  const disk = spec.disks[name];
+  const disk = spec.disks?.[name] ?? {};
   const isBoot = named(spec.disks)[0]?.name === name;
   if (isBoot && isRunning) return undefined;
   const effect = isBoot
@@ -322,7 +323,7 @@ export function removal(system: Resource, part: string): Action | undefined {
         : "The guest loses the disk at once: unmount its file systems in the guest first.";
   return without(
     `Detach disk ${name}`,
-    { disks: { [name]: null } },
+    change(system, { disks: { [name]: null } }),
     `${effect} The volume ${disk.pool}/${disk.volume} is kept; “Add disk” attaches it again.`.trim(),
   );
 }
@@ -346,7 +347,7 @@ const FORMS = {
 };
 
 /** The hardware with all that changes it; one form at a time. */
-export function Hardware({ system }: { system: Resource }) {
+export function Hardware({ system }: { system: Resource<"system"> }) {
   const [open, setOpen] = useState<string>();
   return (
     <>
@@ -361,7 +362,7 @@ function Additions({
   open,
   setOpen,
 }: {
-  system: Resource;
+  system: Resource<"system">;
   open: string | undefined;
   setOpen: (open: string | undefined) => void;
 }) {

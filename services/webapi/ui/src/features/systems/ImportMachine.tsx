@@ -10,27 +10,20 @@ import * as actions from "../../api/actions";
 import { connection } from "../../api/connection";
 import { useMembers, useNow } from "../../api/live";
 import { inWords, statusOf } from "../../api/problem";
-import { placeOn, type Resource } from "../../api/shapes";
+import { placeOn, type Resource } from "../../api/resource";
+import type { ImportOptions } from "../../api/schema";
 import { perform, useObstacle } from "../../components/ActionButton";
 import { Said, Waiting } from "../../components/basics";
 import { Cmd } from "../../components/Cmd";
 import { Effect } from "../../components/Effect";
 import { FileDrop } from "../../components/FileDrop";
-import { type Choice, offered } from "../../forms/choices";
+import { type Choice, chosenIn, FIRMWARES, offered, oneOf } from "../../forms/choices";
 import { nameFault, readSize, size, some, upper } from "../../lib/format";
 import { useIsPhone } from "../../lib/hooks";
 import { usageOf } from "../../lib/poolUsage";
 import { memberStyle } from "../../lib/states";
 import { type Changes, Devices, Effects, FileBox, Option, Status, Warnings } from "./ImportParts";
-import {
-  defaultOptions,
-  type ImportOptions,
-  importCommand,
-  macOwner,
-  needsGuestfish,
-  oldDisks,
-  withoutOptions,
-} from "./machineImport";
+import { defaultOptions, importCommand, macOwner, needsGuestfish, oldDisks, withoutOptions } from "./machineImport";
 import { fileOf, isResumed, planOf, useImport, useUpload } from "./useImport";
 
 /** Pause after the last keystroke before the plan is requested again. */
@@ -90,7 +83,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   const problems = !upload || running || mistake || !isChecked ? [] : (planned.data?.problems ?? []);
 
   const action = {
-    ...actions.startImport(node, upload?.name ?? "", { ...(file && fileOf(file)), options, start }),
+    ...actions.startImport(node, upload?.name ?? "", { ...fileOf(file ?? { name: "", size: 0 }), options, start }),
     command: importCommand(node, file?.name ?? "FILE", options, start),
   };
   const obstacle =
@@ -176,7 +169,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
             <div className="pair import-size">
               <TextInput
                 label="Name"
-                value={options.as}
+                value={options.as ?? ""}
                 onChange={(event) => change({ as: event.target.value })}
                 error={faults.name}
                 spellCheck={false}
@@ -224,7 +217,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                   <NativeSelect
                     label="Firmware"
                     value={options.firmware ?? ""}
-                    onChange={(event) => change({ firmware: (event.target.value || undefined) as Changes["firmware"] })}
+                    onChange={(event) => change({ firmware: chosenIn(FIRMWARES, event.target.value) })}
                     data={[
                       {
                         value: "",
@@ -232,14 +225,13 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                           ? `as it was: ${found.firmware.toUpperCase()}`
                           : "detect from the boot disk",
                       },
-                      { value: "bios", label: "BIOS" },
-                      { value: "uefi", label: "UEFI" },
+                      ...FIRMWARES,
                     ]}
                   />
                   <NativeSelect
                     label="Hardware clock"
                     value={options.clock ?? found.clock}
-                    onChange={(event) => change({ clock: event.target.value as Changes["clock"] })}
+                    onChange={(event) => change({ clock: oneOf(["utc", "local"], event.target.value) })}
                     data={[
                       { value: "utc", label: "UTC" },
                       { value: "local", label: "local time, for Windows" },
@@ -307,7 +299,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                   <button
                     type="button"
                     className="btn quiet"
-                    onClick={() => void perform(actions.cancelJob(running.job.id, node))}
+                    onClick={() => void perform(actions.cancelJob(running.job?.id ?? "", node))}
                   >
                     Cancel
                   </button>
@@ -333,7 +325,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   );
 }
 
-function withRoom(choice: Choice, pools: Resource[], node: string): Choice {
+function withRoom(choice: Choice, pools: Resource<"pool">[], node: string): Choice {
   const place = placeOn(pools.find((one) => one.name === choice.value)!, node);
   return place?.stats.capacity_bytes && choice.label === choice.value
     ? { ...choice, label: `${choice.value} (${size(usageOf(place).free)} free)` }

@@ -13,12 +13,13 @@ import {
   IconUpload,
 } from "@tabler/icons-react";
 import { useRef } from "react";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { ImportOptions, ImportPlan, NetworkChoice } from "../../api/schema";
 import { Bar, Checkbox } from "../../components/basics";
 import { Effect } from "../../components/Effect";
 import type { Choice } from "../../forms/choices";
 import { listed, size, sizeOf, some, span, upper } from "../../lib/format";
-import { type ImportOptions, type ImportPlan, keepsMacs, needsGuestfish, oldDisks, oldNetworks } from "./machineImport";
+import { keepsMacs, needsGuestfish, oldDisks, oldNetworks } from "./machineImport";
 import { isResumed, type Running, type Upload } from "./useImport";
 
 /** Value of a list that leaves an interface out. */
@@ -98,8 +99,12 @@ export function Devices({ found, plan, options, pools, networks, change }: Devic
   const old = oldNetworks(found);
   const toggle = (id: string) =>
     change({ without_disks: without.includes(id) ? without.filter((one) => one !== id) : [...without, id] });
-  const connect = (from: string | undefined, to: string) =>
-    change({ networks: mapped.map((one) => (one.from === from ? { from, to: to || undefined } : one)) });
+  const connect = (from: NetworkChoice["from"], to: string) =>
+    change({
+      networks: mapped.map((one) =>
+        one.from === from ? ({ from, to: to || undefined } satisfies NetworkChoice) : one,
+      ),
+    });
   return (
     <>
       <div>
@@ -121,7 +126,7 @@ export function Devices({ found, plan, options, pools, networks, change }: Devic
       </div>
       <NativeSelect
         label="Pool"
-        value={options.pool}
+        value={options.pool ?? undefined}
         onChange={(event) => change({ pool: event.target.value })}
         data={pools}
       />
@@ -185,7 +190,7 @@ export function Effects({
   plan: ImportPlan;
   options: ImportOptions;
   owner?: string;
-  networks: Resource[];
+  networks: Resource<"network">[];
 }) {
   const { file, node, received } = upload;
   const nics = plan.nics.filter((nic) => nic.network);

@@ -2,7 +2,8 @@
 
 import { SegmentedControl } from "@mantine/core";
 import { useNavigate, useSearch } from "@tanstack/react-router";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { SeriesField } from "../../api/schema";
 import type { Search } from "../../app/router";
 import { Head } from "../../components/basics";
 import { Chart, type Mark, SPANS, useSeries, type Values, valuesOf } from "../../components/Chart";
@@ -12,7 +13,7 @@ import { useEventLines } from "../events";
 import { Load } from "./SystemPanel";
 
 /** `small`: in one row, without axes. */
-export function LoadHistory({ system, small }: { system: Resource; small?: boolean }) {
+export function LoadHistory({ system, small }: { system: Resource<"system">; small?: boolean }) {
   const { last = "1h" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const series = useSeries("system", system.name, last);
@@ -23,7 +24,7 @@ export function LoadHistory({ system, small }: { system: Resource; small?: boole
     .filter(({ entry }) => entry.time_ms)
     .map(({ entry, told }) => ({ time: entry.time_ms!, what: upper(told.what) }));
   const cpus = system.spec.cpus || 1;
-  const lines = (...all: [field: string, colour: string, name?: string][]) => {
+  const lines = (...all: [field: SeriesField, colour: string, name?: string][]) => {
     const found = all.map(([field, colour, name]) => ({ values: valuesOf(series, field), colour, name }));
     return found.filter((line): line is { values: Values; colour: string; name: string | undefined } => !!line.values);
   };

@@ -2,10 +2,12 @@
 
 import { NativeSelect, TextInput } from "@mantine/core";
 import { useState } from "react";
-import type { Json } from "../../api/shapes";
+import { change } from "../../api/actions";
+import type { Patch, SystemSpec } from "../../api/schema";
 import { Checkbox } from "../../components/basics";
-import { OPERATING_SYSTEMS } from "../../forms/choices";
+import { chosenIn, FIRMWARES, OPERATING_SYSTEMS, oneOf } from "../../forms/choices";
 import { readSize, size } from "../../lib/format";
+import { patchBack } from "../../lib/spec";
 import { type FormProps, Save } from "./DeviceForms";
 
 const CPU_MODELS = [
@@ -17,7 +19,7 @@ const CPU_MODELS = [
 
 /** Sends only the fields that were changed here, so that changes of others are kept. */
 export function Size({ system, close }: FormProps) {
-  const [from] = useState<Json>(system.spec);
+  const [from] = useState(system.spec);
   const [cpus, setCpus] = useState(String(from.cpus));
   const [limit, setLimit] = useState(String(from.cpu_max_percent ?? ""));
   const [reserve, setReserve] = useState(String(from.cpu_reserve_percent ?? ""));
@@ -33,7 +35,7 @@ export function Size({ system, close }: FormProps) {
   const [queues, setQueues] = useState(String(from.nic_queues ?? ""));
   const [isLayered, setLayered] = useState(!!from.layered_disks);
   const [count, bytes, isContainer] = [Number(cpus), readSize(memory), from.type === "container"];
-  const patch: Json = {};
+  const patch: Patch<SystemSpec> = {};
   if (isLayered !== !!from.layered_disks) patch.layered_disks = isLayered;
   if (hotplug !== !!from.hotplug) patch.hotplug = hotplug;
   if (hugepages !== !!from.hugepages) patch.hugepages = hugepages;
@@ -42,7 +44,7 @@ export function Size({ system, close }: FormProps) {
   if (count !== from.cpus) patch.cpus = count;
   if (limit !== String(from.cpu_max_percent ?? "")) patch.cpu_max_percent = limit ? Number(limit) : null;
   if (reserve !== String(from.cpu_reserve_percent ?? "")) patch.cpu_reserve_percent = reserve ? Number(reserve) : null;
-  if (priority !== (from.priority ?? "normal")) patch.priority = priority === "normal" ? null : priority;
+  if (priority !== (from.priority ?? "normal")) patch.priority = oneOf(["low", "high"], priority) ?? null;
   if (memory !== size(from.memory_bytes)) patch.memory_bytes = bytes;
   if (model !== (from.cpu_model ?? "host")) patch.cpu_model = model;
   if (features !== (from.cpu_features?.join(", ") ?? "")) patch.cpu_features = features.match(/[^\s,]+/g);
@@ -152,7 +154,7 @@ export function Size({ system, close }: FormProps) {
           inputMode="numeric"
         />
       )}
-      <Save system={system} close={close} patch={patch} fault={fault} />
+      <Save system={system} close={close} action={change(system, patch)} fault={fault} />
     </>
   );
 }
@@ -168,39 +170,43 @@ export function Firmware({ system, close }: FormProps) {
     watchdog = false,
     boot_from_cd = false,
   } = system.spec;
-  const [from] = useState<Json>({ os, firmware, secure_boot, tpm, clock, time_zone, watchdog, boot_from_cd });
+  const [from] = useState({ os, firmware, secure_boot, tpm, clock, time_zone, watchdog, boot_from_cd });
   const [now, setNow] = useState(from);
-  const set = (fields: Json) => setNow({ ...now, ...fields });
-  const patch = Object.fromEntries(Object.entries(now).filter(([field, value]) => value !== from[field]));
+  const set = (fields: Partial<typeof from>) => setNow({ ...now, ...fields });
+  const patch = patchBack(now, from);
   const isChanged = Object.keys(patch).length > 0;
-  const changesHardware = Object.keys(patch).some((field) => field !== "clock" && field !== "time_zone");
+  const { clock: _clock, time_zone: _zone, ...hardware } = patch;
+  const changesHardware = Object.keys(hardware).length > 0;
   return (
     <>
       <div className="pair">
         <NativeSelect
           label="Operating system"
-          value={now.os}
-          onChange={(event) => set({ os: event.target.value })}
+          value={now.os ?? undefined}
+          onChange={(event) => set({ os: chosenIn(OPERATING_SYSTEMS, event.target.value) })}
           data={OPERATING_SYSTEMS}
         />
         <NativeSelect
           label="Firmware"
-          value={now.firmware}
+          value={now.firmware ?? undefined}
           onChange={(event) =>
-            set({ firmware: event.target.value, secure_boot: from.secure_boot && event.target.value === "uefi" })
+            set({
+              firmware: chosenIn(FIRMWARES, event.target.value),
+              secure_boot: from.secure_boot && event.target.value === "uefi",
+            })
           }
-          data={[
-            { value: "bios", label: "BIOS" },
-            { value: "uefi", label: "UEFI" },
-          ]}
+          data={FIRMWARES}
         />
       </div>
       <div className="pair">
         <NativeSelect
           label="Hardware clock"
-          value={now.clock}
+          value={now.clock ?? undefined}
           onChange={(event) =>
-            set({ clock: event.target.value, time_zone: event.target.value === "local" ? from.time_zone : null })
+            set({
+              clock: oneOf(["utc", "local"], event.target.value),
+              time_zone: event.target.value === "local" ? from.time_zone : null,
+            })
           }
           data={[
             { value: "utc", label: "UTC" },
@@ -218,12 +224,12 @@ export function Firmware({ system, close }: FormProps) {
       </div>
       {now.firmware === "uefi" && (
         <label className="row">
-          <Checkbox checked={now.secure_boot} change={() => set({ secure_boot: !now.secure_boot })} /> Secure Boot:
+          <Checkbox checked={!!now.secure_boot} change={() => set({ secure_boot: !now.secure_boot })} /> Secure Boot:
           start only signed boot loaders
         </label>
       )}
       <label className="row">
-        <Checkbox checked={now.tpm} change={() => set({ tpm: !now.tpm })} /> TPM 2.0: its keys are kept with the boot
+        <Checkbox checked={!!now.tpm} change={() => set({ tpm: !now.tpm })} /> TPM 2.0: its keys are kept with the boot
         disk
       </label>
       <label className="row">
@@ -237,7 +243,12 @@ export function Firmware({ system, close }: FormProps) {
       {from.tpm && changesHardware && (
         <p className="warn small wrapped">An encrypted disk may ask for its recovery key after this change.</p>
       )}
-      <Save system={system} close={close} patch={patch} fault={isChanged ? undefined : "No changes yet."} />
+      <Save
+        system={system}
+        close={close}
+        action={change(system, patch)}
+        fault={isChanged ? undefined : "No changes yet."}
+      />
     </>
   );
 }

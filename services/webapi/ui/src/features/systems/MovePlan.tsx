@@ -5,10 +5,12 @@ import { useQueries, useQuery } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import { Fragment, useEffect, useState } from "react";
 import { moveTo } from "../../api/actions";
-import { connection } from "../../api/connection";
+import { send } from "../../api/client";
 import { useMembers, useNow } from "../../api/live";
 import { inWords } from "../../api/problem";
-import { type Member, nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { post } from "../../api/request";
+import { nodeOf, type Resource, statusOf } from "../../api/resource";
+import type { Node, PlanMoveReply } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
 import { Bar, Waiting } from "../../components/basics";
@@ -16,22 +18,17 @@ import { Cmd } from "../../components/Cmd";
 import { Glyph } from "../../components/Glyph";
 import { size, span, upper } from "../../lib/format";
 import { useClock } from "../../lib/hooks";
+import { hostMemory } from "../../lib/memory";
 import { memberStyle } from "../../lib/states";
 
-/** What both nodes answer about a possible migration. */
-interface Plan {
-  obstacles: string[];
-  is_running: boolean;
-  disk_bytes: number;
-}
 /** Nodes that are asked for a plan before one is chosen. */
 const ASKED_MAX = 12;
 
 const planOf = (system: string, to: string, state?: unknown) => {
-  const path = `/v1/systems/${encodeURIComponent(system)}/move-plan`;
+  const plan = post("/v1/systems/{name}/move-plan", { name: system }, { to });
   return {
-    queryKey: [path, to, state],
-    queryFn: async () => (await connection.call<Plan>("POST", path, { to })).body,
+    queryKey: [plan, state],
+    queryFn: () => send(plan),
     staleTime: 10_000,
     retry: false,
   };
@@ -65,10 +62,9 @@ function MemoryShift({ name, to }: { name: string; to: string }) {
     <div className="shift">
       <span className="s3">Memory in use</span>
       {[nodeOf(system), to].map((node) => {
-        const host = of.node?.find((one) => one.name === node);
-        const whole = host?.places.find((place) => place.status.memory_bytes)?.status.memory_bytes;
-        if (!whole || host.stats.memory_available_bytes === undefined) return null;
-        const before = 1 - host.stats.memory_available_bytes / whole;
+        const memory = hostMemory(of.node?.find((one) => one.name === node));
+        if (!memory) return null;
+        const { whole, used: before } = memory;
         const after = Math.max(0, before + (node === to ? bytes : -bytes) / whole);
         return (
           <Fragment key={node}>
@@ -87,13 +83,13 @@ function MemoryShift({ name, to }: { name: string; to: string }) {
   );
 }
 
-const Obstacles = ({ plan }: { plan: Plan }) =>
+const Obstacles = ({ plan }: { plan: PlanMoveReply }) =>
   plan.obstacles.map((one) => (
     <p key={one} className="warn">
       <Glyph shape="warn" /> {upper(one)}
     </p>
   ));
-const Effect = ({ plan }: { plan: Plan }) => (
+const Effect = ({ plan }: { plan: PlanMoveReply }) => (
   <p className="s2">
     {plan.is_running
       ? "Live migration: the guest keeps running, and pauses for a moment at the end."
@@ -103,7 +99,15 @@ const Effect = ({ plan }: { plan: Plan }) => (
 );
 
 /** `to`: the node that is looked at. */
-export function MovePlan({ system, to, close }: { system: Resource; to: string | undefined; close: () => void }) {
+export function MovePlan({
+  system,
+  to,
+  close,
+}: {
+  system: Resource<"system">;
+  to: string | undefined;
+  close: () => void;
+}) {
   const { name } = system;
   const nodes = useMembers().filter((one) => one.name !== nodeOf(system) && memberStyle(one).glyph === "runs");
   const isAsked = (at: number) => at < ASKED_MAX || nodes[at]?.name === to;
@@ -174,10 +178,8 @@ export function MovePlan({ system, to, close }: { system: Resource; to: string |
   );
 }
 
-function Choice({ system, node, isChosen, says }: { system: string; node: Member; isChosen: boolean; says: string }) {
-  const host = useNow().of.node?.find((one) => one.uid === node.uid);
-  const whole = host && statusOf(host).memory_bytes;
-  const free = host?.stats.memory_available_bytes;
+function Choice({ system, node, isChosen, says }: { system: string; node: Node; isChosen: boolean; says: string }) {
+  const memory = hostMemory(useNow().of.node?.find((one) => one.uid === node.uid));
   return (
     <li>
       <Link
@@ -189,19 +191,21 @@ function Choice({ system, node, isChosen, says }: { system: string; node: Member
         aria-current={isChosen || undefined}
       >
         <b>{node.name}</b>
-        {whole > 0 && <Bar part={1 - free / whole} />}
-        <span className={says ? "s3 small" : "s2 small"}>{says || (free ? `${size(free)} free` : "")}</span>
+        {memory && <Bar part={memory.used} />}
+        <span className={says ? "s3 small" : "s2 small"}>
+          {says || (memory?.free ? `${size(memory.free)} free` : "")}
+        </span>
       </Link>
     </li>
   );
 }
 
-const useMoves = ({ name }: Resource): Resource[] =>
+const useMoves = ({ name }: Resource<"system">): Resource<"job">[] =>
   (useNow().of.job ?? []).filter(
     (job) => job.places[0]?.status.verb === "system-move" && job.places[0].status.object_name === name,
   );
 /** The job that migrates a system now. */
-export const useMove = (system: Resource): Resource | undefined =>
+export const useMove = (system: Resource<"system">): Resource<"job"> | undefined =>
   useMoves(system).find((job) => job.state === "running");
 
 /** How long the result of a migration is shown. */
@@ -210,14 +214,15 @@ const RESULT_MS = 10 * 60_000;
 const closed = new Set<string>();
 
 /** The result of the last migration, until it is closed. */
-export function Moved({ system }: { system: Resource }) {
+export function Moved({ system }: { system: Resource<"system"> }) {
   const [, setClosed] = useState(0);
   const now = useClock(10_000);
   // Jobs only know the name. Uids begin with their time, so a smaller one belongs to an earlier system of this name.
-  const ended = useMoves(system).filter((job) => job.uid > system.uid && statusOf(job).ended_ms > now - RESULT_MS);
-  const last = ended.sort((a, b) => statusOf(b).ended_ms - statusOf(a).ended_ms)[0];
+  const endOf = (job: Resource<"job">) => statusOf(job).ended_ms ?? 0;
+  const ended = useMoves(system).filter((job) => job.uid > system.uid && endOf(job) > now - RESULT_MS);
+  const last = ended.sort((a, b) => endOf(b) - endOf(a))[0];
   if (!last || closed.has(last.uid)) return null;
-  const { started_ms: start, ended_ms: end, error } = statusOf(last);
+  const { started_ms: start = 0, error } = statusOf(last);
   const isDone = last.state === "succeeded";
   return (
     <div className="card row moving" role="status">
@@ -232,7 +237,7 @@ export function Moved({ system }: { system: Resource }) {
         </b>{" "}
         <span className="s2">
           {isDone
-            ? `in ${span(end - start)}`
+            ? `in ${span(endOf(last) - start)}`
             : `${error?.message ? `${upper(error.message)}. ` : ""}${system.name} is still on ${nodeOf(system)}.`}
         </span>
       </span>

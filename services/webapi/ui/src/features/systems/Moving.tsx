@@ -5,13 +5,14 @@ import { IconCheck } from "@tabler/icons-react";
 import { useRef } from "react";
 import { cancelJob } from "../../api/actions";
 import { useNow } from "../../api/live";
-import { nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { nodeOf, type Resource, statusOf } from "../../api/resource";
 import { ActionButton } from "../../components/ActionButton";
 import { Age, Bar, Head, NodeLink } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { rate, size, sizeOf, span, upper } from "../../lib/format";
 import { useClock } from "../../lib/hooks";
 import type { Progress } from "../../lib/jobs";
+import { hostMemory } from "../../lib/memory";
 import {
   advance,
   DISKS,
@@ -28,8 +29,9 @@ import {
 } from "./migration";
 
 /** `key`: the job's uid, so that each job begins with the first step. */
-export function Moving({ job, system }: { job: Resource; system: Resource }) {
-  const { step = "", percent, started_ms: start, cancellable } = statusOf(job);
+export function Moving({ job, system }: { job: Resource<"job">; system: Resource<"system"> }) {
+  const { step = "", started_ms: start = 0, cancellable } = statusOf(job);
+  const percent = statusOf(job).percent ?? undefined;
   useClock();
   const now = Date.now();
   const seen = useRef(NO_PROGRESS);
@@ -106,18 +108,16 @@ export function Moving({ job, system }: { job: Resource; system: Resource }) {
 }
 
 function Host({ name, side }: { name: string; side: "source" | "target" }) {
-  const host = useNow().of.node?.find((one) => one.name === name);
-  const whole = host?.places.find((place) => place.status.memory_bytes)?.status.memory_bytes;
-  const free = host?.stats.memory_available_bytes;
+  const memory = hostMemory(useNow().of.node?.find((one) => one.name === name));
   return (
     <div className={`card migration-${side}`}>
       <p>
         {name && <NodeLink name={name} />} <span className="s3">{side}</span>
       </p>
-      {whole > 0 && free !== undefined && (
+      {memory && (
         <>
-          <p className="s2 small num">{sizeOf(whole - free, whole)} of memory used</p>
-          <Bar part={1 - free / whole} />
+          <p className="s2 small num">{sizeOf(memory.whole - memory.free, memory.whole)} of memory used</p>
+          <Bar part={memory.used} />
         </>
       )}
     </div>

@@ -4,30 +4,22 @@ import { useQuery } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { declare } from "../../api/actions";
-import { connection } from "../../api/connection";
-import { useAsked, useLog } from "../../api/live";
+import { send, useApi } from "../../api/client";
+import { useLog } from "../../api/live";
 import { inWords } from "../../api/problem";
-import type { List, Resource } from "../../api/shapes";
+import { post } from "../../api/request";
+import type { Resource } from "../../api/resource";
+import type { Outcome, PlannedMove } from "../../api/schema";
 import { Failed, Head, NodeLink, Said, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { ask, FormButton, type Question, YES_NO } from "../../forms/FormDialog";
 import { reasonOf } from "../../lib/events";
-import type { Going, Outcome } from "../../lib/failure";
 import { listed, some, span, upper } from "../../lib/format";
-import { placementRows, type Ranked, verdict } from "./placement";
-
-interface Ranking {
-  failover_limit?: string;
-  node: string;
-  /** The newest last. */
-  moves: { index: number; time_ms: number; from: string; to: string; why: string }[];
-  /** The best first. */
-  nodes: Ranked[];
-}
+import { placementRows, verdict } from "./placement";
 
 const WAITS = "wait for the node";
 const FLOATS = "start on another node";
-export const placing = (system: Resource): Question =>
+export const placing = (system: Resource<"system">): Question =>
   ask({
     title: "Edit placement",
     about: "The system stays where it is now. To start on another node, its disks have to be in a shared pool.",
@@ -67,8 +59,8 @@ export const placing = (system: Resource): Question =>
   });
 
 /** How the system came to its node, the criterion that decides the rank of this node now, and the other nodes. */
-export function WhyHere({ system }: { system: Resource }) {
-  const { data, error, refetch } = useAsked<Ranking>(`/v1/systems/${encodeURIComponent(system.name)}/why`, 15_000);
+export function WhyHere({ system }: { system: Resource<"system"> }) {
+  const { data, error, refetch } = useApi("/v1/systems/{name}/why", { name: system.name }, { refetchInterval: 15_000 });
   const created = useLog().entries.find(({ action }) => action?.type === "create" && action.uid === system.uid);
   if (error && !data) return <Failed error={error} retry={() => void refetch()} />;
   if (!data) return <Waiting rows={2} />;
@@ -111,7 +103,7 @@ export function WhyHere({ system }: { system: Resource }) {
 }
 
 /** `n5 +61, n6 +58`. */
-export function spread(goes: Going[]): string {
+export function spread(goes: PlannedMove[]): string {
   const counts = new Map<string, number>();
   for (const { to } of goes) counts.set(to, (counts.get(to) ?? 0) + 1);
   return listed(
@@ -122,7 +114,7 @@ export function spread(goes: Going[]): string {
 
 /** Simulates a change, written as for `acpctl what-if`. */
 export const simulate = async (change: string): Promise<Outcome[]> =>
-  (await connection.call<List<Outcome>>("POST", "/v1/what-if", { change })).body.items;
+  (await send(post("/v1/what-if", {}, { change }))).items;
 
 /** `change`: as `acpctl what-if` takes it. */
 export function WhatIf({ change, set }: { change: string; set: (change: string) => void }) {

@@ -5,22 +5,26 @@ import { IconExternalLink, IconX } from "@tabler/icons-react";
 import { Fragment } from "react";
 import { change, declare } from "../../api/actions";
 import { useMembers, useNow } from "../../api/live";
-import { type Json, named, nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
+import type { ContainerRestart, DiskSpec } from "../../api/schema";
 import { ActionButton, useObstacle, useRun } from "../../components/ActionButton";
 import { Head } from "../../components/basics";
+import { chosenIn } from "../../forms/choices";
 import { ask, FormButton, type Question } from "../../forms/FormDialog";
 import { some } from "../../lib/format";
 import { readVariables, variableLines } from "../../lib/spec";
 
-const RESTARTS = { failure: "After a failure", always: "Always", never: "Never" } as const;
+const RESTARTS: { value: ContainerRestart; label: string }[] = [
+  { value: "failure", label: "After a failure" },
+  { value: "always", label: "Always" },
+  { value: "never", label: "Never" },
+];
 
 /** Returns the variables with one line, or with several. The form can only show the former. */
-const variablesOf = (system: Resource, hasLines: boolean): Record<string, string> =>
-  Object.fromEntries(
-    Object.entries<string>(system.spec.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines),
-  );
+const variablesOf = (system: Resource<"system">, hasLines: boolean): Record<string, string> =>
+  Object.fromEntries(Object.entries(system.spec.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines));
 
-const editing = (system: Resource): Question =>
+const editing = (system: Resource<"system">): Question =>
   ask({
     title: "Edit program",
     about:
@@ -55,7 +59,7 @@ const editing = (system: Resource): Question =>
   });
 
 /** `disk`: the one with the image. */
-const updating = (system: Resource, disk: Json, images: string[]): Question =>
+const updating = (system: Resource<"system">, disk: DiskSpec & { name: string }, images: string[]): Question =>
   ask({
     title: "Change image",
     about:
@@ -67,7 +71,7 @@ const updating = (system: Resource, disk: Json, images: string[]): Question =>
         : change(system, { disks: { [disk.name]: { image } } }),
   });
 
-export function Program({ system }: { system: Resource }) {
+export function Program({ system }: { system: Resource<"system"> }) {
   const { spec } = system;
   const images = (useNow().of.image ?? []).filter((image) => image.spec.format === "oci").map((image) => image.name);
   const disk = named(spec.disks).find((one) => one.image);
@@ -76,10 +80,7 @@ export function Program({ system }: { system: Resource }) {
   const details = [
     ["Arguments", spec.arguments],
     ["User", spec.user],
-    [
-      "Health check",
-      spec.check && `${spec.check}${healthy === undefined ? "" : healthy ? " (healthy)" : " (not healthy)"}`,
-    ],
+    ["Health check", spec.check && `${spec.check}${healthy == null ? "" : healthy ? " (healthy)" : " (not healthy)"}`],
     [
       "Files",
       named(spec.files)
@@ -121,7 +122,7 @@ export function Program({ system }: { system: Resource }) {
 
 const PORT = /^[1-9]\d{0,4}$/;
 /** Forwards a port of the node to one of the container. */
-const forwarding = (system: Resource, nic: string): Question =>
+const forwarding = (system: Resource<"system">, nic: string): Question =>
   ask({
     title: "Forward port",
     about: `Connections to a port of ${nodeOf(system)} reach the container. Its network needs NAT.`,
@@ -132,15 +133,15 @@ const forwarding = (system: Resource, nic: string): Question =>
         : "Enter two port numbers.",
   });
 
-export function Ports({ system }: { system: Resource }) {
+export function Ports({ system }: { system: Resource<"system"> }) {
   const nics = named(system.spec.nics);
   const host = useMembers()
     .find((one) => one.name === nodeOf(system))
     ?.address.replace(/:\d+$/, "");
   const forwards = nics.flatMap((nic) =>
-    Object.entries<string>(nic.forwards ?? {}).map(([name, ports]) => {
+    Object.entries(nic.forwards ?? {}).map(([name, ports]) => {
       const [from = "", to = ""] = ports.split(/[:/]/);
-      return { nic: nic.name as string, name, from, to, isUdp: ports.endsWith("/udp") };
+      return { nic: nic.name, name, from, to, isUdp: ports.endsWith("/udp") };
     }),
   );
   return (
@@ -193,11 +194,11 @@ export function Ports({ system }: { system: Resource }) {
   );
 }
 
-export function Restarts({ system }: { system: Resource }) {
+export function Restarts({ system }: { system: Resource<"system"> }) {
   const { restarts = 0, oom_kills: kills = 0 } = statusOf(system);
   const { run, busy, refused } = useRun();
   const value = system.spec.restart ?? "failure";
-  const set = (to: string) => change(system, { restart: to });
+  const set = (to: string) => change(system, { restart: chosenIn(RESTARTS, to) });
   const why = useObstacle()(set(value));
   return (
     <section className="sec">
@@ -208,7 +209,7 @@ export function Restarts({ system }: { system: Resource }) {
         disabled={busy || !!why}
         title={why}
         onChange={(to) => void run(set(to))}
-        data={Object.entries(RESTARTS).map(([value, label]) => ({ value, label }))}
+        data={RESTARTS}
       />
       {refused && (
         <span className="refused" role="alert">

@@ -5,8 +5,7 @@ import { useQuery, useQueryClient } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import { memo, useEffect, useMemo, useRef, useState } from "react";
 import { shutdown, start } from "../../api/actions";
-import { connection } from "../../api/connection";
-import { type Resource, statusOf } from "../../api/shapes";
+import { type Resource, statusOf } from "../../api/resource";
 import { ActionButton, isInDialog, isTyping } from "../../components/ActionButton";
 import { Glyph } from "../../components/Glyph";
 import { plain, span, upper } from "../../lib/format";
@@ -14,7 +13,7 @@ import { useClock } from "../../lib/hooks";
 import { shortened } from "../../lib/log";
 import { isOff, systemStyle } from "../../lib/states";
 import { useScore } from "../alarms";
-import { outputPath } from "./Console";
+import { outputQuery } from "./Console";
 import { inPlace, inTurn, type Picture, pictureOf, shownOf } from "./screens";
 import { useTileSize } from "./TileSize";
 
@@ -23,7 +22,7 @@ const EVERY_MS = 5_000;
 const OLD_MS = 3 * EVERY_MS;
 const LINES = 14;
 
-export default function Screens({ systems, silent }: { systems: Resource[]; silent: ReadonlySet<string> }) {
+export default function Screens({ systems, silent }: { systems: Resource<"system">[]; silent: ReadonlySet<string> }) {
   const size = useTileSize();
   const { at, set } = size;
   const places = useRef(new Map<string, number>());
@@ -81,7 +80,7 @@ function useSeen(box: React.RefObject<HTMLElement | null>): boolean {
 }
 
 interface TileProps {
-  system: Resource;
+  system: Resource<"system">;
   isSilent: boolean;
   /** What is wrong with it, according to the monitor. */
   trouble: string | undefined;
@@ -148,7 +147,7 @@ const Tile = memo(function Tile({ system, isSilent, trouble, width }: TileProps)
 });
 
 /** What the guest shows. It is fetched while the tile is in view, and never for a hidden page. */
-function View({ system, isSeen, width }: { system: Resource; isSeen: boolean; width: number }) {
+function View({ system, isSeen, width }: { system: Resource<"system">; isSeen: boolean; width: number }) {
   const shown = shownOf(system);
   const client = useQueryClient();
   const every = { enabled: isSeen, refetchInterval: EVERY_MS, retry: false, staleTime: EVERY_MS };
@@ -163,7 +162,7 @@ function View({ system, isSeen, width }: { system: Resource; isSeen: boolean; wi
     ...every,
     enabled: isSeen && shown === "log",
     queryKey: ["screen", system.uid, "log"],
-    queryFn: () => inTurn(() => connection.get<{ lines: string[] }>(outputPath(system, LINES))),
+    queryFn: () => inTurn(outputQuery(system, LINES).queryFn),
   });
   if (shown === "nothing") return <span className="screen s3">Off</span>;
   if (shown === "log")

@@ -4,7 +4,7 @@ import { IconHelpCircle } from "@tabler/icons-react";
 import { Link, useLocation, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef } from "react";
 import { useMembers, useResources } from "../../api/live";
-import { nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { nodeOf, type Resource, statusOf } from "../../api/resource";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { isTyping } from "../../components/ActionButton";
@@ -26,7 +26,7 @@ import { Moved, MovePlan, useMove } from "./MovePlan";
 import { Moving } from "./Moving";
 import { WhyHere } from "./PlacementDetails";
 import { Ports, Program, Restarts } from "./Program";
-import { Asked, SystemActions } from "./SystemPanel";
+import { History, SystemActions } from "./SystemPanel";
 
 export function SystemPage() {
   const { name = "" } = useParams({ strict: false });
@@ -76,7 +76,7 @@ export function SystemPage() {
   );
 }
 
-function System({ system }: { system: Resource }) {
+function System({ system }: { system: Resource<"system"> }) {
   const members = useMembers();
   const silent = silentNodes(members);
   const look = systemStyle(system, silent);
@@ -217,7 +217,7 @@ function System({ system }: { system: Resource }) {
               }
             />
             <ErrorBoundary part="The history">
-              <Asked uid={system.uid} />
+              <History uid={system.uid} />
             </ErrorBoundary>
           </section>
         </div>

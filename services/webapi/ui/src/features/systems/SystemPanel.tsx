@@ -1,12 +1,13 @@
 //! The panel with one system, and parts that the page of the system shows as well.
 
 import { IconArrowRight, IconPlayerPlay, IconPower, IconRefresh } from "@tabler/icons-react";
+import { useQuery } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import type { Action } from "../../api/action";
 import * as actions from "../../api/actions";
-import { useAsked, useMembers, useNoQuorum } from "../../api/live";
+import { useMembers, useNoQuorum } from "../../api/live";
 import { NO_QUORUM } from "../../api/quorum";
-import { named, nodeOf, type Resource, statusOf } from "../../api/shapes";
+import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
 import { ActionButton, useObstacle } from "../../components/ActionButton";
 import { Head, Meter, NodeLink, Said } from "../../components/basics";
 import { Chart, useSeries, valuesOf } from "../../components/Chart";
@@ -19,7 +20,7 @@ import { memoryChart, memoryShare } from "../../lib/memory";
 import { isOff, isRestoring, systemStyle } from "../../lib/states";
 import { Lines, Undo, useEventLines } from "../events";
 import { copies, TakeSnapshot } from "../protection";
-import { outputPath } from "./Console";
+import { outputQuery } from "./Console";
 import { Parts } from "./Hardware";
 import { useMove } from "./MovePlan";
 
@@ -31,7 +32,7 @@ const asked = (action: Action, danger = false): Question => ({
 });
 
 /** The menu of a system. */
-function questions(system: Resource): (Question | false)[] {
+function questions(system: Resource<"system">): (Question | false)[] {
   const { name, state } = system;
   return [
     state === "running" && asked(actions.pause(name)),
@@ -49,11 +50,11 @@ function questions(system: Resource): (Question | false)[] {
 }
 
 /** Deletes data for good, so the name has to be typed. */
-function deletion(system: Resource): Question {
+function deletion(system: Resource<"system">): Question {
   const { name } = system;
   // A disk without a size was attached from an existing volume, which is kept.
   const disks = named(system.spec.disks).filter((disk) => disk.size_bytes);
-  const whole = disks.reduce((sum, disk) => sum + disk.size_bytes, 0);
+  const whole = disks.reduce((sum, disk) => sum + (disk.size_bytes ?? 0), 0);
   return ask({
     title: "Delete",
     danger: true,
@@ -80,7 +81,7 @@ export function SystemActions({
   isMended,
   hasSnapshot,
 }: {
-  system: Resource;
+  system: Resource<"system">;
   silent: ReadonlySet<string>;
   isMended?: boolean;
   hasSnapshot?: boolean;
@@ -131,7 +132,7 @@ export function SystemActions({
   );
 }
 
-export function Load({ system }: { system: Resource }) {
+export function Load({ system }: { system: Resource<"system"> }) {
   const { spec, stats } = system;
   const series = useSeries("system", system.name);
   const [cpu, memory] = [valuesOf(series, "cpu_percent"), valuesOf(series, "memory_bytes")];
@@ -174,13 +175,13 @@ export function Load({ system }: { system: Resource }) {
   );
 }
 
-export function Asked({ uid, most = 8 }: { uid: string; most?: number }) {
+export function History({ uid, most = 8 }: { uid: string; most?: number }) {
   const lines = useEventLines(({ told }) => told.uid === uid && !told.internal, most);
   if (!lines.length) return <p className="s3 small">No entries in the retained log.</p>;
   return <Lines lines={lines} plain end={(line) => <Undo line={line} />} />;
 }
 
-export function Sentence({ system, silent }: { system: Resource; silent: ReadonlySet<string> }) {
+export function Sentence({ system, silent }: { system: Resource<"system">; silent: ReadonlySet<string> }) {
   const look = systemStyle(system, silent);
   const since = statusOf(system).since_ms;
   return (
@@ -193,9 +194,9 @@ export function Sentence({ system, silent }: { system: Resource; silent: Readonl
 const LAST_LINES = 4;
 
 /** The end of the console's output. */
-function LastLines({ system }: { system: Resource }) {
+function LastLines({ system }: { system: Resource<"system"> }) {
   const isNow = useAt() === undefined;
-  const { data } = useAsked<{ lines?: string[] }>(outputPath(system, 3 * LAST_LINES), 5_000, isNow);
+  const { data } = useQuery({ ...outputQuery(system, 3 * LAST_LINES), enabled: isNow });
   const lines = (data?.lines ?? [])
     .map((line) => shortened(plain(line)))
     .filter((line) => line.trim())
@@ -213,8 +214,8 @@ function LastLines({ system }: { system: Resource }) {
   );
 }
 
-export function SystemPanel({ system, silent }: { system: Resource; silent: ReadonlySet<string> }) {
-  const networks = named(system.spec.nics).map((nic) => nic.network);
+export function SystemPanel({ system, silent }: { system: Resource<"system">; silent: ReadonlySet<string> }) {
+  const networks = named(system.spec.nics).map((nic) => nic.network ?? nic.name);
   return (
     <>
       <p className="s2">
@@ -247,7 +248,7 @@ export function SystemPanel({ system, silent }: { system: Resource; silent: Read
       </section>
       <section className="sec">
         <Head title="History" />
-        <Asked uid={system.uid} most={5} />
+        <History uid={system.uid} most={5} />
       </section>
     </>
   );

@@ -7,8 +7,8 @@
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useCallback, useEffect, useMemo, useRef } from "react";
-import { useAsked } from "../../api/live";
-import { type Json, type List, nodeOf, paths, type Resource, toResource } from "../../api/shapes";
+import { useObjects } from "../../api/live";
+import { nodeOf, type Resource, toResource } from "../../api/resource";
 import { isInDialog, isTyping } from "../../components/ActionButton";
 import { Bar, Checkbox, Marked, NodeLink, Time } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
@@ -42,7 +42,7 @@ interface Props {
   sortBy: (sort: string | undefined) => void;
   silent: ReadonlySet<string>;
   /** The visible rows that are selected. */
-  selected: Resource[];
+  selected: Resource<"system">[];
   select: (uids: ReadonlySet<string>) => void;
   show: string | undefined;
   open: (name: string | undefined) => void;
@@ -50,7 +50,7 @@ interface Props {
 
 /** The time of the newest backup of each system. */
 function useBackupTimes(): Map<string, number> {
-  const { data } = useAsked<List<Json>>(paths.all("backup"), 60_000);
+  const { data } = useObjects("backup", 60_000);
   return useMemo(() => {
     const all = (data?.items ?? []).map((raw) => copiesOf(toResource(raw))).filter((one) => one.taken && !one.from);
     // With more backups than one answer holds, some systems would seem to have none.
@@ -238,7 +238,7 @@ function GoneRow({ name, place }: { name: string; place: React.CSSProperties }) 
 }
 
 interface RowProps {
-  system: Resource;
+  system: Resource<"system">;
   look: StatusStyle;
   place: React.CSSProperties;
   /** The words of the filter, which are highlighted. */

@@ -6,7 +6,7 @@ import { Link, useLocation, useNavigate, useSearch } from "@tanstack/react-route
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
 import { may } from "../../api/action";
 import { useConnection, useMembers, useResources } from "../../api/live";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
 import { Page, Panel } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Waiting } from "../../components/basics";
@@ -193,7 +193,7 @@ export function SystemsPage() {
   );
 }
 
-function PanelTitle({ system, silent }: { system: Resource; silent: ReadonlySet<string> }) {
+function PanelTitle({ system, silent }: { system: Resource<"system">; silent: ReadonlySet<string> }) {
   const { glyph, word } = systemStyle(system, silent);
   return (
     <>

@@ -2,12 +2,14 @@
 
 import type { Action } from "../../api/action";
 import * as actions from "../../api/actions";
-import type { Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { NicSpec, SystemSpec } from "../../api/schema";
+import { chosenIn, FIRMWARES } from "../../forms/choices";
 import { flagSize, readSize } from "../../lib/format";
 import { flagsOf, word } from "../../lib/spec";
 
 /** `web-4` after `web-3`, `demo-2` after `demo`; `first` if there is none. */
-export function nextName(systems: Resource[]): string {
+export function nextName(systems: Resource<"system">[]): string {
   const taken = new Set(systems.map((one) => one.name));
   const last = [...systems].reverse().find((one) => /\d+$/.test(one.name))?.name;
   if (!last) return systems.length ? `${systems.at(-1)!.name.slice(0, 60)}-2` : "first";
@@ -64,18 +66,18 @@ export function createAction(choice: Choice): Action {
     choice.isWindows && "--os windows",
     firmware && `--firmware ${firmware}`,
     floating && "--floating",
-    ...(isContainer ? flagsOf({ env }) : []),
+    ...(isContainer ? flagsOf({ env } satisfies SystemSpec) : []),
     "--start",
   ];
-  const spec = {
+  const spec: SystemSpec = {
     node: node || undefined,
     type: isContainer ? "container" : undefined,
     cpus,
     memory_bytes: memory,
     disks: { root: { image: image || undefined, size_bytes: bytes, pool: pool || undefined } },
-    nics: network ? { [network]: { firewall: firewall || undefined } } : {},
+    nics: network ? { [network]: { firewall: firewall || undefined } satisfies NicSpec } : {},
     os: choice.isWindows ? "windows" : undefined,
-    firmware: firmware || undefined,
+    firmware: chosenIn(FIRMWARES, firmware),
     cd: cd || undefined,
     cloud: key ? { keys: [key] } : undefined,
     floating: floating || undefined,

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { toResource } from "../../api/shapes";
+import { sampleResource } from "../../api/samples";
 import { diskQuestion, nicQuestion } from "./hardwareChanges";
 
 const GIB = 1024 ** 3;
-const system = toResource({
+const system = sampleResource({
   kind: "system",
   name: "web",
   uid: "u",
@@ -31,7 +31,7 @@ test("only changed fields of an interface are sent", () => {
   const { make } = nicQuestion(system, "lan", [], []);
   const now = { to: "lan", ip: "10.0.0.5", wall: "", ports: "ssh=2222:22" };
   expect(make(now)).toBe("No changes yet.");
-  const plain = toResource({ kind: "system", name: "web", uid: "u", spec: { nics: { lan: {} } } });
+  const plain = sampleResource({ kind: "system", name: "web", uid: "u", spec: { nics: { lan: {} } } });
   expect(nicQuestion(plain, "lan", [], []).make({ ...now, ip: "", ports: "" })).toBe("No changes yet.");
   expect(make({ ...now, ports: "web=8080:80" })).toMatchObject({
     command: "acpctl system set web --nic lan,forward.web=8080:80 --unset nic.lan.forward.ssh",

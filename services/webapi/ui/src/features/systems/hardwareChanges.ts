@@ -1,24 +1,20 @@
 //! Changes of one disk or interface of a system: what can be asked for, and the action that follows.
 
-import type { Action } from "../../api/action";
 import { change, moveDisk } from "../../api/actions";
-import type { Json, Resource } from "../../api/shapes";
+import type { Resource } from "../../api/resource";
+import type { Named_NicSpec, NicSpec } from "../../api/schema";
 import { type Choice, free } from "../../forms/choices";
 import { ask, type Question, YES_NO } from "../../forms/FormDialog";
 import { readSize, size } from "../../lib/format";
-import { patchBack, readVariables, variableLines } from "../../lib/spec";
+import { patchFor, readVariables, variableLines } from "../../lib/spec";
 import { isOff } from "../../lib/states";
 
-/** Sends only what differs, so that changes of others are kept. */
-function patched(system: Resource, kind: "disks" | "nics", name: string, next: Json): Action | string {
-  const before = system.spec[kind][name];
-  const patch = patchBack({ ...before, ...next }, before);
-  return Object.keys(patch).length ? change(system, { [kind]: { [name]: patch } }) : "No changes yet.";
-}
+const NO_CHANGES = "No changes yet.";
 
 /** `bytes`: the size of its volume. */
-export function diskQuestion(system: Resource, name: string, bytes: number, pools: Choice[]): Question {
-  const { mount, pool, volume, reserve = false } = system.spec.disks[name];
+export function diskQuestion(system: Resource<"system">, name: string, bytes: number, pools: Choice[]): Question {
+  const disk = system.spec.disks?.[name] ?? {};
+  const { mount, pool, volume, reserve = false } = disk;
   const isContainer = system.spec.type === "container";
   const later = isContainer
     ? "Takes effect when the container restarts."
@@ -49,24 +45,34 @@ export function diskQuestion(system: Resource, name: string, bytes: number, pool
       if (!next) return "Enter a size like 20 GiB.";
       if (next < bytes) return `The disk has ${size(bytes)} already, and cannot shrink.`;
       if (isContainer && !path.startsWith("/")) return "Enter the path in the container, like /var/lib/data.";
-      const made = patched(system, "disks", name, {
+      // Only differences are sent, so that changes of others are kept.
+      const patch = patchFor(disk, {
         ...(next > bytes && { size_bytes: next }),
         ...(isToggled && { reserve: !reserve }),
         ...(isContainer && { mount: path }),
       });
-      return typeof made === "string" || next === bytes ? made : { ...made, label: `Grow by ${size(next - bytes)}` };
+      if (!Object.keys(patch).length) return NO_CHANGES;
+      const made = change(system, { disks: { [name]: patch } });
+      return next === bytes ? made : { ...made, label: `Grow by ${size(next - bytes)}` };
     },
   });
 }
 
 /** The interface that connects a system to a network. It is called like the network if it can be. */
-export function newNic(system: Resource, network: string, more: Json = {}): Json {
+export function newNic(system: Resource<"system">, network: string, more: NicSpec = {}): Named_NicSpec {
   const name = free(network, Object.keys(system.spec.nics ?? {}));
-  return { [name]: { network: name === network ? undefined : network, ...more } };
+  const nic: NicSpec = { network: name === network ? undefined : network };
+  return { [name]: { ...nic, ...more } };
 }
 
-export function nicQuestion(system: Resource, name: string, networks: Choice[], firewalls: string[]): Question {
-  const { network = name, address = "", firewall = "", forwards } = system.spec.nics[name];
+export function nicQuestion(
+  system: Resource<"system">,
+  name: string,
+  networks: Choice[],
+  firewalls: string[],
+): Question {
+  const nic = system.spec.nics?.[name] ?? {};
+  const { network = name, address = "", firewall = "", forwards } = nic;
   return ask({
     title: "Save",
     about: isOff(system) ? undefined : "Connections of the guest over this interface may be interrupted.",
@@ -86,12 +92,13 @@ export function nicQuestion(system: Resource, name: string, networks: Choice[], 
       if (typeof read === "string") return `${read.split(":")[0]}: a line is like ssh=2222:22.`;
       // An address belongs to the subnet of its network.
       const kept = to !== network && ip === address ? undefined : ip || undefined;
-      return patched(system, "nics", name, {
+      const patch = patchFor(nic, {
         ...(to !== network && { network: to }),
         address: kept,
         firewall: wall || undefined,
         forwards: forwards || Object.keys(read).length ? read : undefined,
       });
+      return Object.keys(patch).length ? change(system, { nics: { [name]: patch } }) : NO_CHANGES;
     },
   });
 }

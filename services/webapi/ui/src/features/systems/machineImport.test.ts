@@ -1,11 +1,11 @@
 import { afterEach, expect, test, vi } from "vitest";
 import * as actions from "../../api/actions";
-import { toResource } from "../../api/shapes";
+import { sampleResource } from "../../api/samples";
+import type { ImportPlan } from "../../api/schema";
 import { sendImport } from "../../api/upload";
 import {
   defaultOptions,
   fileFault,
-  type ImportPlan,
   importCommand,
   keepsMacs,
   oldDisks,
@@ -79,7 +79,7 @@ test("the defaults exist in the cluster, and separate networks stay separate", (
 });
 
 test("a second import of a machine gets another name and new MAC addresses", () => {
-  const first = toResource({ name: "erp", spec: { nics: { lan: { mac: "00:50:56:aa:00:01" } } } });
+  const first = sampleResource({ kind: "system", name: "erp", spec: { nics: { lan: { mac: "00:50:56:aa:00:01" } } } });
   expect(defaultOptions(plan({ nics: [nic("lan", "lan", "00:50:56:AA:00:01")] }), [first], [], [])).toMatchObject({
     as: "erp-2",
     new_macs: true,
@@ -110,7 +110,7 @@ test("the command and the request have all options", () => {
   expect(importCommand("n1", "a.vhdx", { pool: "default", networks: [{ to: "lan" }] }, false)).toBe(
     "acpctl --node n1 system import a.vhdx --network lan",
   );
-  expect(actions.startImport("n1", "web-1", { file_name: "a", options })).toMatchObject({
+  expect(actions.startImport("n1", "web-1", { file_name: "a", file_bytes: 1, options })).toMatchObject({
     path: "/v1/nodes/n1/imports/web-1/start",
     body: { file_name: "a", options },
     isJob: true,

@@ -1,42 +1,10 @@
 //! The import of a virtual machine: defaults that work, the options for the node, and the equivalent `acpctl` command.
 
-import { named, type Resource } from "../../api/shapes";
+import { named, type Resource } from "../../api/resource";
+import type { ImportedDisk, ImportOptions, ImportPlan, NetworkChoice } from "../../api/schema";
 import { type Choice, free, preferred } from "../../forms/choices";
 import { flagSize } from "../../lib/format";
 import { word } from "../../lib/spec";
-
-/** The answer of `planImport`. */
-export interface ImportPlan {
-  name: string;
-  node: string;
-  pool: string;
-  cpus: number;
-  memory_bytes: number;
-  firmware?: "bios" | "uefi";
-  clock: "utc" | "local";
-  disks: { id: string; name: string; volume: string; size_bytes?: number; is_virtio: boolean; files: string[] }[];
-  /** All interfaces of the machine. One that is left out has no name and no network. */
-  nics: { from: string; name?: string; network?: string; mac?: string; is_virtio: boolean }[];
-  omitted: string[];
-  problems: string[];
-  /** `false`: only the description was read. */
-  is_complete: boolean;
-}
-
-export interface ImportOptions {
-  as?: string;
-  pool?: string;
-  /** Without `from`: all interfaces, or a new one if there is none. Without `to`: they are left out. */
-  networks?: { from?: string; to?: string }[];
-  without_disks?: string[];
-  cpus?: number;
-  memory_bytes?: number;
-  firmware?: "bios" | "uefi";
-  clock?: "utc" | "local";
-  virtio?: boolean;
-  new_macs?: boolean;
-  untouched?: boolean;
-}
 
 /** Files that only describe a machine. Their disks are other files, which the page cannot upload. */
 const DESCRIPTION = /\.(ovf|vmx|conf|xml)$/i;
@@ -67,7 +35,7 @@ export const oldNetworks = ({ nics }: ImportPlan): { from: string; count: number
 export function oldDisks({
   disks,
   problems,
-}: ImportPlan): { id: string; size_bytes?: number; isUnreadable?: boolean }[] {
+}: ImportPlan): (Pick<ImportedDisk, "id" | "size_bytes"> & { isUnreadable?: boolean })[] {
   const unreadable = problems
     .flatMap((problem) => /^disk (.+?): /.exec(problem)?.[1] ?? [])
     .filter((id) => !disks.some((disk) => disk.id === id));
@@ -82,10 +50,10 @@ export const keepsMacs = ({ nics }: ImportPlan, options: ImportOptions): boolean
 export const needsGuestfish = (omitted: string): boolean => omitted.includes("guestfish");
 
 /** The system that has one of the machine's MAC addresses. */
-export function macOwner({ nics }: ImportPlan, systems: Resource[]): string | undefined {
+export function macOwner({ nics }: ImportPlan, systems: Resource<"system">[]): string | undefined {
   const macs = new Set(nics.flatMap((nic) => nic.mac?.toLowerCase() ?? []));
   return macs.size
-    ? systems.find((system) => named(system.spec.nics).some((nic) => macs.has(nic.mac?.toLowerCase())))?.name
+    ? systems.find((system) => named(system.spec.nics).some((nic) => macs.has(nic.mac?.toLowerCase() ?? "")))?.name
     : undefined;
 }
 
@@ -95,13 +63,13 @@ export function macOwner({ nics }: ImportPlan, systems: Resource[]): string | un
  */
 export function defaultOptions(
   found: ImportPlan,
-  systems: Resource[],
+  systems: Resource<"system">[],
   pools: Choice[],
   networks: Choice[],
 ): ImportOptions {
   const namesake = (from: string) =>
     networks.find((one) => !one.disabled && one.value === found.nics.find((nic) => nic.from === from)?.network)?.value;
-  const old = oldNetworks(found).map(({ from }) => ({ from, to: namesake(from) }));
+  const old = oldNetworks(found).map(({ from }): NetworkChoice => ({ from, to: namesake(from) }));
   const usual = preferred(networks, "default") || undefined;
   const isConnected = old.some((one) => one.to);
   return {
@@ -121,7 +89,7 @@ export function importCommand(node: string, fileName: string, options: ImportOpt
     `acpctl --node ${word(node)} system import ${word(fileName.replace(/^-/, "./-"))}`,
     as && `--as ${word(as)}`,
     pool && pool !== "default" && `--pool ${word(pool)}`,
-    ...networks.map(({ from, to = "none" }) => `--network ${word(from === undefined ? to : `${from}=${to}`)}`),
+    ...networks.map(({ from, to }) => `--network ${word(`${from == null ? "" : `${from}=`}${to ?? "none"}`)}`),
     ...without.map((id) => `--disk ${word(`${id}=none`)}`),
     cpus && `--cpus ${cpus}`,
     memory && `--memory ${flagSize(memory)}`,

@@ -30,7 +30,7 @@ test("every node is listed, and a better one is not called the second choice", (
 });
 
 test("a window across midnight is open on the next day, and then opens in a week", () => {
-  const window = { at: "22:00", for_s: 4 * 3_600, days: ["sat"] };
+  const window: Parameters<typeof nextOpening>[0] = { at: "22:00", for_s: 4 * 3_600, days: ["sat"] };
   const next = (now: string) => new Date(nextOpening(window, Date.parse(now))).toISOString().slice(0, 16);
   expect(["2026-12-26T21:00Z", "2026-12-27T01:59Z", "2026-12-27T02:00Z"].map(next)).toEqual([
     "2026-12-26T22:00",

@@ -1,14 +1,9 @@
 //! Explains the placement of a system, from the ranking of the nodes that the server answers.
 
+import type { RankedNode } from "../../api/schema";
 import { some } from "../../lib/format";
 import { gathered } from "../../lib/troubles";
 
-export interface Ranked {
-  name: string;
-  fits: boolean;
-  /** For a node that fits: the criterion that decided its rank, then `; ` and its usage. Otherwise the reason why it does not fit. */
-  why: string;
-}
 export interface PlacementRow {
   nodes: string[];
   role: "current node" | "best choice now" | "second choice" | "also possible" | "not possible";
@@ -19,13 +14,13 @@ export interface PlacementRow {
 const REASONS_MAX = 3;
 
 /** Nodes with an older version only answer their usage. */
-function partsOf({ fits, why }: Ranked): { reason?: string; usage: string } {
+function partsOf({ fits, why }: RankedNode): { reason?: string; usage: string } {
   const cut = fits ? why.indexOf("; ") : -1;
   return cut < 0 ? { usage: why } : { reason: why.slice(0, cut), usage: why.slice(cut + 2) };
 }
 
 /** One sentence on how the current node ranks now, and why. `nodes`: the best first. */
-export function verdict(current: string, nodes: Ranked[]): string {
+export function verdict(current: string, nodes: RankedNode[]): string {
   const here = nodes.find((one) => one.name === current);
   if (!here) return `${current} is not a member of the cluster.`;
   if (!here.fits) return `${current} would not be chosen now.`;
@@ -33,7 +28,7 @@ export function verdict(current: string, nodes: Ranked[]): string {
 }
 
 /** The current node, the best other one, the remaining ones that fit, and those that do not, by reason. */
-export function placementRows(current: string, nodes: Ranked[]): PlacementRow[] {
+export function placementRows(current: string, nodes: RankedNode[]): PlacementRow[] {
   const here = nodes.find((one) => one.name === current);
   const others = nodes.filter((one) => one !== here);
   const [second, ...rest] = others.filter((one) => one.fits);
@@ -42,7 +37,7 @@ export function placementRows(current: string, nodes: Ranked[]): PlacementRow[] 
     (one) => one.why,
   ).sort((a, b) => b.length - a.length);
   const unlisted = reasons.slice(REASONS_MAX);
-  const row = (alike: Ranked[], role: PlacementRow["role"], text: string): PlacementRow[] =>
+  const row = (alike: RankedNode[], role: PlacementRow["role"], text: string): PlacementRow[] =>
     alike.length ? [{ nodes: alike.map((one) => one.name), role, text }] : [];
   return [
     ...(here ? row([here], "current node", partsOf(here).usage) : []),

@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
-import { toResource } from "../../api/shapes";
+import { sampleResource } from "../../api/samples";
 import { inPlace, inTurn, shownOf } from "./screens";
 
 const system = (name: string, state: string, more: object = {}, intent = "on") =>
-  toResource({
+  sampleResource({
     kind: "system",
     name,
     uid: name,

@@ -1,12 +1,13 @@
 //! Data for the wall of screens: what a tile shows, the order of the tiles, and their pictures.
 
 import { type ApiResponse, connection } from "../../api/connection";
-import type { Resource } from "../../api/shapes";
+import { url } from "../../api/request";
+import type { Resource } from "../../api/resource";
 import { type Glyph, isOff, oughtToRun, systemStyle } from "../../lib/states";
 
 /** The screen of a virtual machine, or the end of a log: of a container, and of a guest that is down. */
 export type Shown = "screen" | "log" | "nothing";
-export function shownOf(system: Resource): Shown {
+export function shownOf(system: Resource<"system">): Shown {
   if (system.spec.type !== "container" && ["running", "paused", "stopping"].includes(system.state)) return "screen";
   return isOff(system) && !oughtToRun(system) ? "nothing" : "log";
 }
@@ -15,12 +16,15 @@ const RANK: Glyph[] = ["down", "warn", "paused", "busy", "moving", "unknown", "r
 /** Keeps each system at the place that it had first, as uids in `known`. New ones follow, those with problems first. */
 export function inPlace(
   known: Map<string, number>,
-  systems: Resource[],
+  systems: Resource<"system">[],
   troubled: ReadonlySet<string>,
   silent: ReadonlySet<string>,
-): Resource[] {
-  const rank = (system: Resource) => (troubled.has(system.uid) ? 0.5 : RANK.indexOf(systemStyle(system, silent).glyph));
-  const fresh = systems.filter((one) => !known.has(one.uid)).map((one): [number, Resource] => [rank(one), one]);
+): Resource<"system">[] {
+  const rank = (system: Resource<"system">) =>
+    troubled.has(system.uid) ? 0.5 : RANK.indexOf(systemStyle(system, silent).glyph);
+  const fresh = systems
+    .filter((one) => !known.has(one.uid))
+    .map((one): [number, Resource<"system">] => [rank(one), one]);
   for (const [, { uid }] of fresh.sort(([a], [b]) => a - b)) known.set(uid, known.size);
   return systems.toSorted((a, b) => known.get(a.uid)! - known.get(b.uid)!);
 }
@@ -51,8 +55,12 @@ export interface Picture {
 }
 
 /** Fetches the screen of a system, unless it still looks like `last`. */
-export async function pictureOf(system: Resource, width: number, last: Picture | undefined): Promise<Picture> {
-  const path = `/v1/systems/${encodeURIComponent(system.name)}/screenshot?width=${width}`;
+export async function pictureOf(
+  system: Resource<"system">,
+  width: number,
+  last: Picture | undefined,
+): Promise<Picture> {
+  const path = url("/v1/systems/{name}/screenshot", { name: system.name, width });
   const { status, headers, body }: ApiResponse<Blob> = await connection.call(
     "GET",
     path,

@@ -3,13 +3,14 @@
 import { useEffect, useRef, useState } from "react";
 import type { Action } from "../../api/action";
 import * as actions from "../../api/actions";
-import { connection } from "../../api/connection";
+import { send } from "../../api/client";
 import { inWords } from "../../api/problem";
-import type { Json } from "../../api/shapes";
+import { post } from "../../api/request";
+import type { ImportMachineRequest, ImportOptions, ImportPlan, Job } from "../../api/schema";
 import { beginImport, PART_BYTES, type Progress, sendImport } from "../../api/upload";
 import { perform } from "../../components/ActionButton";
 import { type Progress as Moment, timeLeft } from "../../lib/jobs";
-import { fileFault, type ImportOptions, type ImportPlan, uploadName } from "./machineImport";
+import { fileFault, uploadName } from "./machineImport";
 
 /** A file whose first part is on a node. */
 export interface Upload {
@@ -25,10 +26,13 @@ type Place = Pick<Upload, "node" | "name">;
 
 /** More than the first part is there only after an earlier upload. */
 export const isResumed = ({ received }: Upload): boolean => received > PART_BYTES;
-export const fileOf = (file: File) => ({ file_name: file.name, file_bytes: file.size });
-const send = <T>({ method, path, body }: Action) => connection.call<T>(method, path, body);
-export const planOf = async ({ node, name }: Place, file: File, options?: ImportOptions) =>
-  (await send<ImportPlan>(actions.planImport(node, name, { ...fileOf(file), options }))).body;
+export const fileOf = (file: Pick<File, "name" | "size">): ImportMachineRequest => ({
+  file_name: file.name,
+  file_bytes: file.size,
+});
+
+export const planOf = ({ node, name }: Place, file: File, options?: ImportOptions) =>
+  send(post("/v1/nodes/{node}/imports/{upload}/plan", { node, upload: name }, { ...fileOf(file), options }));
 /** Errors are ignored, because the node discards idle uploads after a day. */
 const discard = ({ node, name }: Place) => send(actions.discardUpload(node, name)).catch(() => {});
 
@@ -76,7 +80,7 @@ export interface Running {
   progress?: Progress;
   leftMs?: number;
   /** Present as soon as the upload is complete. */
-  job?: Json;
+  job?: Partial<Job>;
 }
 
 /** Uploads the rest of the file, starts the import, and follows its job. */

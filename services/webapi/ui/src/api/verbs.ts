@@ -1,11 +1,12 @@
-{
+//! The verbs that `actions.ts` names. `cargo xtask fix` writes this file from `crates/wire/api`.
+
+export const VERBS = {
   "createBackup": { "method": "POST", "path": "/v1/backups/{repository}/{system}/create", "scope": "operate", "command": "backup create", "words": ["repository/system"], "isJob": true },
   "restoreBackup": { "method": "POST", "path": "/v1/backups/{repository}/{system}/restore", "scope": "write", "command": "", "words": ["repository/system"], "isJob": true },
   "fetchBackup": { "method": "POST", "path": "/v1/backups/{repository}/{system}/fetch", "scope": "admin", "command": "", "words": ["repository/system", "backup"], "isJob": true },
   "deleteBackup": { "method": "POST", "path": "/v1/backups/{repository}/{system}/delete", "scope": "write", "command": "--yes backup delete", "words": ["repository/system", "at"], "isJob": false },
   "syncReplica": { "method": "POST", "path": "/v1/replicas/{target}/{system}/sync", "scope": "write", "command": "replica sync", "words": ["target/system"], "isJob": true },
   "deleteReplica": { "method": "DELETE", "path": "/v1/replicas/{target}/{system}", "scope": "write", "command": "--yes replica delete", "words": ["target/system"], "isJob": false },
-  "planImport": { "method": "POST", "path": "/v1/imports/{upload}/plan", "scope": "write", "command": "", "words": ["upload", "file_name"], "isJob": false },
   "startImport": { "method": "POST", "path": "/v1/imports/{upload}/start", "scope": "write", "command": "", "words": ["upload", "file_name"], "isJob": true },
   "discardUpload": { "method": "DELETE", "path": "/v1/imports/{upload}", "scope": "write", "command": "", "words": ["upload"], "isJob": false },
   "disarmFailover": { "method": "POST", "path": "/v1/failover/disarm", "scope": "admin", "command": "ha disarm", "words": [], "isJob": false },
@@ -54,4 +55,4 @@
   "deleteSnapshot": { "method": "DELETE", "path": "/v1/systems/{system}/snapshots/{snapshot}", "scope": "write", "command": "--yes snapshot delete", "words": ["system/snapshot"], "isJob": false },
   "deleteImage": { "method": "DELETE", "path": "/v1/images/{name}", "scope": "write", "command": "--yes image delete", "words": ["name"], "isJob": false },
   "replayPipeline": { "method": "POST", "path": "/v1/pipelines/{pipeline}/replay", "scope": "admin", "command": "", "words": ["pipeline"], "isJob": false }
-}
+} as const;

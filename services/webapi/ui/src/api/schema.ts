@@ -1,0 +1,148 @@
+//! The types of the API, generated from `openapi.json` by `npm run types`, and everything that the document omits or
+//! gets wrong. No other file describes data of `/v1`. The compiler cannot compare the types below with the Rust code:
+//! change them with it, and delete each one as soon as the document has it.
+
+import type * as Api from "../../typegen/dist/schema";
+
+export type * from "../../typegen/dist/schema";
+
+/** Corrects the type of an optional field. */
+type Retype<T, Field extends keyof T, Value> = Omit<T, Field> & { [F in Field]?: Value };
+
+/** Marks fields with a default, which are optional in the document but part of every response. */
+type WithDefaults<T, Field extends keyof T> = T & Required<Pick<T, Field>>;
+
+/** The document has one `Restart` for two enums, and describes that of pipelines. */
+export type ContainerRestart = "failure" | "always" | "never";
+export type SystemSpec = Retype<Api.SystemSpec, "restart", ContainerRestart>;
+export type StoredBackup = WithDefaults<Api.StoredBackup, "effort">;
+export const toStoredBackup = (backup: Api.StoredBackup) => backup as StoredBackup;
+
+interface CompleteSpecs {
+  system: WithDefaults<SystemSpec, "cpus" | "memory_bytes">;
+  rule: WithDefaults<Api.RuleSpec, "for_s">;
+  schedule: WithDefaults<Api.ScheduleSpec, "every_s">;
+  window: WithDefaults<Api.WindowSpec, "for_s">;
+}
+
+// Kinds without a schema: `crates/wire/model`, and `services/backup/src/monitor.rs` for `days`.
+
+export interface Maintenance {
+  by: string;
+  action: "drain" | "reboot" | "shutdown" | "upgrade";
+  step: "install" | "migrate" | "stop" | "down" | "check" | "restore";
+}
+export interface NodeSpec {
+  maintenance?: Maintenance;
+  maintenance_failure?: string;
+}
+interface BackupStatus {
+  repository: string;
+  system: string;
+  from?: string;
+  former_name?: string;
+  sequence: number;
+  backups: number;
+  taken_ms?: number;
+  stored_bytes: number;
+  reason: string;
+}
+interface ReplicaStatus {
+  system_uid: string;
+  restore_point?: string;
+  taken_ms?: number;
+  allocated_bytes: number;
+  reason: string;
+}
+interface SourceStatus {
+  type: string;
+  pipeline: string;
+  reason: string;
+}
+interface IrregularObjects {
+  node: { spec: NodeSpec; status: Api.NodeStatus; stats: Api.NodeStats };
+  system: { spec: SystemSpec; status: Api.System["status"]; stats: Api.System["stats"] };
+  job: Api.ReportedJob;
+  service: Api.Unit & { spec: object };
+  backup: { spec: object; status: BackupStatus; stats: { days: string } };
+  replica: { spec: object; status: ReplicaStatus; stats: { error: string } };
+  /** Its measurements are the body of its latest message. */
+  source: { spec: object; status: SourceStatus; stats: { [field: string]: unknown } };
+}
+type Objects = IrregularObjects & {
+  [K in Exclude<Api.Kind, keyof IrregularObjects>]: Api.components["schemas"][Capitalize<K>];
+};
+
+type StateOf<Status> = Status extends { state: infer State } ? State : "present" | "missing";
+
+/** The types of each kind. `/v1/objects` and `/v1/watch` have none for `spec` and the data of `slots`. */
+export type Kinds = {
+  [K in Api.Kind]: {
+    /** The spec in a request. */
+    input: Objects[K]["spec"] & { notes?: Api.Notes };
+    spec: (K extends keyof CompleteSpecs ? CompleteSpecs[K] : Objects[K]["spec"]) & { notes?: Api.Notes };
+    status: NonNullable<Objects[K]["status"]>;
+    stats: Partial<NonNullable<Objects[K]["stats"]>>;
+    state: StateOf<NonNullable<Objects[K]["status"]>> | "unknown";
+  };
+};
+export type Spec<K extends Api.Kind> = Kinds[K]["spec"];
+
+/** A JSON merge patch, in which `null` removes a field. The document allows any object. */
+export type Patch<T> = T extends unknown[] ? T : T extends object ? { [F in keyof T]?: Patch<T[F]> | null } : T;
+
+export type DiskSpec = Api.Named_DiskSpec[string];
+export type NicSpec = Api.Named_NicSpec[string];
+export type FirewallRule = Api.Named_Rule[string];
+
+/** The fields of `/v1/series`: measurements, and rates that the monitor computes. */
+export type SeriesField =
+  keyof Api.SystemStats | keyof Api.NodeStats | `${"read" | "written" | "rx" | "tx"}_bytes_per_s`;
+
+// The action of an event: `crates/wire/model/src/entry.rs`, `account.rs`, and `crates/core/membership/src/command.rs`.
+
+type ObjectAction = {
+  [K in Api.Kind]: { kind: K; uid: string } & (
+    | { type: "create"; name: string; spec: Spec<K> }
+    | { type: "update"; patch: Patch<Spec<K>> }
+    | { type: "rename"; name: string }
+    | { type: "delete" }
+    | { type: "note"; text: string }
+  );
+}[Api.Kind];
+export interface AccountChange {
+  change: string;
+  what?: string;
+  session?: { method: string };
+}
+export type MembershipCommand =
+  | { type: "init"; name: string; node: { uid: string; name: string } }
+  | { type: "join" | "ask" | "rejoin"; node: { uid: string; name: string } }
+  | { type: "rename"; node: string; to: string }
+  | { type: "readdress"; node: string; address: string }
+  | { type: "park" | "unpark" | "set_controller" | "leave" | "assign_domain"; node: string }
+  | { type: "set_learner"; node: string; is_learner: boolean }
+  | { type: "set_voters"; wanted: number }
+  | { type: "set_role"; name: string; units?: string[]; nodes?: string[] }
+  | { type: "remove" | "revoke_key"; name: string }
+  | { type: "create_key"; name: string; scope: Api.Scope }
+  | { type: "approve" | "reject" | "create_token" | "revoke_token" | "prune" };
+export type EventAction =
+  | ObjectAction
+  | { type: "verdict"; node: string; standing: string }
+  | { type: "lease"; system: string; act: { act: "grant" | "release" | "revoke"; node: string } }
+  | { type: "move"; system: string; from: string; to: string; why: string }
+  | { type: "arming"; act: { act: "disarm"; for_ms: number } | { act: "arm" } | { act: "vouch"; node: string } }
+  | { type: "genesis"; node: string; node_name: string }
+  | { type: "horizon"; epoch: string }
+  | { type: "feature_level"; level: number }
+  | { type: "account"; user: string; change: AccountChange }
+  | { type: "membership"; command: MembershipCommand };
+export type Event = Retype<Api.Event, "action", EventAction | null>;
+export const toEvent = (event: Api.Event) => event as Event;
+
+// The events of watches, each as name and data. The document describes the streams as text.
+
+export type ObjectEvent = ["put" | "delete", Api.Object] | ["synced", object];
+export type LogEvent = ["event", Event];
+export type JobEvent = ["job", Api.Job] | ["ended", Api.JobState];
