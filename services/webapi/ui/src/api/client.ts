@@ -1,11 +1,41 @@
-//! Requests whose paths, parameters, bodies and responses have the types of the OpenAPI document.
+//! The query cache, and requests whose parameters and responses have the types of the OpenAPI document.
 
-import { useQuery } from "@tanstack/react-query";
+import { QueryClient, skipToken, useQuery } from "@tanstack/react-query";
 import createClient from "openapi-fetch";
 
 import { connection } from "./connection";
-import { type ApiRequest, type Params, type PathWith, type Reply, splitParams, url } from "./request";
-import type { paths } from "./schema";
+import { statusOf } from "./problem";
+import { type ApiRequest, hasField, type Params, type PathWith, type Reply, splitParams, url } from "./request";
+import type { ObjectList, paths } from "./schema";
+
+const ATTEMPTS = 2;
+export const queryClient = new QueryClient({
+  defaultOptions: {
+    queries: {
+      // What was refused is refused again; what did not get through may get through.
+      retry: (failed, error) => failed < ATTEMPTS && (statusOf(error) === 0 || statusOf(error) >= 500),
+      refetchOnWindowFocus: false,
+      networkMode: "always",
+    },
+  },
+});
+
+/** The first part of a query key: data that a watch writes, and data that is read repeatedly. */
+export const [WATCH, READ] = ["watch", "read"];
+export const POLL_MS = 5_000;
+// Comparing 20,000 objects with their earlier versions would take longer than drawing them.
+queryClient.setQueryDefaults([WATCH], { queryFn: skipToken, structuralSharing: false, gcTime: Infinity });
+
+/** Changes that follow each other within this time, as in a bulk action, cause one refresh. */
+const REFRESH_MS = 100;
+let refreshTimer: ReturnType<typeof setTimeout> | undefined;
+
+/** Reads everything again that a change may have affected. Series only change with time, and a list shows dozens. */
+export function refresh(): void {
+  clearTimeout(refreshTimer);
+  const predicate = ({ queryKey }: { queryKey: readonly unknown[] }) => !String(queryKey[1]).startsWith("/v1/series/");
+  refreshTimer = setTimeout(() => void queryClient.invalidateQueries({ queryKey: [READ], predicate }), REFRESH_MS);
+}
 
 /** Sends over the WebSocket. A refusal is thrown as an `ApiError`. */
 const client = createClient<paths>({
@@ -22,18 +52,34 @@ export async function get<P extends PathWith<"get">>(path: P, params: Params<P, 
   return data as Reply<P, "get">;
 }
 
+/** All lists have these fields. */
+type ListPage = Pick<ObjectList, "items" | "next">;
+
+/** Like `get`, but follows the pages of a list to its end. */
+export async function getAll<P extends PathWith<"get">>(path: P, params: Params<P, "get">): Promise<Reply<P, "get">> {
+  const reply = await get(path, params);
+  const list: unknown = reply;
+  while (hasField<ListPage>(list, "next") && list.next) {
+    const after: Params<"/v1/nodes", "get"> = { after: list.next };
+    const page = (await get(path, Object.assign({}, params, after))) as ListPage;
+    list.items.push(...page.items);
+    list.next = page.next;
+  }
+  return reply;
+}
+
 /** Sends a request that changes nothing, like a plan. `waitMs`: for one that has a longer `timeout_ms`. */
 export const send = async <T>({ method, path, body }: ApiRequest<T>, waitMs?: number): Promise<T> =>
   (await connection.call<T>(method, path, body, undefined, waitMs)).body;
 
 /** The query of a path. It is repeated every 5 s while the page is visible, unless the options say otherwise. */
 export const apiQuery = <P extends PathWith<"get">>(path: P, params: Params<P, "get">) => ({
-  queryKey: [url(path, params)],
-  queryFn: () => get(path, params),
-  refetchInterval: 5_000,
+  queryKey: [READ, url(path, params)],
+  queryFn: () => getAll(path, params),
+  refetchInterval: POLL_MS,
 });
 
-type QueryOptions = Partial<{
+export type QueryOptions = Partial<{
   refetchInterval: number;
   enabled: boolean;
   staleTime: number;

@@ -86,3 +86,23 @@ export class Replica<T> {
     this.complete = true;
   }
 }
+
+/** Changes are drawn at most four times a second. */
+const DRAW_MS = 250;
+
+/** Runs a function once for all changes that arrive within a short time. */
+export class Throttle {
+  #timer: ReturnType<typeof setTimeout> | undefined;
+
+  constructor(readonly run: () => void) {}
+
+  later(): void {
+    this.#timer ??= setTimeout(() => this.now(), DRAW_MS);
+  }
+
+  now(): void {
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    this.run();
+  }
+}

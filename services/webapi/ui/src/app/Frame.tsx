@@ -17,17 +17,8 @@ import { Link, Outlet, useLocation, useNavigate, useSearch } from "@tanstack/rea
 import { useCallback, useEffect, useState } from "react";
 import { may } from "../api/action";
 import { useApi } from "../api/client";
-import {
-  useCluster,
-  useConnection,
-  useHeard,
-  useLog,
-  useMembers,
-  useNow,
-  useOthers,
-  useQuorum,
-  useSilence,
-} from "../api/live";
+import { useCluster, useConnection, useHeard, useLog, useMembers, useQuorum, useSilence } from "../api/live";
+import { useResources } from "../api/resources";
 import type { Node } from "../api/schema";
 import { CommandHint, isInDialog, isTyping } from "../components/ActionButton";
 import { Bar, Waiting } from "../components/basics";
@@ -148,11 +139,11 @@ function Side() {
   const at = useAt();
   const cluster = useCluster();
   const { heard, isLost, grey } = useRing();
-  const { of } = useNow();
+  const systems = useResources("system").resources;
   const members = useMembers();
   const { data: asked } = useApi("/v1/requests", {});
-  const counts: Record<string, number | undefined> = { Systems: of.system?.length, Nodes: members.length };
-  const alarms = useOthers("alarm");
+  const counts: Record<string, number | undefined> = { Systems: systems.length, Nodes: members.length };
+  const hasAlarms = useResources("alarm").ready;
   const wrong = useActive();
   const exposed = exposedOf(useScore());
   const alone = heard.length < 2;
@@ -173,7 +164,7 @@ function Side() {
         </span>
       </Link>
       <nav className="nav" aria-label="Pages">
-        {NAV.filter((one) => one.name !== "Alarms" || alarms).map(({ to, name, icon: Icon }) => (
+        {NAV.filter((one) => one.name !== "Alarms" || hasAlarms).map(({ to, name, icon: Icon }) => (
           <Link key={to} to={to} activeOptions={{ exact: to === "/", includeSearch: false }}>
             <Icon size={17} stroke={1.75} />
             {name}
@@ -224,7 +215,7 @@ function useDrop() {
 }
 
 function Members({ members }: { members: Node[] }) {
-  const { of } = useNow();
+  const hosts = useResources("node").resources;
   const drop = useDrop();
   const lookOf = useMemberStyle();
   const trouble = (member: Node) => RANK.indexOf(lookOf(member).glyph);
@@ -250,7 +241,7 @@ function Members({ members }: { members: Node[] }) {
     <div className="members">
       {members.map((member) => {
         const { glyph, word } = lookOf(member);
-        const used = hostMemory(of.node?.find((one) => one.uid === member.uid))?.used;
+        const used = hostMemory(hosts.find((one) => one.uid === member.uid))?.used;
         return (
           <Link
             key={member.uid}
@@ -279,7 +270,7 @@ function Members({ members }: { members: Node[] }) {
 }
 
 /** The number of problems with an active alarm. */
-const useActive = (): number => active(useOthers("alarm") ?? [], useScore()).length;
+const useActive = (): number => active(useResources("alarm").resources, useScore()).length;
 
 function Tabs() {
   const wrong = useActive();

@@ -18,8 +18,9 @@ import { useNavigate, useRouter } from "@tanstack/react-router";
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from "react";
 import { type Action, may } from "../api/action";
 import * as actions from "../api/actions";
-import { useConnection, useMembers, useNow } from "../api/live";
+import { useConnection, useMembers } from "../api/live";
 import { nodeOf } from "../api/resource";
+import { useResource, useResources } from "../api/resources";
 import { ActionButton, useObstacle, useRun } from "../components/ActionButton";
 import { Marked } from "../components/basics";
 import { Cmd } from "../components/Cmd";
@@ -82,13 +83,17 @@ export function Palette() {
 }
 
 function useTargets(): Target[] {
-  const { of } = useNow();
+  const networks = useResources("network").resources;
+  const firewalls = useResources("firewall").resources;
+  const pools = useResources("pool").resources;
+  const images = useResources("image").resources;
+  const allSystems = useResources("system").resources;
   const members = useMembers();
   const { identity } = useConnection();
   return useMemo(() => {
     const silent = silentNodes(members);
     const can = (action: Action) => may(identity?.scope, action.scope);
-    const systems = (of.system ?? []).map((system): Target => {
+    const systems = allSystems.map((system): Target => {
       const { name, state } = system;
       const look = systemStyle(system, silent);
       const { start, shutdown, restart, pause, resume, reset, stop } = actions;
@@ -144,31 +149,29 @@ function useTargets(): Target[] {
         also,
       };
     });
-    const rest = (["network", "firewall", "pool", "image"] as const).flatMap((kind) =>
-      (of[kind] ?? []).map(
-        ({ name }): Target => ({
-          name,
-          beside: kind,
-          glyph: "runs",
-          to: { network: `/network/${name}`, firewall: "/network", pool: `/storage/${name}`, image: "/storage" }[kind],
-          actions: [],
-          also: [],
-        }),
-      ),
+    const rest = [...networks, ...firewalls, ...pools, ...images].map(
+      ({ kind, name }): Target => ({
+        name,
+        beside: kind,
+        glyph: "runs",
+        to: { network: `/network/${name}`, firewall: "/network", pool: `/storage/${name}`, image: "/storage" }[kind],
+        actions: [],
+        also: [],
+      }),
     );
     const pages = [...PAGES, ...(may(identity?.scope, "write") ? [IMPORT] : [])].map(
       ([name, to, keys]): Target => ({ name, beside: keys, to, actions: [], also: [], isPage: true }),
     );
     return [...pages, ...nodes, ...systems, ...rest];
-  }, [of, members, identity]);
+  }, [allSystems, networks, firewalls, pools, images, members, identity]);
 }
 
 function useMoves(text: string): Found[] {
-  const { of } = useNow();
+  const allSystems = useResources("system").resources;
   const members = useMembers();
   const { identity } = useConnection();
   if (!may(identity?.scope, "write")) return [];
-  const systems = (of.system ?? [])
+  const systems = allSystems
     .filter((system) => system.spec.type !== "container")
     .map((system) => ({ name: system.name, node: nodeOf(system) }));
   return findMoves(
@@ -204,7 +207,7 @@ function Icon({ of: { action, label } }: { of: Found }) {
 
 /** The description, tags and hardware of a system. */
 function Summary({ name }: { name: string }) {
-  const system = useNow().of.system?.find((one) => one.name === name);
+  const system = useResource("system", name);
   if (!system) return null;
   const { description } = notesOf(system);
   const address = addressOf(system);

@@ -4,7 +4,7 @@ import { Modal } from "@mantine/core";
 import type { IconPower } from "@tabler/icons-react";
 import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { type Action, asCurl, type Consequence, may } from "../api/action";
-import { get } from "../api/client";
+import { get, refresh } from "../api/client";
 import { type ApiResponse, connection } from "../api/connection";
 import { useConnection, useNoQuorum } from "../api/live";
 import { inWords } from "../api/problem";
@@ -131,8 +131,8 @@ export async function perform(
 ): Promise<ApiResponse> {
   if (action.after) await settled(action.after);
   const path = action.isJob ? `${action.path}${action.path.includes("?") ? "&" : "?"}wait=false` : action.path;
-  const answer = await connection.act(action.method, path, action.body);
-  if (hasField<Accepted>(answer.body, "job") && answer.body.job) await followed(answer.body, tell);
+  const answer = await connection.act(action.method, path, action.body).finally(refresh);
+  if (hasField<Accepted>(answer.body, "job") && answer.body.job) await followed(answer.body, tell).finally(refresh);
   // Its command does what follows as well.
   if (isNoted) noteAction(action);
   const { next } = action;

@@ -1,6 +1,5 @@
 //! Access: users, sessions, grants, sign-in methods, API keys, join requests, join tokens, and roles of nodes.
 
-import { useQueryClient } from "@tanstack/react-query";
 import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useState } from "react";
 import { may } from "../../api/action";
@@ -30,8 +29,6 @@ export function AccessPage() {
   const { data: tokens } = useApi("/v1/tokens", {});
   const { data: roles } = useApi("/v1/roles", {});
   const { identity } = useConnection();
-  const client = useQueryClient();
-  const again = () => void client.invalidateQueries();
   const { show } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const [token, setToken] = useState("");
@@ -43,18 +40,18 @@ export function AccessPage() {
       <div className="columns access">
         <div>
           <ErrorBoundary part="The list of users">
-            <Users shown={show} again={again} />
-            <Sessions again={again} />
-            <Grants again={again} />
-            <Providers again={again} />
+            <Users shown={show} />
+            <Sessions />
+            <Grants />
+            <Providers />
           </ErrorBoundary>
-          <Keys again={again} />
-          <Roles roles={roles?.items ?? []} again={again} />
+          <Keys />
+          <Roles roles={roles?.items ?? []} />
         </div>
         <div className="stack">
           {asked.length > 0 && <Head title={some(asked.length, "pending join request")} />}
           {asked.map((one) => (
-            <Joining key={one.request} asked={one} again={again} />
+            <Joining key={one.request} asked={one} />
           ))}
           <section className={asked.length ? "sec" : ""}>
             <Head title="Join tokens" beside="anyone with a token can join a node" />
@@ -66,7 +63,7 @@ export function AccessPage() {
                     <b>…{one.uid.slice(-4)}</b> for {some(one.uses_left, "node")}
                     <small className="s3 small">expires in {span(one.expires_ms - Date.now())}</small>
                   </span>
-                  <ActionButton action={revokeToken(one.uid)} look="s" done={again} />
+                  <ActionButton action={revokeToken(one.uid)} look="s" />
                 </li>
               ))}
             </ul>
@@ -76,7 +73,6 @@ export function AccessPage() {
                 look="s"
                 done={({ body }) => {
                   if (hasField<CreateTokenReply>(body, "secret")) setToken(body.secret);
-                  again();
                 }}
               />
             )}
@@ -93,7 +89,7 @@ export function AccessPage() {
                       <span className="grow">
                         Signed in <Time ms={key.created_ms} /> {key.name === identity?.name && <b>· this browser</b>}
                       </span>
-                      <ActionButton action={revokeKey(key.name)} look="s" done={again} />
+                      <ActionButton action={revokeKey(key.name)} look="s" />
                     </li>
                   ))}
               </ul>
@@ -132,7 +128,7 @@ const voterQuestion = (wanted: number): Question =>
     make: ({ count }) => (Number(count) === wanted ? "Select another number." : setVoters(Number(count))),
   });
 
-function Roles({ roles, again }: { roles: Role[]; again: () => void }) {
+function Roles({ roles }: { roles: Role[] }) {
   const members = useMembers();
   const quorum = useQuorum();
   const isAdmin = may(useConnection().identity?.scope, "admin");
@@ -142,7 +138,7 @@ function Roles({ roles, again }: { roles: Role[]; again: () => void }) {
       <Head
         title="Node roles"
         beside="services that run on some nodes only"
-        more={isAdmin && <FormButton question={roleQuestion(members.map((one) => one.name))} look="s" done={again} />}
+        more={isAdmin && <FormButton question={roleQuestion(members.map((one) => one.name))} look="s" />}
       />
       <div className="scroll" tabIndex={0}>
         <table className="matrix images">
@@ -185,7 +181,6 @@ function Roles({ roles, again }: { roles: Role[]; again: () => void }) {
                             )
                       }
                       look="s quiet"
-                      done={again}
                     />
                   )}
                 </td>

@@ -1,10 +1,9 @@
 //! The account of the signed-in user: password, second factor, sessions and keys.
 
 import { Modal } from "@mantine/core";
-import { useQueryClient } from "@tanstack/react-query";
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
-import { useApi } from "../../api/client";
+import { refresh, useApi } from "../../api/client";
 import { connection } from "../../api/connection";
 import { useConnection } from "../../api/live";
 import type { Principal } from "../../api/schema";
@@ -40,8 +39,6 @@ export function AccountPage() {
 function Account({ identity }: { identity: Principal }) {
   const [name, uid] = [identity.name ?? "", identity.user ?? ""];
   const { data: user, error, refetch } = useApi("/v1/users/{name}", { name });
-  const client = useQueryClient();
-  const again = () => void client.invalidateQueries();
   const [change, setChange] = useState<keyof typeof TITLES>();
   const hasCode = !!user?.status?.second_factor;
   const button = (what: keyof typeof TITLES) => (
@@ -51,7 +48,7 @@ function Account({ identity }: { identity: Principal }) {
   );
   const close = () => {
     setChange(undefined);
-    again();
+    refresh();
   };
   return (
     <div className="account">
@@ -87,8 +84,8 @@ function Account({ identity }: { identity: Principal }) {
           </ul>
         )}
       </section>
-      <Sessions owner={{ name, uid }} again={again} />
-      <Keys owner={uid} again={again} />
+      <Sessions owner={{ name, uid }} />
+      <Keys owner={uid} />
       {change && (
         <Modal opened onClose={close} closeOnClickOutside={false} title={<b>{TITLES[change]}</b>} size={440} centered>
           <PasswordForm

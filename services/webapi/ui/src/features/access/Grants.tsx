@@ -2,8 +2,9 @@
 
 import { may, SCOPES } from "../../api/action";
 import { change, declare, remove } from "../../api/actions";
-import { useConnection, useDeclared } from "../../api/live";
+import { useConnection } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { redirectUri } from "../../api/session";
 import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
 import { oneOf } from "../../forms/choices";
@@ -58,21 +59,21 @@ const grantQuestion = (users: string[], grant?: Resource<"grant">): Question =>
     },
   });
 
-export function Grants({ again }: { again: () => void }) {
-  const { items: grants, error, retry } = useDeclared("grant");
-  const users = (useDeclared("user").items ?? []).map((one) => one.name);
+export function Grants() {
+  const { resources: grants, ready, error, retry } = useResources("grant");
+  const users = useResources("user").resources.map((one) => one.name);
   const isAdmin = may(useConnection().identity?.scope, "admin");
   return (
     <section className="sec">
       <Head
         title="Grants"
         beside="for groups, or temporary"
-        more={isAdmin && <FormButton question={grantQuestion(users)} look="s" done={again} />}
+        more={isAdmin && <FormButton question={grantQuestion(users)} look="s" />}
       />
-      {!grants && (error ? <Failed error={error} retry={retry} /> : <Waiting rows={1} />)}
-      {grants?.length === 0 && <p className="s3">No grants</p>}
+      {!ready && (error ? <Failed error={error} retry={retry} /> : <Waiting rows={1} />)}
+      {ready && !grants.length && <p className="s3">No grants</p>}
       <ul className="lines">
-        {grants?.map((grant) => {
+        {grants.map((grant) => {
           const { name, spec } = grant;
           const deletion = {
             title: "Delete grant",
@@ -94,7 +95,7 @@ export function Grants({ again }: { again: () => void }) {
                   )}
                 </small>
               </span>
-              {isAdmin && <More questions={[grantQuestion(users, grant), deletion]} look="s quiet" done={again} />}
+              {isAdmin && <More questions={[grantQuestion(users, grant), deletion]} look="s quiet" />}
             </li>
           );
         })}
@@ -143,10 +144,10 @@ const policyQuestion = (local: Resource<"provider"> | undefined, isRequired: boo
   },
 });
 
-export function Providers({ again }: { again: () => void }) {
-  const { items: all, error, retry } = useDeclared("provider");
+export function Providers() {
+  const { resources: all, ready, error, retry } = useResources("provider");
   const isAdmin = may(useConnection().identity?.scope, "admin");
-  const local = all?.find((one) => one.name === LOCAL);
+  const local = all.find((one) => one.name === LOCAL);
   const isRequired = local?.spec.second_factor === "required";
   const deletion = (name: string): Question => ({
     title: "Delete provider",
@@ -156,11 +157,8 @@ export function Providers({ again }: { again: () => void }) {
   });
   return (
     <section className="sec">
-      <Head
-        title="Sign-in methods"
-        more={isAdmin && <FormButton question={providerQuestion()} look="s" done={again} />}
-      />
-      {!all ? (
+      <Head title="Sign-in methods" more={isAdmin && <FormButton question={providerQuestion()} look="s" />} />
+      {!ready ? (
         error ? (
           <Failed error={error} retry={retry} />
         ) : (
@@ -173,7 +171,7 @@ export function Providers({ again }: { again: () => void }) {
               <b>Passwords</b>
               <small className="s3 small">second factor {isRequired ? "required" : "optional"}</small>
             </span>
-            {isAdmin && <FormButton question={policyQuestion(local, isRequired)} look="s" done={again} />}
+            {isAdmin && <FormButton question={policyQuestion(local, isRequired)} look="s" />}
           </li>
           {all
             .filter((one) => one !== local)
@@ -188,9 +186,7 @@ export function Providers({ again }: { again: () => void }) {
                     </small>
                   )}
                 </span>
-                {isAdmin && (
-                  <More questions={[providerQuestion(provider), deletion(provider.name)]} look="s quiet" done={again} />
-                )}
+                {isAdmin && <More questions={[providerQuestion(provider), deletion(provider.name)]} look="s quiet" />}
               </li>
             ))}
         </ul>

@@ -16,7 +16,7 @@ import { sameDigits } from "./fingerprint";
 const grouped = (digits: string): string =>
   (digits.match(/.{1,32}/g) ?? []).map((line) => line.match(/.{1,4}/g)!.join(" ")).join("\n");
 
-export function Joining({ asked, again }: { asked: PendingJoinRequest; again: () => void }) {
+export function Joining({ asked }: { asked: PendingJoinRequest }) {
   const [typed, setTyped] = useState("");
   const now = useClock();
   const same = sameDigits(asked.fingerprint, typed);
@@ -62,9 +62,8 @@ export function Joining({ asked, again }: { asked: PendingJoinRequest; again: ()
           label={`Approve ${asked.name}`}
           look="pri"
           not={typed && !same ? "The fingerprints differ." : undefined}
-          done={again}
         />
-        <ActionButton action={reject(asked.request)} done={again} />
+        <ActionButton action={reject(asked.request)} />
       </div>
       <Cmd text={approve(asked.request).command} />
     </section>

@@ -6,8 +6,9 @@ import { useState } from "react";
 import { type Action, may, rankOf, SCOPES } from "../../api/action";
 import { createKey, revokeKey } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useConnection, useDeclared } from "../../api/live";
+import { useConnection } from "../../api/live";
 import { hasField } from "../../api/request";
+import { useResources } from "../../api/resources";
 import type { CreateKeyReply, Key, Scope, UserScope } from "../../api/schema";
 import { ActionButton, Command } from "../../components/ActionButton";
 import { Failed, Head, Time, Waiting } from "../../components/basics";
@@ -32,7 +33,7 @@ function useMayManage(): boolean {
 const forAnyScope = (action: Action): Action => ({ ...action, scope: "read" });
 
 /** `owner`: lists only the keys of the user with this uid. */
-export function Keys({ owner, again }: { owner?: string; again: () => void }) {
+export function Keys({ owner }: { owner?: string }) {
   const { data, error, refetch } = useApi("/v1/keys", { limit: 1000 });
   const [isNew, setNew] = useState(false);
   const [made, setMade] = useState<{ name: string; scope: Scope; secret: string }>();
@@ -64,7 +65,7 @@ export function Keys({ owner, again }: { owner?: string; again: () => void }) {
           <Waiting rows={3} />
         )
       ) : list.length ? (
-        <KeyTable keys={list} made={made?.name} again={again} />
+        <KeyTable keys={list} made={made?.name} />
       ) : (
         <p className="s3">No API keys</p>
       )}
@@ -74,7 +75,6 @@ export function Keys({ owner, again }: { owner?: string; again: () => void }) {
           made={(key) => {
             setMade(key);
             setNew(false);
-            again();
           }}
         />
       )}
@@ -97,8 +97,8 @@ function Did({ line, made }: { line: Line | undefined; made: number }) {
   );
 }
 
-function KeyTable({ keys, made, again }: { keys: Key[]; made: string | undefined; again: () => void }) {
-  const users = useDeclared("user").items;
+function KeyTable({ keys, made }: { keys: Key[]; made: string | undefined }) {
+  const users = useResources("user").resources;
   const mayManage = useMayManage();
   const did = new Map<string, Line>();
   const lines = useEventLines();
@@ -120,7 +120,7 @@ function KeyTable({ keys, made, again }: { keys: Key[]; made: string | undefined
         </thead>
         <tbody>
           {keys.map((key) => {
-            const owner = users?.find((one) => one.uid === key.owner)?.name;
+            const owner = users.find((one) => one.uid === key.owner)?.name;
             return (
               <tr key={key.uid} data-shown={key.name === made || undefined}>
                 <td className="ell name" title={key.name}>
@@ -135,7 +135,7 @@ function KeyTable({ keys, made, again }: { keys: Key[]; made: string | undefined
                 </td>
                 <td className="r">
                   {mayManage && !key.name.startsWith("root@") && (
-                    <ActionButton action={forAnyScope(revokeKey(key.name))} look="s" done={again} />
+                    <ActionButton action={forAnyScope(revokeKey(key.name))} look="s" />
                   )}
                 </td>
               </tr>

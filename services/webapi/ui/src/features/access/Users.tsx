@@ -7,9 +7,10 @@ import { may, SCOPES } from "../../api/action";
 import { declare, endSession, linkUser, remove, resetUser } from "../../api/actions";
 import { useApi } from "../../api/client";
 import type { ApiResponse } from "../../api/connection";
-import { useConnection, useDeclared, useLacksAccount } from "../../api/live";
+import { useConnection, useLacksAccount } from "../../api/live";
 import { hasField } from "../../api/request";
 import { type Resource, statusOf } from "../../api/resource";
+import { useResource, useResources } from "../../api/resources";
 import type { Key, ResetUserReply, UserSpec } from "../../api/schema";
 import { setupUrl } from "../../api/session";
 import { Panel } from "../../app/Page";
@@ -115,9 +116,11 @@ function questionsOf(user: Resource<"user">, keys: Key[], isMe: boolean): (Quest
   ];
 }
 
-export function Users({ shown, again }: { shown: string | undefined; again: () => void }) {
-  const { items: users, error, retry } = useDeclared("user");
-  const providers = (useDeclared("provider").items ?? []).map((one) => one.name).filter((name) => name !== LOCAL);
+export function Users({ shown }: { shown: string | undefined }) {
+  const { resources: users, ready, error, retry } = useResources("user");
+  const providers = useResources("provider")
+    .resources.map((one) => one.name)
+    .filter((name) => name !== LOCAL);
   const keys = useApi("/v1/keys", { limit: 1000 }).data?.items ?? [];
   const { identity } = useConnection();
   const isAdmin = may(identity?.scope, "admin");
@@ -125,24 +128,23 @@ export function Users({ shown, again }: { shown: string | undefined; again: () =
   const [setup, setSetup] = useState<{ url: string; isOwn: boolean }>();
   const done = ({ body }: ApiResponse) => {
     if (hasField<ResetUserReply>(body, "secret"))
-      setSetup({ url: setupUrl(body.secret), isOwn: identity?.kind !== "user" && (users?.length ?? 0) < 2 });
-    again();
+      setSetup({ url: setupUrl(body.secret), isOwn: identity?.kind !== "user" && users.length < 2 });
   };
   return (
     <section>
       <div className="row wraps">
-        <h1 className="say grow">{!users ? "Users" : users.length ? some(users.length, "user") : "No users yet"}</h1>
-        {isAdmin && users && (
+        <h1 className="say grow">{!ready ? "Users" : users.length ? some(users.length, "user") : "No users yet"}</h1>
+        {isAdmin && ready && (
           <FormButton question={newUser(providers, isFirst)} look={isFirst ? "pri" : ""} done={done} />
         )}
       </div>
       <p className="s2 small" style={{ marginBottom: 8 }}>
-        {users?.length === 0
+        {ready && !users.length
           ? "With an account you sign in with a password, and the events show your name."
           : "Each scope includes those to its left."}
       </p>
-      {!users && (error ? <Failed error={error} retry={retry} /> : <Waiting rows={3} />)}
-      {!!users?.length && (
+      {!ready && (error ? <Failed error={error} retry={retry} /> : <Waiting rows={3} />)}
+      {users.length > 0 && (
         <div className="scroll" tabIndex={0}>
           <table className="keys">
             <thead>
@@ -237,7 +239,7 @@ export function AccessReason({ name }: { name: string }) {
 }
 
 export function UserPanel({ name, close }: { name: string; close: () => void }) {
-  const user = useDeclared("user").items?.find((one) => one.name === name);
+  const user = useResource("user", name);
   const [spec, groups] = [user?.spec, user && statusOf(user).groups];
   return (
     <Panel title={`Access of ${name}`} close={close}>
@@ -259,7 +261,7 @@ export function UserPanel({ name, close }: { name: string; close: () => void }) 
 const SESSIONS_SHOWN = 6;
 
 /** `owner`: lists only the sessions of this user. */
-export function Sessions({ owner, again }: { owner?: { name: string; uid: string }; again: () => void }) {
+export function Sessions({ owner }: { owner?: { name: string; uid: string } }) {
   const { data, error, refetch } = useApi("/v1/sessions", { limit: 1000 });
   const { identity } = useConnection();
   const [isAll, setAll] = useState(false);
@@ -285,7 +287,7 @@ export function Sessions({ owner, again }: { owner?: { name: string; uid: string
               {uid === identity?.session?.id ? (
                 <span className="s3 small">this browser</span>
               ) : (
-                <ActionButton action={endSession(uid)} look="s" done={again} />
+                <ActionButton action={endSession(uid)} look="s" />
               )}
             </li>
           ))}

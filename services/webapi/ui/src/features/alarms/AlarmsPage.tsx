@@ -5,12 +5,12 @@ import { Link } from "@tanstack/react-router";
 import type { Action } from "../../api/action";
 import { change, create, declare, remove } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useObjects, useOthers } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { Kind } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
-import { Failed, Head, Said, Time, Waiting } from "../../components/basics";
+import { Head, Said, Time, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { oneOf } from "../../forms/choices";
 import { ask, type Field, FormButton, More, type Question } from "../../forms/FormDialog";
@@ -122,8 +122,8 @@ const ruleQuestion = (rule?: Resource<"rule">): Question =>
   });
 
 function Rules() {
-  const rules = useOthers("rule");
-  if (!rules) return null;
+  const { resources: rules, ready } = useResources("rule");
+  if (!ready) return null;
   return (
     <section className="sec">
       <Head
@@ -176,7 +176,7 @@ function Rules() {
 }
 
 export function AlarmsPage() {
-  const { data, refetch } = useApi("/v1/requests", {});
+  const { data } = useApi("/v1/requests", {});
   const requests = data?.items ?? [];
   return (
     <Page title="Alarms" isNow>
@@ -185,7 +185,7 @@ export function AlarmsPage() {
         {requests.length > 0 && (
           <div className="stack">
             {requests.map((one) => (
-              <Joining key={one.request} asked={one} again={() => void refetch()} />
+              <Joining key={one.request} asked={one} />
             ))}
             <p className="s3 small">
               If you cannot see the terminal of the node, create a join token on the{" "}
@@ -202,10 +202,9 @@ export function AlarmsPage() {
 }
 
 function Alarms() {
-  const alarms = useOthers("alarm");
-  const { error } = useObjects("alarm");
-  const mutes = (useOthers("mute") ?? []).filter(({ spec }) => !spec.until_ms || spec.until_ms > Date.now());
-  const newest = [...(alarms ?? [])].sort((a, b) => b.spec.since_ms - a.spec.since_ms);
+  const { resources: alarms, ready } = useResources("alarm");
+  const mutes = useResources("mute").resources.filter(({ spec }) => !spec.until_ms || spec.until_ms > Date.now());
+  const newest = [...alarms].sort((a, b) => b.spec.since_ms - a.spec.since_ms);
   const score = useScore();
   const now = active(newest, score).sort(
     ([a], [b]) => Number(b!.spec.severity === "error") - Number(a!.spec.severity === "error"),
@@ -213,13 +212,13 @@ function Alarms() {
   const resolved = newest.filter((one) => !isActive(one, score));
   return (
     <div>
-      <h1 className="say">{alarms ? sentence(now) : "Alarms"}</h1>
+      <h1 className="say">{ready ? sentence(now) : "Alarms"}</h1>
       {now.length > 0 && !now.some((same) => same.some((one) => one.spec.told?.length)) && (
         <p className="s2 small">
           No notifications were sent. Add a pipeline that takes alarms to send them by mail or chat.
         </p>
       )}
-      {!alarms && (error ? <Failed error={error} /> : <Waiting rows={6} />)}
+      {!ready && <Waiting rows={6} />}
       <ul className="lines alarms">
         {now.map((same) => (
           <Alarm key={same[0]!.uid} same={same} />

@@ -3,7 +3,8 @@
 import { Link } from "@tanstack/react-router";
 import { useMemo } from "react";
 import { undo } from "../../api/actions";
-import { nameOf, useDeclared, useLog, useMembers } from "../../api/live";
+import { useLog, useMembers } from "../../api/live";
+import { nameOf, useResources } from "../../api/resources";
 import type { Event } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Time } from "../../components/basics";
@@ -15,15 +16,16 @@ import { browserSince, upper } from "../../lib/format";
 export function useNames(): (uid: string) => string | undefined {
   const members = useMembers();
   const { entries } = useLog();
-  const users = useDeclared(
-    "user",
-    60_000,
-    entries.some(({ action }) => action?.type === "account" || (action && "kind" in action && action.kind === "user")),
-  ).items;
+  const users = useResources("user", {
+    refetchInterval: 60_000,
+    enabled: entries.some(
+      ({ action }) => action?.type === "account" || (action && "kind" in action && action.kind === "user"),
+    ),
+  }).resources;
   return useMemo(() => {
     const names = new Map<string, string>();
     for (const { action } of entries) if (action?.type === "create") names.set(action.uid, action.name);
-    for (const { uid, name } of [...members, ...(users ?? [])]) names.set(uid, name);
+    for (const { uid, name } of [...members, ...users]) names.set(uid, name);
     return (uid) => nameOf(uid) ?? names.get(uid);
   }, [members, users, entries]);
 }

@@ -1,14 +1,16 @@
 //! The log, and with `?at=` the differences between then and now, with Restore.
 
 import { IconEqual, IconMinus, IconPlus } from "@tabler/icons-react";
+import { useQueries } from "@tanstack/react-query";
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
-import { Fragment, useCallback, useEffect, useMemo, useRef, useState } from "react";
+import { Fragment, memo, useCallback, useEffect, useRef, useState } from "react";
 import { asCurl } from "../../api/action";
 import { restoreSpec } from "../../api/actions";
 import { get } from "../../api/client";
-import { readOlder, useLog, useNow, usePast } from "../../api/live";
+import { readOlder, useLog } from "../../api/live";
 import { inWords } from "../../api/problem";
 import type { Resource } from "../../api/resource";
+import { pastQuery, resourceQuery } from "../../api/resources";
 import type { Event, Kind } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
@@ -221,18 +223,13 @@ function Row({ line, at }: { line: Line; at: number | undefined }) {
   );
 }
 
-function Differences({ at }: { at: number }) {
-  const now = useNow().of;
-  // biome-ignore lint/correctness/useHookAtTopLevel: the list of kinds is constant
-  const past = DECLARED.map((kind) => usePast(kind, at));
+/** Comparing all objects takes too long to repeat it for each keystroke in the filter. */
+const Differences = memo(function Differences({ at }: { at: number }) {
+  const present = useQueries({ queries: DECLARED.map((kind) => resourceQuery(kind)) });
+  const past = useQueries({ queries: DECLARED.map((kind) => pastQuery(kind, at)) });
   const { entries } = useLog();
   const isReady = past.every((one) => one.data);
   const error = past.find((one) => one.error)?.error;
-  // biome-ignore lint/correctness/useExhaustiveDependencies: `past` is a new list in each render, and its data only changes with `at`
-  const found = useMemo(
-    () => (isReady ? DECLARED.flatMap((kind, index) => compare(past[index]!.data!, now[kind] ?? [])) : []),
-    [isReady, now, at],
-  );
   if (error)
     return (
       <p className="nothing">The configuration of that time is not available: {String((error as Error).message)}</p>
@@ -244,6 +241,11 @@ function Differences({ at }: { at: number }) {
         <Waiting rows={10} />
       </section>
     );
+  const now = present.flatMap((one) => one.data?.resources ?? []);
+  const then = past.flatMap((one) => one.data?.resources ?? []);
+  const found = DECLARED.flatMap((_, index) =>
+    compare(past[index]!.data!.resources, present[index]!.data?.resources ?? []),
+  );
   const last = (uid: string) => entries.find((entry) => objectUid(entry) === uid && entry.index > at);
   return (
     <section>
@@ -261,8 +263,8 @@ function Differences({ at }: { at: number }) {
             key={one.uid}
             one={one}
             entry={last(one.uid)}
-            resource={now[one.kind]?.find((resource) => resource.uid === one.uid)}
-            was={past[DECLARED.indexOf(one.kind)]?.data?.find((resource) => resource.uid === one.uid)}
+            resource={now.find((resource) => resource.uid === one.uid)}
+            was={then.find((resource) => resource.uid === one.uid)}
           />
         ))}
       </ul>
@@ -271,7 +273,7 @@ function Differences({ at }: { at: number }) {
       </code>
     </section>
   );
-}
+});
 
 function Different({
   one,

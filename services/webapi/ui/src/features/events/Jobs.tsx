@@ -7,8 +7,9 @@ import { useEffect, useRef, useState, useSyncExternalStore } from "react";
 import { may } from "../../api/action";
 import { cancelJob } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useConnection, useNow } from "../../api/live";
+import { useConnection } from "../../api/live";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { ActionButton } from "../../components/ActionButton";
 import { Age, Bar, NodeLink, Said, Time, Waiting } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
@@ -31,7 +32,7 @@ const glyphOf = (job: Resource<"job">) =>
 
 /** Running jobs, and failed ones until somebody has looked at the list. */
 export function useJobCounts(): { running: number; failed: number } {
-  const jobs = useNow().of.job ?? [];
+  const jobs = useResources("job").resources;
   const seen = useSyncExternalStore(subscribeSeen, seenAt);
   return { running: jobs.filter(isRunning).length, failed: jobs.filter((job) => isNewFailure(job, seen)).length };
 }
@@ -55,14 +56,14 @@ type Shown = "recent" | "running" | "failed";
 
 /** `end`: what stands beside the heading. */
 export function Jobs({ end }: { end?: React.ReactNode }) {
-  const { of, complete } = useNow();
+  const { resources: allJobs, ready: complete } = useResources("job");
   // What was new when the list was opened stays on top.
   const [seen] = useState(seenAt);
   const [shown, setShown] = useState<Shown>("recent");
   const [picked, setPicked] = useState<string>();
   const list = useRef<HTMLUListElement>(null);
   const navigate = useNavigate();
-  const all = inOrder(of.job ?? [], seen);
+  const all = inOrder(allJobs, seen);
   const [running, failed] = [all.filter(isRunning), all.filter((job) => job.state === "failed")];
   const { items: jobs, pointer } = useStableRows(
     { recent: all, running, failed }[shown].slice(0, SHOWN_MAX),

@@ -3,8 +3,8 @@
 import { NativeSelect } from "@mantine/core";
 import { useState } from "react";
 import { change, create, declare, remove } from "../../api/actions";
-import { useResources } from "../../api/live";
 import { named, type Resource } from "../../api/resource";
+import { useResourcesAt } from "../../api/resources";
 import type { FirewallRule, NicSpec, Protocol } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
@@ -132,8 +132,8 @@ interface Interface {
 }
 
 function useInterfaces(): Interface[] {
-  const { resources: systems } = useResources("system");
-  const { resources: networks } = useResources("network");
+  const { resources: systems } = useResourcesAt("system");
+  const { resources: networks } = useResourcesAt("network");
   const ofNetwork = new Map(networks.map((one) => [one.name, one.spec.firewall ?? undefined]));
   return systems.flatMap((system) =>
     named(system.spec.nics).map((nic) => {

@@ -1,8 +1,8 @@
 //! DNS zones, and ingresses: hosts that are reachable from outside.
 
 import { change, create, remove } from "../../api/actions";
-import { useOthers } from "../../api/live";
 import { named, type Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Head, SystemLink } from "../../components/basics";
 import { ask, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
 import { some } from "../../lib/format";
@@ -31,8 +31,8 @@ const publish = (zone: Resource<"zone">): Question =>
       };
 
 export function Zones() {
-  const zones = useOthers("zone");
-  if (!zones) return null;
+  const { resources: zones, ready } = useResources("zone");
+  if (!ready) return null;
   const newZone = ask({
     title: "New zone",
     fields: { name: { label: "Name" }, domain: { label: "Domain", hint: "example.org" } },
@@ -76,8 +76,8 @@ export function Zones() {
 }
 
 export function Ingresses() {
-  const ingresses = useOthers("ingress");
-  if (!ingresses) return null;
+  const { resources: ingresses, ready } = useResources("ingress");
+  if (!ready) return null;
   const newIngress = ask({
     title: "New ingress",
     about: "Forwards requests for this host to the systems, in turn.",

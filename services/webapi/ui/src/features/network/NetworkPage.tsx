@@ -3,9 +3,10 @@
 import { IconPlus, IconShield } from "@tabler/icons-react";
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback } from "react";
-import { useMembers, useResources } from "../../api/live";
+import { useMembers } from "../../api/live";
 import { hasField } from "../../api/request";
 import { placeOn, type Resource } from "../../api/resource";
+import { useResourcesAt } from "../../api/resources";
 import type { Firewall, Network, Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
@@ -25,8 +26,8 @@ const isOn = ({ spec }: Resource<"network">, node: string): boolean => spec.node
 export function NetworkPage() {
   const { name } = useParams({ strict: false });
   const { show } = useSearch({ strict: false }) as Search;
-  const { resources: networks, ready } = useResources("network");
-  const { resources: firewalls } = useResources("firewall");
+  const { resources: networks, ready } = useResourcesAt("network");
+  const { resources: firewalls } = useResourcesAt("firewall");
   const members = useMembers();
   const navigate = useNavigate();
   const close = useCallback(() => void navigate({ to: "/network" }), [navigate]);
@@ -156,7 +157,7 @@ function Topology({ networks, members }: { networks: Resource<"network">[]; memb
 }
 
 function Row({ network, members }: { network: Resource<"network">; members: Node[] }) {
-  const { resources: systems } = useResources("system");
+  const { resources: systems } = useResourcesAt("system");
   const { name, spec } = network;
   const on = members.map((member) => isOn(network, member.name));
   const [first, last] = [on.indexOf(true), on.lastIndexOf(true)];

@@ -4,8 +4,9 @@ import { NativeSelect } from "@mantine/core";
 import { useState } from "react";
 import { may } from "../../api/action";
 import { change, declare, remove, rename } from "../../api/actions";
-import { useConnection, useMembers, useNow, useResources } from "../../api/live";
+import { useConnection, useMembers } from "../../api/live";
 import { named, nodeOf, type Resource } from "../../api/resource";
+import { useResources, useResourcesAt } from "../../api/resources";
 import type { NetworkSpec } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
@@ -36,7 +37,7 @@ export const renameQuestion = (kind: "network" | "firewall", name: string): Ques
 
 /** Unused links of the nodes, which can be an uplink. */
 function useFreeLinks(): string[] {
-  const links = (useNow().of.node ?? []).flatMap((node) => node.stats.links ?? []);
+  const links = useResources("node").resources.flatMap((node) => node.stats.links ?? []);
   return [...new Set(links.filter((one) => !one.used_by).map((one) => one.link))];
 }
 
@@ -93,12 +94,13 @@ function wayOf(
 export function useNetworkQuestion(network?: Resource<"network">): Question {
   const nodes = useMembers().map((one) => one.name);
   const links = useFreeLinks();
-  const { of: now } = useNow();
-  const firewalls = (now.firewall ?? []).map((one) => one.name);
-  const trunks = (now.network ?? [])
+  const allFirewalls = useResources("firewall").resources;
+  const networks = useResources("network").resources;
+  const firewalls = allFirewalls.map((one) => one.name);
+  const trunks = networks
     .filter((one) => one.spec.uplink && !/^(ovs|vpp):/.test(one.spec.uplink))
     .map((one) => one.name);
-  const spec: NetworkSpec = network?.spec ?? { dhcp: true, nat: true, address: freeAddress(now.network ?? []) };
+  const spec: NetworkSpec = network?.spec ?? { dhcp: true, nat: true, address: freeAddress(networks) };
   const yes = (value?: boolean) => (value ? "yes" : "no");
   return ask({
     title: network ? "Edit" : "New network",
@@ -190,7 +192,7 @@ export function useNetworkQuestion(network?: Resource<"network">): Question {
 
 /** Adds an interface on the network to a system of one of its nodes. */
 function Attach({ network: { name, places } }: { network: Resource<"network"> }) {
-  const { resources: systems } = useResources("system");
+  const { resources: systems } = useResourcesAt("system");
   const [picked, setPicked] = useState("");
   const scope = useConnection().identity?.scope;
   const others = systems.filter(
@@ -215,7 +217,7 @@ function Attach({ network: { name, places } }: { network: Resource<"network"> })
 }
 
 export function NetworkPanel({ network, close }: { network: Resource<"network">; close: () => void }) {
-  const { resources: systems } = useResources("system");
+  const { resources: systems } = useResourcesAt("system");
   const silent = silentNodes(useMembers());
   const { name, spec, places } = network;
   const isUsed = places.some((place) => guests(systems, network, place.node).length);

@@ -4,8 +4,8 @@ import { useQuery } from "@tanstack/react-query";
 import { useState } from "react";
 import { rebalance } from "../../api/actions";
 import { send } from "../../api/client";
-import { useNow } from "../../api/live";
 import { post } from "../../api/request";
+import { useResources } from "../../api/resources";
 import type { BalanceMove } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Checkbox, Failed, Head, Waiting } from "../../components/basics";
@@ -20,7 +20,7 @@ function copies({ memory_bytes: memory, disk_bytes: disks }: BalanceMove): strin
 export function Balance() {
   const [disks, setDisks] = useState(false);
   const [round, setRound] = useState(0);
-  const { of } = useNow();
+  const systems = useResources("system").resources;
   const { data, error, isFetching } = useQuery({
     queryKey: ["balance", disks, round],
     queryFn: () => send(post("/v1/balance/plan", {}, { disks })),
@@ -29,7 +29,7 @@ export function Balance() {
     staleTime: Infinity,
     gcTime: 0,
   });
-  const hasLeft = (move: BalanceMove) => of.system?.find((one) => one.name === move.system)?.spec.node !== move.from;
+  const hasLeft = (move: BalanceMove) => systems.find((one) => one.name === move.system)?.spec.node !== move.from;
   const moves = data?.moves.filter((move) => !hasLeft(move)) ?? [];
   const check = (
     <button type="button" className="btn s" disabled={isFetching} onClick={() => setRound(round + 1)}>

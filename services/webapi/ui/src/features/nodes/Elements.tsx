@@ -1,8 +1,9 @@
 //! Equipment outside the cluster, like switches and UPS.
 
 import { declare, remove } from "../../api/actions";
-import { useMembers, useOthers } from "../../api/live";
+import { useMembers } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { ElementSpec } from "../../api/schema";
 import { Head } from "../../components/basics";
 import { ask, type Field, FormButton, listOf, More, type Question } from "../../forms/FormDialog";
@@ -52,9 +53,9 @@ const elementQuestion = (nodes: string[], element?: Resource<"element">): Questi
   });
 
 export function Elements() {
-  const elements = useOthers("element");
+  const { resources: elements, ready } = useResources("element");
   const nodes = useMembers().map((one) => one.name);
-  if (!elements) return null;
+  if (!ready) return null;
   return (
     <section className="sec">
       <Head

@@ -1,8 +1,9 @@
 //! Maintenance windows: the times in which the cluster updates, reboots and rebalances by itself.
 
 import { change, declare, remove } from "../../api/actions";
-import { useMembers, useOthers } from "../../api/live";
+import { useMembers } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { WindowTask } from "../../api/schema";
 import { Head } from "../../components/basics";
 import { oneOf } from "../../forms/choices";
@@ -83,9 +84,9 @@ function state({ spec }: Resource<"window">): string {
 }
 
 export function Windows() {
-  const windows = useOthers("window");
+  const { resources: windows, ready } = useResources("window");
   const nodes = useMembers().map((one) => one.name);
-  if (!windows) return null;
+  if (!ready) return null;
   return (
     <section className="sec">
       <Head

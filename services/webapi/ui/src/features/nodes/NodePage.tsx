@@ -5,8 +5,9 @@ import { useCallback } from "react";
 import * as actions from "../../api/actions";
 import { unpark } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useMembers, useNow, useOthers, useQuorum } from "../../api/live";
+import { useMembers, useQuorum } from "../../api/live";
 import { nodeOf, placeOn, type Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { Kind, Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
@@ -56,9 +57,12 @@ export function NodePage() {
 }
 
 function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
-  const { of } = useNow();
-  const systems = (of.system ?? []).filter((one) => nodeOf(one) === member.name);
-  const node = of.node?.find((one) => one.uid === member.uid);
+  const allSystems = useResources("system").resources;
+  const hosts = useResources("node").resources;
+  const pools = useResources("pool").resources;
+  const networks = useResources("network").resources;
+  const systems = allSystems.filter((one) => nodeOf(one) === member.name);
+  const node = hosts.find((one) => one.uid === member.uid);
   const host = node?.places[0]?.status;
   const stats = node?.stats ?? {};
   const maintenance = node?.spec.maintenance;
@@ -176,7 +180,7 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
         <div>
           <section>
             <Head title="Pools" more={<Link to="/storage">all pools</Link>} />
-            {on(of.pool).map(({ resource: pool, place }) => {
+            {on(pools).map(({ resource: pool, place }) => {
               const { capacity_bytes: whole, free_bytes: free = 0 } = place.stats;
               if (!whole)
                 return (
@@ -201,11 +205,11 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
                 />
               );
             })}
-            {!on(of.pool).length && <p className="s2">No pools</p>}
+            {!on(pools).length && <p className="s2">No pools</p>}
           </section>
           <section className="sec">
             <Head title="Networks" more={<Link to="/network">all networks</Link>} />
-            {on(of.network).map(({ resource: network, place }) => (
+            {on(networks).map(({ resource: network, place }) => (
               <div key={network.uid} className="row" style={{ height: 30 }}>
                 <Glyph shape={partGlyph(place.state)} title={place.state} />
                 <Link to="/network/$name" params={{ name: network.name }}>
@@ -227,8 +231,8 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
 
 /** Pipelines of messages. */
 function Pipelines({ node }: { node: string }) {
-  const pipelines = useOthers("pipeline");
-  if (!pipelines) return null;
+  const { resources: pipelines, ready } = useResources("pipeline");
+  if (!ready) return null;
   const here = pipelines.filter((one) => placeOn(one, node));
   const failed = here.filter((one) => placeOn(one, node)!.state === "failed").length;
   return (

@@ -1,8 +1,9 @@
 //! The nodes of the cluster with their state and load, failover, and simulations.
 
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
-import { useMembers, useNow, useQuorum } from "../../api/live";
+import { useMembers, useQuorum } from "../../api/live";
 import { nodeOf, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Bar, Waiting } from "../../components/basics";
@@ -21,12 +22,13 @@ import { Upgrades } from "./Upgrades";
 
 export function NodesPage() {
   const members = useMembers();
-  const { of } = useNow();
+  const systems = useResources("system").resources;
+  const hosts = useResources("node").resources;
   const quorum = useQuorum();
   const lookOf = useMemberStyle();
   const { show = "" } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
-  const on = Map.groupBy(of.system ?? [], nodeOf);
+  const on = Map.groupBy(systems, nodeOf);
   const away = members.filter((one) => !["runs", "parked"].includes(memberStyle(one).glyph)).map((one) => one.name);
   const parked = members.filter((one) => memberStyle(one).glyph === "parked").length;
   if (!members.length)
@@ -68,7 +70,7 @@ export function NodesPage() {
             {members.map((member) => {
               const { glyph, word } = memberStyle(member);
               const look = lookOf(member);
-              const node = of.node?.find((one) => one.uid === member.uid);
+              const node = hosts.find((one) => one.uid === member.uid);
               const host = node && statusOf(node);
               const isOn = glyph === "runs" && node && host?.cpus;
               const [memory, cpu] = [hostMemory(node), node?.stats.cpu_percent ?? 0];

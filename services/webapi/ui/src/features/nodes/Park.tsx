@@ -2,8 +2,9 @@
 
 import { drain, park, undrain } from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useNow, useQuorum, useResources } from "../../api/live";
+import { useQuorum } from "../../api/live";
 import { nodeOf } from "../../api/resource";
+import { useResources, useResourcesAt } from "../../api/resources";
 import type { Node, PlannedMove } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
@@ -18,8 +19,8 @@ import { spread } from "../systems";
 const LISTED = 6;
 
 export function Park({ member: { name, uid }, close }: { member: Node; close: () => void }) {
-  const here = useResources("system").resources.filter((one) => nodeOf(one) === name);
-  const isDrained = useNow().of.node?.find((one) => one.uid === uid)?.spec.maintenance?.action === "drain";
+  const here = useResourcesAt("system").resources.filter((one) => nodeOf(one) === name);
+  const isDrained = useResources("node").resources.find((one) => one.uid === uid)?.spec.maintenance?.action === "drain";
   const { data, error } = useApi(
     isDrained ? "/v1/nodes/{node}/drain" : "/v1/nodes/{node}/drain-plan",
     { node: name },
@@ -119,7 +120,7 @@ function Line({
 
 /** How many go to each node, and how full its memory is now. */
 function Spread({ goes }: { goes: PlannedMove[] }) {
-  const nodes = useNow().of.node ?? [];
+  const nodes = useResources("node").resources;
   const counts = new Map<string, number>();
   for (const { to } of goes) counts.set(to, (counts.get(to) ?? 0) + 1);
   return (

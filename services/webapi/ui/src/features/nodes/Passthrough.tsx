@@ -2,8 +2,8 @@
 
 import { IconCpu2, IconUsb } from "@tabler/icons-react";
 import { change, create, remove } from "../../api/actions";
-import { useOthers } from "../../api/live";
 import { named, placeOn, type Resource, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Head, SystemLink } from "../../components/basics";
 import { ask, More, type Question, YES_NO } from "../../forms/FormDialog";
 import { isDisk } from "../storage";
@@ -82,9 +82,10 @@ function removal(node: string, device: string, mapping: Resource<"mapping">): Qu
 
 /** `systems`: those of the node. */
 export function Passthrough({ node, systems }: { node: string; systems: Resource<"system">[] }) {
-  const mappings = useOthers("mapping");
-  const present = useOthers("device")?.filter((device) => device.node === node && !isDisk(device));
-  if (!mappings || !present) return null;
+  const { resources: mappings, ready } = useResources("mapping");
+  const devices = useResources("device");
+  const present = devices.resources.filter((device) => device.node === node && !isDisk(device));
+  if (!ready || !devices.ready) return null;
   const row = (name: string) => {
     const device = present.find((one) => one.name === name);
     const { model, path, note, state } = device ? statusOf(device) : { model: "", path: "", note: "", state: "" };

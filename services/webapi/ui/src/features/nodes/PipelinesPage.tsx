@@ -3,8 +3,8 @@
 import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef } from "react";
 import { create } from "../../api/actions";
-import { useObjects, useOthers } from "../../api/live";
 import { type NodeStatus, placeOn, type Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Age, Failed, Head, Said, Waiting } from "../../components/basics";
@@ -74,19 +74,18 @@ const newPipeline = (node: string): Question =>
 export function PipelinesPage() {
   const { name: node = "" } = useParams({ strict: false });
   const { show } = useSearch({ strict: false }) as Search;
-  const pipelines = useOthers("pipeline");
-  const { error, dataUpdatedAt } = useObjects("pipeline");
-  const sources = (useOthers("source") ?? []).filter((one) => one.node === node);
+  const { resources: pipelines, ready, error, readAt } = useResources("pipeline");
+  const sources = useResources("source").resources.filter((one) => one.node === node);
   const navigate = useNavigate();
   const close = useCallback(
     () => void navigate({ to: ".", search: (now: Search) => ({ ...now, show: undefined }) }),
     [navigate],
   );
-  const here = (pipelines ?? []).flatMap((pipeline) => {
+  const here = pipelines.flatMap((pipeline) => {
     const place = placeOn(pipeline, node);
     return place ? [{ pipeline, place }] : [];
   });
-  useSamples(here, dataUpdatedAt);
+  useSamples(here, readAt);
   const chosen = here.find(({ pipeline }) => pipeline.name === show);
   return (
     <Page
@@ -97,7 +96,7 @@ export function PipelinesPage() {
       panel={chosen && <PipelinePanel {...chosen} close={close} key={chosen.pipeline.uid} />}
     >
       <div className="row top-aligned">
-        <h1 className="say grow">{pipelines ? sentence(here) : "Pipelines"}</h1>
+        <h1 className="say grow">{ready ? sentence(here) : "Pipelines"}</h1>
         <FormButton question={newPipeline(node)} look="s" />
       </div>
       {here.some(isReceiver) && (
@@ -110,10 +109,10 @@ export function PipelinesPage() {
             {pipeline.name}: <Said text={place.reason} />
           </p>
         ))}
-      {!pipelines && (error ? <Failed error={error} /> : <Waiting rows={6} />)}
+      {!ready && (error ? <Failed error={error} /> : <Waiting rows={6} />)}
       <Incoming pipelines={here.filter((one) => !isReceiver(one))} sources={sources} show={show} />
       <Outgoing pipelines={here.filter(isReceiver)} show={show} />
-      {pipelines && !here.length && (
+      {ready && !here.length && (
         <div className="nothing">
           <p>
             Programs send messages to a node, and pipelines process them. To test a pipeline that receives the type

@@ -4,7 +4,7 @@ import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import * as actions from "../../api/actions";
 import { useApi } from "../../api/client";
-import { useNow } from "../../api/live";
+import { useResources } from "../../api/resources";
 import type { Unit } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
@@ -22,7 +22,9 @@ export function Units({ node, isOn }: { node: string; isOn: boolean }) {
   const units = data?.items ?? [];
   const isOwn = (unit: Unit) => !unit.name.includes("@");
   const [isOpen, setOpen] = useState(false);
-  const names = new Map((useNow().of.system ?? []).map((system) => [system.uid.replaceAll("-", ""), system.name]));
+  const names = new Map(
+    useResources("system").resources.map((system) => [system.uid.replaceAll("-", ""), system.name]),
+  );
   const workers = units.filter((unit) => !isOwn(unit));
   // Those that are well are one row, however many guests there are.
   const well = workers.filter((unit) => unit.status.state === "ready" && !unit.status.restarts);

@@ -3,8 +3,8 @@
 import { SegmentedControl } from "@mantine/core";
 import { Link, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback } from "react";
-import { useObjects, useOthers } from "../../api/live";
 import { type Resource, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Page, Panel } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Age, Failed, Head, Waiting } from "../../components/basics";
@@ -26,44 +26,43 @@ const numbersOf = (source: Resource<"source">): string[] =>
 
 /** Returns a function that finds the unit and the maximum of a number in the dashboard of its source. */
 function useFields(): (source: Resource<"source">, field: string) => { max?: number; say: (value: number) => string } {
-  const pipelines = useOthers("pipeline");
+  const pipelines = useResources("pipeline").resources;
   return (source, field) => {
-    const { unit, max } = pipelines?.find(({ name }) => name === statusOf(source).pipeline)?.spec.fields?.[field] ?? {};
+    const { unit, max } = pipelines.find(({ name }) => name === statusOf(source).pipeline)?.spec.fields?.[field] ?? {};
     return { max: max ?? undefined, say: (value) => (unit ? `${exact(value)} ${unit}` : exact(value)) };
   };
 }
 
 export function SourcesPage() {
-  const sources = useOthers("source");
-  const { error } = useObjects("source");
+  const { resources: sources, ready, error } = useResources("source");
   const { show } = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
   const close = useCallback(
     () => void navigate({ to: ".", search: (now: Search) => ({ ...now, show: undefined }) }),
     [navigate],
   );
-  const types = [...new Set(sources?.map((source) => statusOf(source).type ?? ""))].sort();
-  const chosen = sources?.find((source) => source.name === show);
-  const troubled = sources?.filter((source) => source.reason).length;
+  const types = [...new Set(sources.map((source) => statusOf(source).type ?? ""))].sort();
+  const chosen = sources.find((source) => source.name === show);
+  const troubled = sources.filter((source) => source.reason).length;
   return (
     <Page title="Sources" isNow panel={chosen && <SourcePanel source={chosen} close={close} key={chosen.uid} />}>
       <h1 className="say">
-        {!sources?.length
+        {!sources.length
           ? "Sources"
           : troubled
             ? `${troubled} of ${some(sources.length, "source")} ${troubled === 1 ? "has" : "have"} a problem.`
             : `${some(sources.length, "source is", "sources are")} reporting.`}
       </h1>
-      {!sources && (error ? <Failed error={error} /> : <Waiting rows={6} />)}
+      {!ready && (error ? <Failed error={error} /> : <Waiting rows={6} />)}
       {types.map((type) => (
         <OfType
           key={type}
           type={type}
-          sources={sources!.filter((source) => statusOf(source).type === type)}
+          sources={sources.filter((source) => statusOf(source).type === type)}
           show={show}
         />
       ))}
-      {sources && !sources.length && (
+      {ready && !sources.length && (
         <div className="nothing">
           <p>
             A source is a program or a device that sends messages. It appears here when a dashboard takes their type:

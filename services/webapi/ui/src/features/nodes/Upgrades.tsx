@@ -3,8 +3,8 @@
 import { useQuery } from "@tanstack/react-query";
 import { changeUpgrade, rollBackUpgrade, skipUpgrade, startUpgrade } from "../../api/actions";
 import { send } from "../../api/client";
-import { useNow, useOthers } from "../../api/live";
 import { post } from "../../api/request";
+import { useResources } from "../../api/resources";
 import type { Maintenance, RebootPolicy, UpgradeRequest, UpgradeSpec } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Failed, Head, NodeLink, Waiting } from "../../components/basics";
@@ -87,8 +87,8 @@ function Effects({ request }: { request: UpgradeRequest }) {
 }
 
 export function Upgrades() {
-  const found = useOthers("upgrade");
-  if (!found) return null;
+  const { resources: found, ready } = useResources("upgrade");
+  if (!ready) return null;
   const upgrade = found[0]?.spec;
   const isHeld = upgrade?.state === "running" || upgrade?.state === "paused";
   return (
@@ -104,7 +104,7 @@ export function Upgrades() {
 }
 
 function Progress({ upgrade }: { upgrade: UpgradeSpec }) {
-  const { of } = useNow();
+  const hosts = useResources("node").resources;
   const { state, reason, work } = upgrade;
   const [isActive, isOpen] = [state === "running" || state === "waiting", state !== "done" && state !== "aborted"];
   const reversible = !work.back && (work.version ?? upgrade.earlier_version);
@@ -127,7 +127,7 @@ function Progress({ upgrade }: { upgrade: UpgradeSpec }) {
         {inOrder(upgrade)
           .filter(([, node]) => state !== "done" || node.state !== "done")
           .map(([name, node]) => {
-            const step = of.node?.find((one) => one.name === name)?.spec.maintenance?.step;
+            const step = hosts.find((one) => one.name === name)?.spec.maintenance?.step;
             const text =
               node.state === "working" && step
                 ? STEPS[step]

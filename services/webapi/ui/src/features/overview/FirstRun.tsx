@@ -4,8 +4,9 @@ import { IconDatabase, IconDisc, IconServer2, IconWorld } from "@tabler/icons-re
 import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import { createToken } from "../../api/actions";
-import { useCluster, useLacksAccount, useMembers, useNow } from "../../api/live";
+import { useCluster, useLacksAccount, useMembers } from "../../api/live";
 import { hasField } from "../../api/request";
+import { useResources } from "../../api/resources";
 import type { CreateTokenReply } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Ring } from "../../components/Glyph";
@@ -13,13 +14,16 @@ import { size, some } from "../../lib/format";
 import { ImportImage } from "../storage";
 
 export function FirstRun() {
-  const { of } = useNow();
+  const hosts = useResources("node").resources;
+  const pools = useResources("pool").resources;
+  const networks = useResources("network").resources;
+  const images = useResources("image").resources;
   const members = useMembers();
   const cluster = useCluster();
   const [token, setToken] = useState("");
   const lacksAccount = useLacksAccount();
   const me = members[0]!;
-  const [node, pool, network, image] = [of.node?.[0], of.pool?.[0], of.network?.[0], of.image?.[0]];
+  const [node, pool, network, image] = [hosts[0], pools[0], networks[0], images[0]];
   const host = node?.places[0]?.status;
   const row = (Icon: typeof IconDisc, what: string, value: React.ReactNode, more: React.ReactNode) => (
     <li className="row" style={{ height: 38 }}>

@@ -2,8 +2,9 @@
 
 import { Link } from "@tanstack/react-router";
 import { cancelJob, unpark } from "../../api/actions";
-import { useConnection, useMembers, useNow, useQuorum, useResources } from "../../api/live";
+import { useConnection, useMembers, useQuorum } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
+import { useResources, useResourcesAt } from "../../api/resources";
 import type { Node, PlannedMove } from "../../api/schema";
 import { Page } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
@@ -25,7 +26,7 @@ import { NoQuorum, NoQuorumBanner } from "./NoQuorum";
 import { Legend, NAMED_MAX, SystemMap } from "./SystemMap";
 
 export function OverviewPage() {
-  const { resources: systems, ready } = useResources("system");
+  const { resources: systems, ready } = useResourcesAt("system");
   const members = useMembers();
   const quorum = useQuorum();
   const { state } = useConnection();
@@ -77,8 +78,8 @@ export function OverviewPage() {
 }
 
 function Health({ systems, members }: { systems: Resource<"system">[]; members: Node[] }) {
-  const pools = useResources("pool").resources;
-  const networks = useResources("network").resources;
+  const pools = useResourcesAt("pool").resources;
+  const networks = useResourcesAt("network").resources;
   const at = useAt();
   // Without a monitor there is no score, and the reports of the nodes are listed.
   const score = useScore(at === undefined);
@@ -115,7 +116,7 @@ function SystemsByNode({
   failure: Failure;
 }) {
   const fate = lost && outcome ? fates(outcome, lost) : undefined;
-  const nodes = useResources("node").resources;
+  const nodes = useResourcesAt("node").resources;
   const quorum = useQuorum();
   const silent = silentNodes(members);
   const on = Map.groupBy(systems, nodeOf);
@@ -193,9 +194,10 @@ function SystemsByNode({
 
 /** `lost`: the node whose failure is simulated. Its memory is left out. */
 function Capacity({ members, lost, goes }: { members: Node[]; lost?: string; goes?: PlannedMove[] }) {
-  const { of } = useNow();
+  const hosts = useResources("node").resources;
+  const pools = useResources("pool").resources;
   const online = new Set(members.filter((one) => memberStyle(one).glyph === "runs").map((one) => one.uid));
-  const nodes = (of.node ?? []).filter((node) => online.has(node.uid) && node.places[0]);
+  const nodes = hosts.filter((node) => online.has(node.uid) && node.places[0]);
   const total = (pick: (node: Resource<"node">) => number | undefined) =>
     nodes.reduce((sum, node) => sum + (pick(node) ?? 0), 0);
   const memory = total((node) => node.places[0]!.status.memory_bytes);
@@ -204,7 +206,7 @@ function Capacity({ members, lost, goes }: { members: Node[]; lost?: string; goe
   const promised = total((node) => node.stats.memory_committed_bytes);
   const cpus = total((node) => node.places[0]!.status.cpus);
   const busy = total((node) => ((node.stats.cpu_percent ?? 0) / 100) * node.places[0]!.status.cpus);
-  const rooms = (of.pool ?? []).flatMap(counted).map(usageOf);
+  const rooms = pools.flatMap(counted).map(usageOf);
   const capacity = rooms.reduce((sum, { whole }) => sum + whole, 0);
   const written = rooms.reduce((sum, { whole, free }) => sum + whole - free, 0);
   return (
@@ -265,7 +267,7 @@ function CapacityWithout({
   goes?: PlannedMove[];
 }) {
   const restarted = new Set(goes.map(({ system }) => system));
-  const added = (useNow().of.system ?? []).reduce(
+  const added = useResources("system").resources.reduce(
     (sum, { name, spec }) => sum + (restarted.has(name) ? spec.memory_bytes : 0),
     0,
   );
@@ -282,7 +284,7 @@ function CapacityWithout({
 }
 
 function Running() {
-  const jobs = (useNow().of.job ?? []).filter((job) => job.state === "running");
+  const jobs = useResources("job").resources.filter((job) => job.state === "running");
   return (
     <section className="sec">
       <Head title="Jobs" more={<Link to="/jobs">all jobs</Link>} />

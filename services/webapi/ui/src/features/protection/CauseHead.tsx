@@ -2,8 +2,8 @@
 
 import { IconPlus } from "@tabler/icons-react";
 import { declare } from "../../api/actions";
-import { useResources } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResourcesAt } from "../../api/resources";
 import { Said } from "../../components/basics";
 import { Effect } from "../../components/Effect";
 import { free } from "../../forms/choices";
@@ -79,7 +79,7 @@ function secondSchedule(
 const NAMES_MAX = 20;
 
 function AddToSchedule({ names, schedules }: { names: string[]; schedules: Resource<"schedule">[] }) {
-  const systems = useResources("system").resources.filter(hasVolumes);
+  const systems = useResourcesAt("system").resources.filter(hasVolumes);
   // The health report names the same schedule.
   const all = schedules.filter(({ spec }) => spec.backup).sort((a, b) => (a.name < b.name ? -1 : 1));
   const schedule = all.find(({ spec }) => widened(spec.systems, names)) ?? all[0];

@@ -2,8 +2,9 @@
 
 import { Link } from "@tanstack/react-router";
 import { Fragment } from "react";
-import { useMembers, useOthers } from "../../api/live";
+import { useMembers } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Head, Said, Time } from "../../components/basics";
 import { FormButton } from "../../forms/FormDialog";
 import { upper } from "../../lib/format";
@@ -19,15 +20,15 @@ import { backupSchedules, often } from "./schedule";
 export function Protection({ system }: { system: Resource<"system"> }) {
   const { name, spec } = system;
   const members = useMembers();
-  const repositories = useOthers("repository");
+  const { resources: repositories, ready } = useResources("repository");
   const snapshots = useSnapshots(name);
   const replicas = replicasOf(useReplicas(), system);
   const copies = useCopies()?.filter((one) => one.system === name && !one.from) ?? [];
   const destinations = destinationsOf(
     system,
-    backupSchedules(useOthers("schedule") ?? [])(system),
+    backupSchedules(useResources("schedule").resources)(system),
     copies,
-    repositories ?? [],
+    repositories,
   );
   if (!hasVolumes(system) && spec.type === "container" && !copies.length && !snapshots?.length)
     return (
@@ -77,7 +78,7 @@ export function Protection({ system }: { system: Resource<"system"> }) {
             </dd>
           </Fragment>
         ))}
-        {repositories && (
+        {ready && (
           <>
             <dt>Backup</dt>
             <dd className="row">

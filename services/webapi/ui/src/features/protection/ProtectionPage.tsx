@@ -4,7 +4,7 @@ import { SegmentedControl } from "@mantine/core";
 import { IconFilter, IconShieldCheck } from "@tabler/icons-react";
 import { useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useState } from "react";
-import { useOthers, useResources } from "../../api/live";
+import { useResources, useResourcesAt } from "../../api/resources";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Marked, Time, Waiting } from "../../components/basics";
@@ -61,12 +61,12 @@ function lately(rows: Protected[]): string {
 }
 
 export function ProtectionPage() {
-  const { resources: systems, ready } = useResources("system");
-  const repositories = useOthers("repository");
+  const { resources: systems, ready } = useResourcesAt("system");
+  const { resources: repositories, ready: areRepositoriesRead } = useResources("repository");
   const copies = useCopies();
   const replicas = useReplicas();
   const score = useScore();
-  const schedules = useOthers("schedule") ?? [];
+  const schedules = useResources("schedule").resources;
   const isPhone = useIsPhone();
   const [part, setPart] = useState("all");
   const { show, of, restore, where = "" } = useSearch({ strict: false }) as Search;
@@ -77,7 +77,7 @@ export function ProtectionPage() {
     [navigate],
   );
   const close = useCallback(() => set({ show: undefined, of: undefined, restore: undefined }), [set]);
-  if (!ready || !repositories || !copies)
+  if (!ready || !areRepositoriesRead || !copies)
     return (
       <Page title="Protection" isNow>
         <h1 className="hidden">Protection</h1>

@@ -4,8 +4,9 @@ import { IconCopy, IconPlayerPlay, IconRefresh } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
-import { useConnection, useMembers, useOthers, useQuorum } from "../../api/live";
+import { useConnection, useMembers, useQuorum } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { QuorumStatus } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Age, Head, NodeLink, Said, SystemLink } from "../../components/basics";
@@ -17,7 +18,7 @@ import { silentNodes } from "../../lib/states";
 import { canPromote, isReplicaOf, type SystemReplica, toReplica } from "./replicas";
 import { useCopies } from "./SystemBackups";
 
-export const useReplicas = (): SystemReplica[] => useOthers("replica")?.map(toReplica) ?? [];
+export const useReplicas = (): SystemReplica[] => useResources("replica").resources.map(toReplica);
 
 function promotion(
   { node, taken = 0, restorePoint }: SystemReplica,

@@ -14,8 +14,9 @@ import { Link } from "@tanstack/react-router";
 import { useEffect, useState } from "react";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
-import { useConnection, useMembers, useOthers, useResources } from "../../api/live";
+import { useConnection, useMembers } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
+import { useResource, useResourcesAt } from "../../api/resources";
 import { Panel } from "../../app/Page";
 import { ActionButton, isInDialog, isTyping } from "../../components/ActionButton";
 import { Checkbox, Failed, SystemLink, Waiting } from "../../components/basics";
@@ -195,7 +196,7 @@ function OnNode({ system, copies, backup }: { system?: Resource<"system">; copie
   const targets = restoreTargets(
     members.map((one) => one.name),
     silentNodes(members),
-    useOthers("repository")?.find((one) => one.name === repository),
+    useResource("repository", repository),
   );
   const [chosen, choose] = useState("");
   const [as, setName] = useState("");
@@ -287,7 +288,7 @@ function Plan({ system, repository, backup }: { system: Resource<"system">; repo
   const start = isStarted && !isRunning;
   // Other systems are restored first, and then started.
   const isInstant = isNew && system.spec.type !== "container" && !system.spec.floating;
-  const isCreated = useResources("system").resources.some((one) => one.name === copy);
+  const isCreated = useResourcesAt("system").resources.some((one) => one.name === copy);
   const action = actions.restore(repository, name, {
     at: shortId(backup.id),
     disk,

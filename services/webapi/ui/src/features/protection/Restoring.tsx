@@ -1,13 +1,15 @@
 //! The note on the page of a system that runs from its backup.
 
-import { useNow } from "../../api/live";
 import { named, type Resource, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Bar } from "../../components/basics";
 import { listed } from "../../lib/format";
 import { isOff } from "../../lib/states";
 
 export function Restoring({ system }: { system: Resource<"system"> }) {
-  const jobs = (useNow().of.job ?? []).filter((job) => job.state === "running").map(statusOf);
+  const jobs = useResources("job")
+    .resources.filter((job) => job.state === "running")
+    .map(statusOf);
   const percent = jobs.find((job) => job.verb === "backup-restore" && job.object_name === system.name)?.percent;
   const disks = named(system.spec.disks)
     .filter((disk) => disk.restoring)

@@ -2,8 +2,9 @@
 
 import { IconClock } from "@tabler/icons-react";
 import { declare, remove } from "../../api/actions";
-import { useMembers, useOthers } from "../../api/live";
+import { useMembers } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { ScheduleSpec } from "../../api/schema";
 import { Head, Time } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
@@ -96,9 +97,9 @@ function scheduleQuestion(
 }
 
 export function Schedules({ repositories }: { repositories: Resource<"repository">[] }) {
-  const schedules = useOthers("schedule");
+  const { resources: schedules, ready } = useResources("schedule");
   const nodes = useMembers().map((one) => one.name);
-  if (!schedules) return null;
+  if (!ready) return null;
   return (
     <section className="sec">
       <Head title="Schedules" more={<FormButton question={scheduleQuestion(repositories, nodes)} look="s" />} />

@@ -4,8 +4,9 @@ import { IconCamera } from "@tabler/icons-react";
 import { Link } from "@tanstack/react-router";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
-import { useConnection, useOthers } from "../../api/live";
+import { useConnection } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { Consistency } from "../../api/schema";
 import { Time } from "../../components/basics";
 import { RollbackEffects } from "../../components/Effect";
@@ -87,9 +88,10 @@ export interface Snapshot {
 
 /** The snapshots of a system, the newest first; `undefined`: not read yet. */
 export function useSnapshots(system: string): Snapshot[] | undefined {
-  const all = useOthers("snapshot");
+  const { resources: all, ready } = useResources("snapshot");
+  if (!ready) return undefined;
   return all
-    ?.flatMap(({ uid, places: [place] }) => {
+    .flatMap(({ uid, places: [place] }) => {
       if (place?.status.system !== system) return [];
       const {
         snapshot: name,

@@ -5,8 +5,9 @@ import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router"
 import { useCallback, useEffect, useState } from "react";
 import { may } from "../../api/action";
 import * as actions from "../../api/actions";
-import { useConnection, useOthers, useResources } from "../../api/live";
+import { useConnection } from "../../api/live";
 import { nodeOf, type Resource } from "../../api/resource";
+import { useResources, useResourcesAt } from "../../api/resources";
 import type { Consistency } from "../../api/schema";
 import { Page, Panel } from "../../app/Page";
 import type { Search } from "../../app/router";
@@ -34,7 +35,7 @@ const CONSISTENCY: Record<Consistency, string> = {
 
 export function SnapshotsPage() {
   const { name = "" } = useParams({ strict: false });
-  const { resources, ready } = useResources("system");
+  const { resources, ready } = useResourcesAt("system");
   const system = resources.find((one) => one.name === name);
   const all = useSnapshots(name);
   const { show } = useSearch({ strict: false }) as Search;
@@ -101,8 +102,8 @@ function RestorePoints({
   choose: (name?: string) => void;
 }) {
   const { name } = system;
-  const schedules = useOthers("schedule") ?? [];
-  const repositories = useOthers("repository") ?? [];
+  const schedules = useResources("schedule").resources;
+  const repositories = useResources("repository").resources;
   const own = useCopies()?.filter((one) => one.system === name && !one.from) ?? [];
   const stored = own.filter((one) => one.count);
   const { all: backups, isPending, error, retry } = useBackups(stored);

@@ -3,8 +3,8 @@
 import { useQueries } from "@tanstack/react-query";
 import * as actions from "../../api/actions";
 import { apiQuery } from "../../api/client";
-import { useOthers } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { type StoredBackup, toStoredBackup } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { ask, FormButton } from "../../forms/FormDialog";
@@ -46,7 +46,10 @@ export function BackUpNow({
 }
 
 /** The backups of a system in each repository; `undefined`: not read yet. */
-export const useCopies = (): Copies[] | undefined => useOthers("backup")?.map((backup) => copiesOf(backup));
+export function useCopies(): Copies[] | undefined {
+  const { resources: backups, ready } = useResources("backup");
+  return ready ? backups.map((backup) => copiesOf(backup)) : undefined;
+}
 
 /** A complete backup, as its repository lists it. */
 export type Backup = StoredBackup & { repository: string };

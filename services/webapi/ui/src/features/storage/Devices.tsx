@@ -1,8 +1,8 @@
 //! The disks of the nodes, with their health and the pools on them.
 
 import { IconDatabase } from "@tabler/icons-react";
-import { useOthers } from "../../api/live";
 import { type Resource, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Head, NodeLink } from "../../components/basics";
 import { size, some } from "../../lib/format";
 
@@ -31,8 +31,8 @@ export function emptyDevices(devices: Resource<"device">[]): EmptyDevice[] {
 }
 
 export function Devices() {
-  const devices = useOthers("device")?.filter(isDisk);
-  if (!devices?.length) return null;
+  const devices = useResources("device").resources.filter(isDisk);
+  if (!devices.length) return null;
   return (
     <section className="sec">
       <Head title="Disks" />

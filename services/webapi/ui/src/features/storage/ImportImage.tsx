@@ -4,10 +4,11 @@ import { NativeSelect, TextInput } from "@mantine/core";
 import { useEffect, useState } from "react";
 import { type Action, may } from "../../api/action";
 import { useApi } from "../../api/client";
-import { useConnection, useMembers, useNoQuorum, useNow } from "../../api/live";
+import { useConnection, useMembers, useNoQuorum } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { NO_QUORUM } from "../../api/quorum";
 import { post } from "../../api/request";
+import { useResources } from "../../api/resources";
 import { type Progress, sendImage } from "../../api/upload";
 import { ActionButton, followed } from "../../components/ActionButton";
 import { sizeOf, upper } from "../../lib/format";
@@ -91,7 +92,7 @@ export function Upload({ file, fault, send, done }: Uploaded) {
 
 export function ImportImage({ done }: { done?: () => void }) {
   const nodes = useMembers().filter((one) => memberStyle(one).glyph === "runs");
-  const images = useNow().of.image ?? [];
+  const images = useResources("image").resources;
   const [url, setUrl] = useState("");
   const [own, setName] = useState<string>();
   const [on, setOn] = useState("");

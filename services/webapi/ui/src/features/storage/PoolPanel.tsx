@@ -1,14 +1,14 @@
 //! A pool on one of its nodes: used space, volumes, and actions.
 
 import { Modal, TextInput } from "@mantine/core";
-import { useQueryClient } from "@tanstack/react-query";
 import { useState } from "react";
 import { may } from "../../api/action";
 import { copyVolume, createVolume, declare, deleteVolume, expandVolume, remove, resetTpm } from "../../api/actions";
-import { useApi } from "../../api/client";
-import { useConnection, useMembers, useResources, useVolumes } from "../../api/live";
+import { refresh, useApi } from "../../api/client";
+import { useConnection, useMembers, useVolumes } from "../../api/live";
 import { withPage } from "../../api/pageSecret";
 import { type NodeStatus, named, nodeOf, type Resource, splitVolume } from "../../api/resource";
+import { useResourcesAt } from "../../api/resources";
 import type { PoolDriver } from "../../api/schema";
 import { sendVolume, volumeFile } from "../../api/upload";
 import { Panel } from "../../app/Page";
@@ -168,7 +168,7 @@ const newVolume = (pool: string, node: string): Question =>
   });
 
 /** Uploads a file of this computer as a new volume. */
-function UploadVolume({ pool, node, done }: { pool: string; node: string; done: () => void }) {
+function UploadVolume({ pool, node }: { pool: string; node: string }) {
   const [isOpen, setOpen] = useState(false);
   const [file, setFile] = useState<File>();
   const [own, setName] = useState<string>();
@@ -215,7 +215,7 @@ function UploadVolume({ pool, node, done }: { pool: string; node: string; done: 
             fault={fault}
             send={send}
             done={() => {
-              done();
+              refresh();
               close();
             }}
           />
@@ -237,8 +237,6 @@ export function PoolPanel({
   nodes: string[];
   close: () => void;
 }) {
-  const client = useQueryClient();
-  const refresh = () => void client.invalidateQueries();
   const mayWrite = may(useConnection().identity?.scope, "write");
   const place =
     pool.places.find((one) => one.node === node) ??
@@ -254,8 +252,8 @@ export function PoolPanel({
       <Tags resource={pool} />
       {place && <Filling pool={pool} place={place} />}
       <div className="row wrap">
-        {place?.state === "ready" && <FormButton question={newVolume(pool.name, place.node)} look="s" done={refresh} />}
-        {mayWrite && place?.state === "ready" && <UploadVolume pool={pool.name} node={place.node} done={refresh} />}
+        {place?.state === "ready" && <FormButton question={newVolume(pool.name, place.node)} look="s" />}
+        {mayWrite && place?.state === "ready" && <UploadVolume pool={pool.name} node={place.node} />}
         <FormButton question={poolQuestion(nodes, pool)} look="s" />
         <More questions={[deletion]} look="s" done={close} />
       </div>
@@ -332,7 +330,7 @@ function Filling({ pool, place }: { pool: Resource<"pool">; place: NodeStatus<"p
 
 /** The largest first. */
 function Volumes({ pool, node }: { pool: Resource<"pool">; node: string }) {
-  const { resources: systems } = useResources("system");
+  const { resources: systems } = useResourcesAt("system");
   const volumes = useVolumes(node)
     .filter(({ status }) => status.pool === pool.name)
     .sort((a, b) => b.status.allocated_bytes - a.status.allocated_bytes);
@@ -387,15 +385,13 @@ function VolumeMore({
   isUsed: boolean;
   isBusy: boolean;
 }) {
-  const client = useQueryClient();
   const { pool, volume } = splitVolume(name);
-  const { resources: pools } = useResources("pool");
+  const { resources: pools } = useResourcesAt("pool");
   const nodes = useMembers().map((one) => one.name);
   const isAllowed = may(useConnection().identity?.scope, "write");
   return (
     <More
       look="quiet s"
-      done={() => void client.invalidateQueries()}
       questions={[
         ask({
           title: "Expand",

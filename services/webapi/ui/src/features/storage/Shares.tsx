@@ -2,8 +2,8 @@
 
 import { IconFolderShare } from "@tabler/icons-react";
 import { create, declare, remove } from "../../api/actions";
-import { useNow, useOthers } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { Head } from "../../components/basics";
 import { offered, preferred } from "../../forms/choices";
 import { ask, FormButton, More, type Question } from "../../forms/FormDialog";
@@ -28,9 +28,9 @@ const larger = (share: Resource<"share">): Question =>
   });
 
 export function Shares() {
-  const shares = useOthers("share");
-  const pools = offered((useNow().of.pool ?? []).filter(hasShares));
-  if (!shares || !pools.length) return null;
+  const { resources: shares, ready } = useResources("share");
+  const pools = offered(useResources("pool").resources.filter(hasShares));
+  if (!ready || !pools.length) return null;
   const newShare = ask({
     title: "New share",
     about: "A directory that several systems use at the same time.",

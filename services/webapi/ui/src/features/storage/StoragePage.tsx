@@ -5,8 +5,9 @@ import { Link, useNavigate, useParams, useSearch } from "@tanstack/react-router"
 import { useCallback, useState } from "react";
 import { may } from "../../api/action";
 import { change, deleteImage } from "../../api/actions";
-import { useConnection, useMembers, useNow, useOthers, useResources } from "../../api/live";
+import { useConnection, useMembers } from "../../api/live";
 import { named, nodeOf, placeOn, type Resource } from "../../api/resource";
+import { useResources, useResourcesAt } from "../../api/resources";
 import type { ImageFormat, Node } from "../../api/schema";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
@@ -37,9 +38,9 @@ function sentence(pools: Resource<"pool">[]): string {
 export function StoragePage() {
   const { name } = useParams({ strict: false });
   const { show } = useSearch({ strict: false }) as Search;
-  const { resources: pools, ready } = useResources("pool");
+  const { resources: pools, ready } = useResourcesAt("pool");
   const members = useMembers();
-  const devices = useOthers("device");
+  const devices = useResources("device").resources;
   const navigate = useNavigate();
   const close = useCallback(() => void navigate({ to: "/storage" }), [navigate]);
   const chosen = pools.find((pool) => pool.name === name);
@@ -59,7 +60,7 @@ export function StoragePage() {
     >
       <div className="row">
         <h1 className="say grow">{sentence(pools)}</h1>
-        <FormButton question={poolQuestion(nodes, undefined, emptyDevices(devices ?? []))} look="s" />
+        <FormButton question={poolQuestion(nodes, undefined, emptyDevices(devices))} look="s" />
       </div>
       <div className="row wrap">
         <p className="s2 small">
@@ -200,12 +201,12 @@ function Tank({
 }
 
 function Images({ members }: { members: Node[] }) {
-  const { resources: images } = useResources("image");
+  const { resources: images } = useResourcesAt("image");
   const mayWrite = may(useConnection().identity?.scope, "write");
   const [isImporting, setImporting] = useState(false);
   const silent = silentNodes(members);
-  const jobs = (useNow().of.job ?? [])
-    .filter((job) => job.state === "running" && job.places[0]?.status.verb === "image-import")
+  const jobs = useResources("job")
+    .resources.filter((job) => job.state === "running" && job.places[0]?.status.verb === "image-import")
     .map((job) => job.places[0]!.status);
   return (
     <section className="sec">
@@ -283,7 +284,7 @@ const KINDS: Partial<Record<ImageFormat, string>> = { oci: "container", iso: "IS
 
 function ImageMenu({ image, node }: { image: Resource<"image">; node: string }) {
   const [isOpen, setOpen] = useState(false);
-  const { resources: systems } = useResources("system");
+  const { resources: systems } = useResourcesAt("system");
   const users = systems.filter(
     (one) => nodeOf(one) === node && named(one.spec.disks).some((disk) => disk.image === image.name),
   );

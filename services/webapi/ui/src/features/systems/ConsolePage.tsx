@@ -1,7 +1,7 @@
 //! The console of a system, as large as the window.
 
 import { useNavigate, useParams } from "@tanstack/react-router";
-import { useResources } from "../../api/live";
+import { useResourcesAt } from "../../api/resources";
 import { Page } from "../../app/Page";
 import { Waiting } from "../../components/basics";
 import { useNamed } from "../../lib/hooks";
@@ -10,7 +10,7 @@ import { Console } from "./Console";
 export function ConsolePage() {
   const { name = "" } = useParams({ strict: false });
   const navigate = useNavigate();
-  const { resources, ready } = useResources("system");
+  const { resources, ready } = useResourcesAt("system");
   const system = useNamed(
     resources,
     name,

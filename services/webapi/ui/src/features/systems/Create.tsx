@@ -13,7 +13,8 @@ import {
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useEffect, useLayoutEffect, useRef, useState } from "react";
 import type { Action } from "../../api/action";
-import { useMembers, useNow } from "../../api/live";
+import { useMembers } from "../../api/live";
+import { useResources } from "../../api/resources";
 import { ActionButton, useRun } from "../../components/ActionButton";
 import { Cmd } from "../../components/Cmd";
 import { FIRMWARES, OPERATING_SYSTEMS, offered, preferred } from "../../forms/choices";
@@ -37,10 +38,13 @@ const SIZES = [
 const KEY = "acp.key";
 
 export function Create({ close }: { close: () => void }) {
-  const { of } = useNow();
+  const systems = useResources("system").resources;
+  const allPools = useResources("pool").resources;
+  const allNetworks = useResources("network").resources;
+  const allImages = useResources("image").resources;
+  const allFirewalls = useResources("firewall").resources;
   const members = useMembers();
   const navigate = useNavigate();
-  const systems = of.system ?? [];
   const nodes = members.filter((one) => memberStyle(one).glyph === "runs");
 
   const [own, setName] = useState<string>();
@@ -54,9 +58,9 @@ export function Create({ close }: { close: () => void }) {
   }, [own, name]);
   // Without one the cluster chooses it.
   const [node, setNode] = useState("");
-  const [pools, networks] = [offered(of.pool ?? [], node), offered(of.network ?? [], node)];
+  const [pools, networks] = [offered(allPools, node), offered(allNetworks, node)];
   // A node copies an image that it lacks from another node.
-  const images = (of.image ?? []).map((one) => one.name);
+  const images = allImages.map((one) => one.name);
   const [image, setImage] = useState<string>();
   const [search, setSearch] = useState("");
   const [picked, setSize] = useState<string>();
@@ -72,9 +76,9 @@ export function Create({ close }: { close: () => void }) {
   const [key, setKey] = useState(() => localStorage.getItem(KEY) ?? "");
   const [variables, setVariables] = useState("");
   const env = readVariables(variables);
-  const firewalls = (of.firewall ?? []).map((one) => one.name);
+  const firewalls = allFirewalls.map((one) => one.name);
 
-  const specOf = (name: string) => of.image?.find((one) => one.name === name)?.spec;
+  const specOf = (name: string) => allImages.find((one) => one.name === name)?.spec;
   const isDisc = (name: string) => specOf(name)?.format === "iso";
   const chosenImage =
     image ??

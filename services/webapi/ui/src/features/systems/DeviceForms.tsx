@@ -5,8 +5,9 @@ import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import type { Action } from "../../api/action";
 import { adapt, change } from "../../api/actions";
-import { useNow, useOthers, useVolumes } from "../../api/live";
+import { useVolumes } from "../../api/live";
 import { named, nodeOf, placeOn, type Resource, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { ActionButton, useObstacle } from "../../components/ActionButton";
 import { Checkbox } from "../../components/basics";
 import { free, offered, preferred } from "../../forms/choices";
@@ -18,7 +19,7 @@ import { diskQuestion, newNic, nicQuestion } from "./hardwareChanges";
 export function DiskChange({ system, name, close }: FormProps & { name: string }) {
   const { pool, volume, size_bytes: bytes, bus } = system.spec.disks?.[name] ?? {};
   const written = useVolumes(nodeOf(system)).find((one) => one.name === `${pool}/${volume}`)?.status.size_bytes;
-  const pools = offered(useNow().of.pool ?? [], nodeOf(system));
+  const pools = offered(useResources("pool").resources, nodeOf(system));
   return (
     <>
       {bus === "sata" && !isOff(system) && (
@@ -33,14 +34,15 @@ export function DiskChange({ system, name, close }: FormProps & { name: string }
 }
 
 export function NicChange({ system, name, close }: FormProps & { name: string }) {
-  const { of } = useNow();
+  const networks = useResources("network").resources;
+  const firewalls = useResources("firewall").resources;
   return (
     <Form
       question={nicQuestion(
         system,
         name,
-        offered(of.network ?? [], nodeOf(system)),
-        (of.firewall ?? []).map((firewall) => firewall.name),
+        offered(networks, nodeOf(system)),
+        firewalls.map((firewall) => firewall.name),
       )}
       close={close}
       isInline
@@ -72,15 +74,14 @@ export function Save({ system, close, action, fault }: FormProps & { action: Act
 }
 
 export function Disk({ system, close }: FormProps) {
-  const { of } = useNow();
+  const allPools = useResources("pool").resources;
+  const systems = useResources("system").resources;
   const own = named(system.spec.disks);
   const disks = own.map((disk) => disk.name);
-  const pools = offered(of.pool ?? [], nodeOf(system));
+  const pools = offered(allPools, nodeOf(system));
   const [chosenPool, setPool] = useState<string>();
   const pool = chosenPool ?? preferred(pools, own[0]?.pool);
-  const used = new Set(
-    (of.system ?? []).flatMap((one) => named(one.spec.disks).map((disk) => `${disk.pool}/${disk.volume}`)),
-  );
+  const used = new Set(systems.flatMap((one) => named(one.spec.disks).map((disk) => `${disk.pool}/${disk.volume}`)));
   const volumes = useVolumes(nodeOf(system)).filter((one) => !used.has(one.name));
   // The volume of a detached disk keeps its name: `web-data` was the disk `data` of `web`.
   const diskOf = (volume: string): string =>
@@ -160,7 +161,7 @@ export function Share({ system, close }: FormProps) {
   // Shares that are being added stay selected until the change is saved.
   const [before] = useState(system.spec.shares ?? {});
   const shares = offered(
-    (useOthers("share") ?? []).filter((share) => !before[share.name]),
+    useResources("share").resources.filter((share) => !before[share.name]),
     nodeOf(system),
   );
   const [picked, setPicked] = useState("");
@@ -199,7 +200,7 @@ export function Share({ system, close }: FormProps) {
 /** A PCI or USB device of the host. */
 export function Device({ system, close }: FormProps) {
   const [taken] = useState(Object.keys(system.spec.devices ?? {}));
-  const mappings = offered(useOthers("mapping") ?? [], nodeOf(system));
+  const mappings = offered(useResources("mapping").resources, nodeOf(system));
   const [picked, setPicked] = useState("");
   const mapping = picked || preferred(mappings);
   if (!mapping)
@@ -238,7 +239,8 @@ export function Device({ system, close }: FormProps) {
 
 /** Images of CDs, from which systems are installed. */
 export function Disc({ system, close }: FormProps) {
-  const discs = (useNow().of.image ?? [])
+  const images = useResources("image").resources;
+  const discs = images
     .filter((image) => image.spec.format === "iso" && placeOn(image, nodeOf(system)))
     .map((image) => image.name);
   const [picked, setPicked] = useState("");
@@ -263,9 +265,10 @@ export function Disc({ system, close }: FormProps) {
 }
 
 export function Nic({ system, close }: FormProps) {
-  const { of } = useNow();
-  const networks = offered(of.network ?? [], nodeOf(system));
-  const firewalls = (of.firewall ?? []).map((firewall) => firewall.name);
+  const allNetworks = useResources("network").resources;
+  const allFirewalls = useResources("firewall").resources;
+  const networks = offered(allNetworks, nodeOf(system));
+  const firewalls = allFirewalls.map((firewall) => firewall.name);
   const [picked, setNetwork] = useState("");
   const network = picked || preferred(networks);
   const [firewall, setFirewall] = useState("");
@@ -273,7 +276,7 @@ export function Nic({ system, close }: FormProps) {
   const canVhost =
     !firewall &&
     system.spec.type !== "container" &&
-    of.network?.find((one) => one.name === network)?.spec.uplink?.match(/^(ovs|vpp):/);
+    allNetworks.find((one) => one.name === network)?.spec.uplink?.match(/^(ovs|vpp):/);
   const patch = {
     nics: newNic(
       system,

@@ -8,9 +8,10 @@ import { useNavigate } from "@tanstack/react-router";
 import { useEffect, useState } from "react";
 import * as actions from "../../api/actions";
 import { connection } from "../../api/connection";
-import { useMembers, useNow } from "../../api/live";
+import { useMembers } from "../../api/live";
 import { inWords, statusOf } from "../../api/problem";
 import { placeOn, type Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { ImportOptions } from "../../api/schema";
 import { perform, useObstacle } from "../../components/ActionButton";
 import { Said, Waiting } from "../../components/basics";
@@ -32,16 +33,17 @@ const [CPUS_MAX, MEMORY_MIN] = [255, 32 * 1024 ** 2];
 
 /** `dropped`: a file that was dropped on the page. */
 export default function ImportMachine({ dropped, close }: { dropped?: File; close: () => void }) {
-  const { of, complete } = useNow();
+  const { resources: systems, ready: complete } = useResources("system");
+  const allPools = useResources("pool").resources;
+  const allNetworks = useResources("network").resources;
   const navigate = useNavigate();
-  const systems = of.system ?? [];
   const online = useMembers()
     .filter((one) => memberStyle(one).glyph === "runs")
     .map((one) => one.name);
   const [file, setFile] = useState(dropped);
   // The upload is on this node, so the default must not change when other nodes come and go.
   const [node, setNode] = useState("");
-  const usable = online.find((one) => offered(of.pool ?? [], one).some((pool) => !pool.disabled)) ?? online[0];
+  const usable = online.find((one) => offered(allPools, one).some((pool) => !pool.disabled)) ?? online[0];
   if (!node && complete && usable) setNode(usable);
   const { upload, refused: unusable, isWaiting, forget } = useUpload(file, node);
   const { running, refused, run, clear } = useImport();
@@ -50,7 +52,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
   const change = (more: Changes) => setChanges((now) => ({ ...now, ...more }));
   const found = upload?.found;
 
-  const [pools, networks] = [offered(of.pool ?? [], node), offered(of.network ?? [], node)];
+  const [pools, networks] = [offered(allPools, node), offered(allNetworks, node)];
   const { cpus, memory, ...chosen } = changes;
   const faults = {
     name: chosen.as === undefined || running ? undefined : chosen.as ? nameFault(chosen.as, systems) : "Enter a name.",
@@ -206,7 +208,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                 found={found}
                 plan={plan}
                 options={options}
-                pools={pools.map((one) => withRoom(one, of.pool ?? [], node))}
+                pools={pools.map((one) => withRoom(one, allPools, node))}
                 networks={networks}
                 change={change}
               />
@@ -254,7 +256,7 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
         <div className="create-plan">
           <h2 className="box-title">What happens</h2>
           {upload && plan ? (
-            <Effects upload={upload} plan={plan} options={options} owner={owner} networks={of.network ?? []} />
+            <Effects upload={upload} plan={plan} options={options} owner={owner} networks={allNetworks} />
           ) : (
             <ul className="effects">
               <Effect title="Shut down the original first">then export it, or copy its disk</Effect>

@@ -6,10 +6,11 @@ import { Link } from "@tanstack/react-router";
 import { Fragment, useEffect, useState } from "react";
 import { moveTo } from "../../api/actions";
 import { send } from "../../api/client";
-import { useMembers, useNow } from "../../api/live";
+import { useMembers } from "../../api/live";
 import { inWords } from "../../api/problem";
 import { post } from "../../api/request";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
+import { useResource, useResources } from "../../api/resources";
 import type { Node, PlanMoveReply } from "../../api/schema";
 import { Panel } from "../../app/Page";
 import { ActionButton } from "../../components/ActionButton";
@@ -53,8 +54,8 @@ export function MoveEffect({ system, to }: { system: string; to: string }) {
 
 /** The memory in use on both nodes, before and after a migration. */
 function MemoryShift({ name, to }: { name: string; to: string }) {
-  const { of } = useNow();
-  const system = of.system?.find((one) => one.name === name);
+  const hosts = useResources("node").resources;
+  const system = useResource("system", name);
   if (system?.state !== "running") return null;
   const bytes = system.stats.memory_bytes ?? system.spec.memory_bytes;
   const percent = (part: number) => `${Math.round(part * 100)}%`;
@@ -62,7 +63,7 @@ function MemoryShift({ name, to }: { name: string; to: string }) {
     <div className="shift">
       <span className="s3">Memory in use</span>
       {[nodeOf(system), to].map((node) => {
-        const memory = hostMemory(of.node?.find((one) => one.name === node));
+        const memory = hostMemory(hosts.find((one) => one.name === node));
         if (!memory) return null;
         const { whole, used: before } = memory;
         const after = Math.max(0, before + (node === to ? bytes : -bytes) / whole);
@@ -179,7 +180,7 @@ export function MovePlan({
 }
 
 function Choice({ system, node, isChosen, says }: { system: string; node: Node; isChosen: boolean; says: string }) {
-  const memory = hostMemory(useNow().of.node?.find((one) => one.uid === node.uid));
+  const memory = hostMemory(useResources("node").resources.find((one) => one.uid === node.uid));
   return (
     <li>
       <Link
@@ -201,7 +202,7 @@ function Choice({ system, node, isChosen, says }: { system: string; node: Node; 
 }
 
 const useMoves = ({ name }: Resource<"system">): Resource<"job">[] =>
-  (useNow().of.job ?? []).filter(
+  useResources("job").resources.filter(
     (job) => job.places[0]?.status.verb === "system-move" && job.places[0].status.object_name === name,
   );
 /** The job that migrates a system now. */

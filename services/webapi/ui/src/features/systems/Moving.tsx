@@ -4,8 +4,8 @@ import { useElementSize } from "@mantine/hooks";
 import { IconCheck } from "@tabler/icons-react";
 import { useRef } from "react";
 import { cancelJob } from "../../api/actions";
-import { useNow } from "../../api/live";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
+import { useResource } from "../../api/resources";
 import { ActionButton } from "../../components/ActionButton";
 import { Age, Bar, Head, NodeLink } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
@@ -108,7 +108,7 @@ export function Moving({ job, system }: { job: Resource<"job">; system: Resource
 }
 
 function Host({ name, side }: { name: string; side: "source" | "target" }) {
-  const memory = hostMemory(useNow().of.node?.find((one) => one.name === name));
+  const memory = hostMemory(useResource("node", name));
   return (
     <div className={`card migration-${side}`}>
       <p>

@@ -4,8 +4,9 @@ import { SegmentedControl } from "@mantine/core";
 import { IconExternalLink, IconX } from "@tabler/icons-react";
 import { Fragment } from "react";
 import { change, declare } from "../../api/actions";
-import { useMembers, useNow } from "../../api/live";
+import { useMembers } from "../../api/live";
 import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import type { ContainerRestart, DiskSpec } from "../../api/schema";
 import { ActionButton, useObstacle, useRun } from "../../components/ActionButton";
 import { Head } from "../../components/basics";
@@ -73,7 +74,8 @@ const updating = (system: Resource<"system">, disk: DiskSpec & { name: string },
 
 export function Program({ system }: { system: Resource<"system"> }) {
   const { spec } = system;
-  const images = (useNow().of.image ?? []).filter((image) => image.spec.format === "oci").map((image) => image.name);
+  const { resources } = useResources("image");
+  const images = resources.filter((image) => image.spec.format === "oci").map((image) => image.name);
   const disk = named(spec.disks).find((one) => one.image);
   const variables = Object.keys(spec.env ?? {});
   const { healthy } = statusOf(system);

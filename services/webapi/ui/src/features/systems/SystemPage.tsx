@@ -3,8 +3,9 @@
 import { IconHelpCircle } from "@tabler/icons-react";
 import { Link, useLocation, useNavigate, useParams, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useRef } from "react";
-import { useMembers, useResources } from "../../api/live";
+import { useMembers } from "../../api/live";
 import { nodeOf, type Resource, statusOf } from "../../api/resource";
+import { useResourcesAt } from "../../api/resources";
 import { Page } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { isTyping } from "../../components/ActionButton";
@@ -30,7 +31,7 @@ import { History, SystemActions } from "./SystemPanel";
 
 export function SystemPage() {
   const { name = "" } = useParams({ strict: false });
-  const { resources, ready } = useResources("system");
+  const { resources, ready } = useResourcesAt("system");
   const navigate = useNavigate();
   const system = useNamed(
     resources,

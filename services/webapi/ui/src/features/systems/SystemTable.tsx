@@ -7,8 +7,8 @@
 import { Link, useNavigate } from "@tanstack/react-router";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useCallback, useEffect, useMemo, useRef } from "react";
-import { useObjects } from "../../api/live";
-import { nodeOf, type Resource, toResource } from "../../api/resource";
+import { nodeOf, type Resource } from "../../api/resource";
+import { useResources } from "../../api/resources";
 import { isInDialog, isTyping } from "../../components/ActionButton";
 import { Bar, Checkbox, Marked, NodeLink, Time } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
@@ -50,12 +50,11 @@ interface Props {
 
 /** The time of the newest backup of each system. */
 function useBackupTimes(): Map<string, number> {
-  const { data } = useObjects("backup", 60_000);
+  const backups = useResources("backup", { refetchInterval: 60_000 }).resources;
   return useMemo(() => {
-    const all = (data?.items ?? []).map((raw) => copiesOf(toResource(raw))).filter((one) => one.taken && !one.from);
-    // With more backups than one answer holds, some systems would seem to have none.
-    return new Map(data?.next ? [] : all.sort((a, b) => a.taken! - b.taken!).map((one) => [one.system, one.taken!]));
-  }, [data]);
+    const all = backups.map((backup) => copiesOf(backup)).filter((one) => one.taken && !one.from);
+    return new Map(all.sort((a, b) => a.taken! - b.taken!).map((one) => [one.system, one.taken!]));
+  }, [backups]);
 }
 
 export function SystemTable({

@@ -5,8 +5,9 @@ import { IconLayoutGrid, IconList, IconUpload } from "@tabler/icons-react";
 import { Link, useLocation, useNavigate, useSearch } from "@tanstack/react-router";
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
 import { may } from "../../api/action";
-import { useConnection, useMembers, useResources } from "../../api/live";
+import { useConnection, useMembers } from "../../api/live";
 import type { Resource } from "../../api/resource";
+import { useResourcesAt } from "../../api/resources";
 import { Page, Panel } from "../../app/Page";
 import type { Search } from "../../app/router";
 import { Waiting } from "../../components/basics";
@@ -32,7 +33,7 @@ const ImportMachine = onDemand(() => import("./ImportMachine"));
 const SETTLED_MS = 1_000;
 
 export function SystemsPage() {
-  const { resources: systems, ready } = useResources("system");
+  const { resources: systems, ready } = useResourcesAt("system");
   const members = useMembers();
   const search = useSearch({ strict: false }) as Search;
   const navigate = useNavigate();
