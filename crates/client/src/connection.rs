@@ -3,7 +3,7 @@
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_io_client::{CallTrace, Client, ServiceClient, key_file, remote::Remote};
+use acp_io_rpc::{CallTrace, Client, ServiceClient, key_file, remote::Remote};
 use acp_wire_api::{
     Empty, Method, agent, cluster,
     routing::{Placement, placement},

@@ -6,7 +6,7 @@
 use std::{str::FromStr, time::Duration};
 
 use acp_base::Failure;
-use acp_io_client::Replies;
+use acp_io_rpc::Replies;
 use acp_wire_api::{
     Empty,
     cluster::{

@@ -4,7 +4,7 @@
 //! looks up its node here, and then calls that node.
 
 use acp_base::{Failure, Name};
-use acp_io_client::{ServiceClient, find_declared};
+use acp_io_rpc::{ServiceClient, find_declared};
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest, GetStatus},

@@ -5,8 +5,8 @@
 use std::{fs::File, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Change, Code, Failure, Name, Uid};
-use acp_io_client::ServiceClient;
-use acp_io_pieces::{TransferError, deliver, send};
+use acp_io_rpc::ServiceClient;
+use acp_io_sparse_transfer::{TransferError, deliver, send};
 use acp_wire_api::{
     backup::import::ImportPlan,
     cluster::{Create, CreateRequest, WriteReply},

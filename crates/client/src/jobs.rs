@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{Change, Code, Failure, Uid};
-use acp_io_client::ServiceClient;
+use acp_io_rpc::ServiceClient;
 use acp_wire_api::jobs::{Cancel, Get, JobRequest, Watch};
 use acp_wire_model::job::{Job, JobState};
 use tokio::time::{Instant, sleep, timeout_at};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use acp_base::{Change, Code, Failure, Name};
-use acp_io_client::{ServiceClient, until};
+use acp_io_rpc::{ServiceClient, until};
 use acp_wire_api::{
     Empty,
     agent::{LeaveCluster, LeaveClusterRequest, ListMembers},

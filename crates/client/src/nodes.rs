@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_client::{Replies, until};
+use acp_io_rpc::{Replies, until};
 use acp_wire_api::{
     Empty,
     agent::{AgentStatus, GetStatus, ListMembers, ListMembersReply},

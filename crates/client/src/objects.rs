@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid, listed};
-use acp_io_client::Replies;
+use acp_io_rpc::Replies;
 use acp_wire_api::{
     Method,
     cluster::{

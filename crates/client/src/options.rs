@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use acp_base::Name;
-use acp_io_client::DEADLINE_DEFAULT;
+use acp_io_rpc::DEADLINE_DEFAULT;
 
 /// Default directory of a node's sockets.
 pub const RUN_DIR: &str = "/run/acp";

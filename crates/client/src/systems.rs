@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{Change, Code, Failure, Name};
-use acp_io_client::{ServiceClient, UpgradedStream, until};
+use acp_io_rpc::{ServiceClient, UpgradedStream, until};
 use acp_wire_api::{
     Empty, Method,
     cluster::{Lease, ListLeases},

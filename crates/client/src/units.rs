@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure};
-use acp_io_client::ServiceClient;
+use acp_io_rpc::ServiceClient;
 use acp_wire_api::{
     cluster::{Get, GetRequest, ListRequest, Selector, SelectorOp},
     framework::Unit,

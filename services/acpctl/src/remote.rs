@@ -11,7 +11,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Retry, to_hex};
-use acp_io_client::{
+use acp_io_rpc::{
     remote::{End, Remote, carry, tune},
     socket_pair,
 };

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use acp_io_client::until;
+use acp_io_rpc::until;
 use tokio::time::Instant;
 
 /// Timeout. An operation may include sending the log to another node and an election, or a restart of daemons.

@@ -1,7 +1,7 @@
 //! Data that one agent sends to another when it opens a connection to a service.
 
 use acp_base::{Failure, Uid};
-use acp_io_link::{Conversation, ConversationHeader};
+use acp_io_node_link::{Conversation, ConversationHeader};
 use acp_wire_api::agent::Hop;
 use serde::{Deserialize, Serialize};
 

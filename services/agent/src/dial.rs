@@ -7,7 +7,7 @@ use std::{
 
 use acp_base::{Code, Failure};
 use acp_io_daemon::Tasks;
-use acp_io_link::{Class, Link, LinkError};
+use acp_io_node_link::{Class, Link, LinkError};
 use acp_wire_api::hub;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -32,7 +32,7 @@ impl DialError {
             error,
             LinkError::Unreachable(_) | LinkError::TimedOut(_) | LinkError::Closed | LinkError::Handshake(_)
         );
-        let is_removed = matches!(error, LinkError::Unwelcome(acp_io_link::CertificateRejection::Removed));
+        let is_removed = matches!(error, LinkError::Unwelcome(acp_io_node_link::CertificateRejection::Removed));
         let mut failure = error.failure(&format!("{} at {}", to.name, to.address));
         if is_away {
             // Nothing was executed, and the caller's deadline has not expired.

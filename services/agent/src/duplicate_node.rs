@@ -8,7 +8,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use acp_base::{Blame, Failure};
-use acp_io_link::Class;
+use acp_io_node_link::Class;
 use tokio::{net::TcpListener, time::timeout};
 
 use crate::{RunError, member::Member, node::Node, persist::Record};

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Change, Code, Failure, sentence};
-use acp_io_link::Class;
+use acp_io_node_link::Class;
 use acp_wire_api::hub::{self, WatchDirectory, WatchDirectoryReply, WatchDirectoryRequest};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -7,9 +7,9 @@
 use std::{sync::Arc, time::Instant};
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_client::UpgradedStream;
-use acp_io_link::{Class, Conversation, ConversationHeader, Handler, Link, accept_bulk, limits::OPEN_LIMIT};
+use acp_io_node_link::{Class, Conversation, ConversationHeader, Handler, Link, accept_bulk, limits::OPEN_LIMIT};
 use acp_io_pki::{Certificate, Fingerprint};
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::principal::Principal;
 use serde_json::Value;
 use tokio::{

@@ -40,8 +40,8 @@ mod standalone_keys;
 use std::sync::Arc;
 
 use acp_base::sentence;
-use acp_io_client::until;
 use acp_io_daemon::{Context, Daemon, Fatal};
+use acp_io_rpc::until;
 use acp_wire_api::Interface;
 
 pub use config::Config;
@@ -85,7 +85,7 @@ enum RunError {
     #[error("the node's key cannot be used")]
     Key(#[from] acp_io_pki::PkiError),
     #[error("the node's membership cannot be read")]
-    Record(#[from] acp_io_record::RecordError),
+    Record(#[from] acp_io_state_file::RecordError),
     #[error("the node's membership cannot be used")]
     Member(#[from] MemberError),
     #[error("cannot get the identity of this node from the cluster service: {0}")]

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use acp_base::sentence;
 use acp_io_daemon::accept;
-use acp_io_link::{AcceptedConnection, Class, Link, LinkError, serve};
+use acp_io_node_link::{AcceptedConnection, Class, Link, LinkError, serve};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::{

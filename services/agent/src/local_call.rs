@@ -6,7 +6,7 @@ use std::{io, path::Path, time::Duration};
 
 use acp_base::{Change, Code, Failure};
 use acp_io_daemon::Tasks;
-use acp_io_link::splice;
+use acp_io_node_link::splice;
 use acp_io_varlink::{CallContext, IncomingReply, OutgoingCall, ReadError, Reader, UpgradedStream, Writer};
 use acp_wire_api::{Method, error};
 use tokio::{

@@ -3,8 +3,8 @@
 use std::io;
 
 use acp_base::Failure;
-use acp_io_client::UpgradedStream;
-use acp_io_link::limits::SPLICE_BYTES;
+use acp_io_node_link::limits::SPLICE_BYTES;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::agent::MeasureRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

@@ -14,7 +14,7 @@ use std::{
 };
 
 use acp_base::{Mutex, Name, Uid};
-use acp_io_link::{Dialer, Gate};
+use acp_io_node_link::{Dialer, Gate};
 use acp_io_pki::{Certificate, Fingerprint, NodeCredentials, NodeKey, PkiError, Trust};
 use acp_wire_api::hub::{self, Cluster, Directory};
 use rustls::pki_types::CertificateDer;

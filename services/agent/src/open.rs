@@ -8,9 +8,9 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Name};
-use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, Caller};
-use acp_io_link::{Class, Conversation, open_bulk};
+use acp_io_node_link::{Class, Conversation, open_bulk};
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     agent::{Hop, Open, OpenReply, OpenRequest},
     hub,

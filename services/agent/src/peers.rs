@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use acp_base::{Code, Failure, Mutex, Uid};
 use acp_io_daemon::{Full, Permit, Quota};
-use acp_io_link::{Class, Link};
+use acp_io_node_link::{Class, Link};
 use acp_wire_api::agent::LinkStatus;
 use tokio_util::sync::CancellationToken;
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_io_failpoint::point;
-use acp_io_record::{RecordError, sync_directory};
+use acp_io_state_file::{RecordError, sync_directory};
 use acp_wire_api::hub::Directory;
 use serde::{Deserialize, Serialize};
 
@@ -49,13 +49,13 @@ impl Store {
 
     /// Reads the membership, or returns `None` if the node is not in a cluster.
     pub(crate) fn read(&self) -> Result<Option<Record>, RecordError> {
-        acp_io_record::read(&self.path, VERSION)
+        acp_io_state_file::read(&self.path, VERSION)
     }
 
     /// Writes the membership. It is durable when this returns. Blocks.
     pub(crate) fn write(&self, record: &Record) -> io::Result<()> {
         point("agent.member.before-write")?;
-        acp_io_record::write(&self.path, VERSION, record)?;
+        acp_io_state_file::write(&self.path, VERSION, record)?;
         Ok(point("agent.member.written")?)
     }
 
@@ -83,7 +83,7 @@ impl Store {
 
     /// Returns the previous membership if the cluster service may not have left its log yet.
     pub(crate) fn left(&self) -> Result<Option<Record>, RecordError> {
-        acp_io_record::read(&self.left, VERSION)
+        acp_io_state_file::read(&self.left, VERSION)
     }
 
     /// Returns the path of the mark for a node that runs on another host.
@@ -104,6 +104,6 @@ impl Store {
 
     /// Deletes the previous membership, if there is one. Durable when this returns.
     pub(crate) fn forget(&self) -> io::Result<()> {
-        acp_io_record::remove(&self.left)
+        acp_io_state_file::remove(&self.left)
     }
 }

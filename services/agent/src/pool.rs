@@ -11,7 +11,7 @@ use std::{
 
 use acp_base::{Failure, Mutex, Uid};
 use acp_io_daemon::Tasks;
-use acp_io_link::{Class, Link, LinkError};
+use acp_io_node_link::{Class, Link, LinkError};
 use acp_wire_api::{agent::LinkStatus, hub};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 

@@ -13,7 +13,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use acp_io_link::splice;
+use acp_io_node_link::splice;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 

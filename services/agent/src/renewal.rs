@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, sentence};
 use acp_io_daemon::new_uid;
-use acp_io_link::{Class, Link};
+use acp_io_node_link::{Class, Link};
 use acp_io_pki::Certificate;
 use acp_wire_api::hub::{self, RenewCertificate, RenewCertificateRequest};
 use rustls::pki_types::{CertificateDer, UnixTime};

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::Uid;
-use acp_io_link::{Class, serve};
+use acp_io_node_link::{Class, serve};
 use acp_io_pki::Certificate;
 use acp_wire_api::hub;
 use tokio_util::sync::{CancellationToken, DropGuard};

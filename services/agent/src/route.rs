@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration, time::Instant};
 
 use acp_base::Failure;
 use acp_io_daemon::Tasks;
-use acp_io_link::{Class, Conversation, ConversationHeader, LinkError};
+use acp_io_node_link::{Class, Conversation, ConversationHeader, LinkError};
 use acp_wire_api::{agent::Hop, hub};
 
 use crate::{

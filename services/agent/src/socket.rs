@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure};
-use acp_io_link::ConversationHeader;
+use acp_io_node_link::ConversationHeader;
 use acp_wire_api::{
     daemon::{ActFor, ActForRequest},
     framework::{GetUnit, UnitRequest},

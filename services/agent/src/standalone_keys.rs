@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::Failure;
-use acp_io_client::UpgradedStream;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,
     hub::{AccessList, GetAccessList},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     agent::{Authenticate, AuthenticateRequest},
     principal::{Principal, TOKEN_PREFIX},

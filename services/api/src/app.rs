@@ -1,7 +1,7 @@
 //! Shared state of all requests.
 
-use acp_io_client::Client;
 use acp_io_daemon::{Context, Health, Tasks};
+use acp_io_rpc::Client;
 use tokio_util::sync::CancellationToken;
 
 use crate::{access::Authenticator, idempotency::IdempotencyStore, watches::Watches};

@@ -4,7 +4,7 @@ use std::{str::FromStr, sync::Arc};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_client::{Connection, Fields, JOB_LIMIT, conditions, home};
-use acp_io_client::{Client, ServiceClient};
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{Method, MethodDescription, backup::ListBackups, cluster::Selector, jobs::StartedJob};
 use acp_wire_model::{Kind, Object};
 use axum::body::Bytes;

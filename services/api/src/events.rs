@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use acp_base::Failure;
-use acp_io_client::Replies;
+use acp_io_rpc::Replies;
 use acp_wire_api::Method;
 use axum::{
     body::{Body, Bytes},

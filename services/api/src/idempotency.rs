@@ -119,7 +119,7 @@ impl IdempotencyStore {
     ///
     /// # Errors
     /// If the directory cannot be read, or a newer version of ACP has written there.
-    pub fn open(directory: PathBuf) -> Result<Self, acp_io_record::RecordError> {
+    pub fn open(directory: PathBuf) -> Result<Self, acp_io_state_file::RecordError> {
         let now = wall_now().0;
         let mut index = Index { requests: BTreeMap::new(), swept_ms: now };
         for record in file::read_all(&directory)? {

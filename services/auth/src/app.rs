@@ -6,8 +6,8 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_client::ServiceClient;
 use acp_io_daemon::Context;
+use acp_io_rpc::ServiceClient;
 use acp_wire_api::{
     Empty,
     cluster::ListRequest,

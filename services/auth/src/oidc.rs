@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use acp_base::{Failure, to_base64};
-use acp_io_process::Command;
+use acp_io_command::Command;
 use acp_wire_model::{
     provider::{ProviderSpec, is_secure_url},
     resource::Secret,

@@ -11,8 +11,8 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Uid, listed};
-use acp_io_client::{Mirror, Reporter};
 use acp_io_daemon::{Pace, wall_now};
+use acp_io_rpc::{Mirror, Reporter};
 use acp_wire_api::hub::UserAccount;
 use acp_wire_model::{
     Kind,
@@ -56,7 +56,7 @@ impl RefreshTokens {
             tokens: BTreeMap<Uid, RefreshToken>,
         }
         let path = state.join("refresh.json");
-        let file = acp_io_record::read::<File>(&path, VERSION)
+        let file = acp_io_state_file::read::<File>(&path, VERSION)
             .inspect_err(|error| tracing::warn!(%error, "cannot read the refresh tokens"));
         Self { tokens: Mutex::new(file.ok().flatten().map(|file| file.tokens).unwrap_or_default()), path }
     }
@@ -77,7 +77,7 @@ impl RefreshTokens {
         let mut tokens = self.tokens.lock();
         change(&mut tokens);
         // A full disk must not prevent a sign-in.
-        if let Err(error) = acp_io_record::write(&self.path, VERSION, &serde_json::json!({ "tokens": *tokens })) {
+        if let Err(error) = acp_io_state_file::write(&self.path, VERSION, &serde_json::json!({ "tokens": *tokens })) {
             tracing::warn!(%error, "cannot store the refresh tokens");
         }
     }

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::Failure;
 use acp_core_access::{Denial, groups, user_scope};
-use acp_io_client::{Mirror, Reporter};
 use acp_io_daemon::{Pace, wall_now};
+use acp_io_rpc::{Mirror, Reporter};
 use acp_wire_api::{Scope, hub::UserAccount};
 use acp_wire_model::{
     Kind,

@@ -10,8 +10,8 @@ use std::{
 };
 
 use acp_base::{ByteSize, Name};
-use acp_io_client::until;
 use acp_io_failpoint::point;
+use acp_io_rpc::until;
 use acp_wire_api::backup::worker::{BackupEffort, BackupRequest, StoredBackup};
 use rustic_core::{
     BackupOptions, IndexedTree, RepairIndexOptions, Repository,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Name};
-use acp_io_pieces::{CHANGE_BYTES_MAX, ChangeHeader};
+use acp_io_sparse_transfer::{CHANGE_BYTES_MAX, ChangeHeader};
 use acp_wire_api::backup::worker::{ReadFileRequest, ReadReply, ReadRequest};
 use rustic_core::{IndexedFull, IndexedFullStatus, IndexedTree, Repository, TreeId, repofile::Node};
 use rustix::fs::{MemfdFlags, memfd_create};

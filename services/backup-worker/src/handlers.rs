@@ -3,8 +3,8 @@
 use std::{os::fd::OwnedFd, path::PathBuf, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Failure, Mutex};
-use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, Context, Router, Sink};
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{Empty, backup::worker as api};
 use acp_wire_model::job::JobError;
 use tokio::{io::AsyncWriteExt as _, sync::mpsc};

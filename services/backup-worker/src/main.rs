@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if let Err(error) = acp_io_mount::start() {
+    if let Err(error) = acp_io_linux::mount::start() {
         eprintln!("acp-backup-worker: cannot drop its capabilities: {error}");
         return ExitCode::FAILURE;
     }

@@ -238,7 +238,7 @@ impl Store {
 fn mount(source: &str) -> Result<PathBuf, WorkerError> {
     if MOUNT.get().is_none() {
         let own = source.to_owned();
-        if let Some(mounted) = acp_io_mount::once(move || acp_io_mount::nfs(&own)) {
+        if let Some(mounted) = acp_io_linux::mount::once(move || acp_io_linux::mount::nfs(&own)) {
             let root = mounted.map_err(WorkerError::Server)?;
             MOUNT.get_or_init(|| (source.to_owned(), root));
         }

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use acp_base::{Code, Failure, Mutex, Name, Uid};
 use acp_client::Connection;
 use acp_core_system::series::{self, Series};
-use acp_io_client::{Client, Reporter, ServiceClient};
 use acp_io_daemon::Context;
 use acp_io_jobs::Jobs;
+use acp_io_rpc::{Client, Reporter, ServiceClient};
 use acp_wire_api::{
     Empty,
     backup::worker::{Forget, ForgetRequest, StoredBackup},

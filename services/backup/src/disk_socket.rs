@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{Failure, Name, Uid};
-use acp_io_client::Unit;
+use acp_io_rpc::Unit;
 use acp_wire_api::{
     backup::worker::{ServeDisk, ServeDiskRequest},
     storage::{OPEN_LAYER_MAX, OpenLayer, OpenLayerRequest},
@@ -52,7 +52,7 @@ impl DiskSocket {
     /// Listens at the path. Only the user of `reader` is served.
     pub(crate) fn open(api: &Api, path: PathBuf, reader: Unit, source: Source) -> Result<Self, Failure> {
         let bind = || {
-            acp_io_record::remove(&path)?;
+            acp_io_state_file::remove(&path)?;
             let listener = UnixListener::bind(&path)?;
             fs::set_permissions(&path, Permissions::from_mode(0o666)).map(|()| listener)
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::Failure;
 use acp_core_system::work::Work;
-use acp_io_client::{Backoff, Replies};
+use acp_io_rpc::{Backoff, Replies};
 use acp_wire_api::hypervisor::{TakeRestorePoint, TakeRestorePointRequest};
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ mod mounting;
 use std::{pin::Pin, time::Duration};
 
 use acp_base::{Failure, Name};
-use acp_io_client::UpgradedStream;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     backup::{FilesRequest, ListFilesReply, ReadFilesReply},
     storage::{ListLayers, ListLayersRequest},

@@ -11,9 +11,9 @@ use std::{
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::Connection;
-use acp_io_client::{Backoff, Unit, persistently};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
+use acp_io_rpc::{Backoff, Unit, persistently};
 use acp_wire_api::{
     backup::{DiskSocketReply, DiskSocketRequest, STEP_RUNNING, worker::StoredBackup},
     cluster::{Update, UpdateRequest},

@@ -12,8 +12,8 @@ use std::{
 
 use acp_base::{Code, Failure, Mutex, Name, Uid, WallTime};
 use acp_core_system::series::order;
-use acp_io_client::{ServiceClient, Unit};
 use acp_io_daemon::{Context, wall_now};
+use acp_io_rpc::{ServiceClient, Unit};
 use acp_wire_api::{
     Empty,
     backup::worker::{List, ListRequest, Open, OpenReply, OpenRequest, StoredBackup},
@@ -153,18 +153,18 @@ impl Repository {
 
     /// Returns the durable state. A damaged one is replaced.
     pub(crate) fn record(&self) -> Record {
-        acp_io_record::read(&self.path(), VERSION).ok().flatten().unwrap_or_else(Record::new)
+        acp_io_state_file::read(&self.path(), VERSION).ok().flatten().unwrap_or_else(Record::new)
     }
 
     pub(crate) fn save(&self, record: &Record) -> Result<(), Failure> {
-        let written = acp_io_record::write(&self.path(), VERSION, record);
+        let written = acp_io_state_file::write(&self.path(), VERSION, record);
         written.map_err(|error| Failure::unavailable(format!("cannot record the state of {}: {error}", self.name)))
     }
 
     /// Forgets a deleted repository. Its backups stay.
     pub(crate) async fn forget(&self) -> Result<(), Failure> {
         self.unit().remove().await?;
-        let removed = acp_io_record::remove(&self.path());
+        let removed = acp_io_state_file::remove(&self.path());
         removed.map_err(|error| Failure::unavailable(format!("cannot delete {}: {error}", self.path().display())))
     }
 

@@ -4,11 +4,11 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid, WallTime};
-use acp_io_client::{Backoff, UpgradedStream, while_passing};
 use acp_io_daemon::wall_now;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
-use acp_io_pieces::{deliver, pass_changes};
+use acp_io_rpc::{Backoff, UpgradedStream, while_passing};
+use acp_io_sparse_transfer::{deliver, pass_changes};
 use acp_wire_api::{
     backup::worker::{Read, ReadReply, ReadRequest, StoredBackup},
     hypervisor::{RevertSystem, RevertSystemRequest, StartSystem, SystemRequest},

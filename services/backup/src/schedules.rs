@@ -5,8 +5,8 @@ use std::time::Duration;
 use acp_base::{Code, Failure, Name, WallTime};
 use acp_client::conditions;
 use acp_core_system::schedule::{is_due, last};
-use acp_io_client::Mirror;
 use acp_io_daemon::{Pace, wall_now};
+use acp_io_rpc::Mirror;
 use acp_wire_api::backup::worker::StoredBackup;
 use acp_wire_model::{
     Kind, Object,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::Uid;
-use acp_io_client::{Change, Mirror};
+use acp_io_rpc::{Change, Mirror};
 use acp_wire_model::{Kind, repository::RepositorySpec};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

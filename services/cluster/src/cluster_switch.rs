@@ -16,9 +16,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{EpochId, Failure, Uid, to_base64};
 use acp_core_cdb::{Image, Spec, State};
-use acp_io_client::Client;
 use acp_io_daemon::new_uid;
-use acp_io_store::StoreError;
+use acp_io_log_store::StoreError;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     cluster::{ControllerKey, JoinLogReply, JoinLogRequest},

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use acp_core_cdb::Image;
 use acp_io_daemon::{Reconciler, wall_settled};
-use acp_io_store::{Anchor, Retention, Snapshot, Store, StoreError};
+use acp_io_log_store::{Anchor, Retention, Snapshot, Store, StoreError};
 use tokio::{
     sync::{Notify, watch},
     time::timeout,

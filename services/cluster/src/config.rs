@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_core_cdb::WriterLimits;
-use acp_io_store::Retention;
+use acp_io_log_store::Retention;
 use acp_wire_model::prefix::Prefix;
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -1,5 +1,5 @@
 //! Exchange of datagrams with the other members: replicates slots, detects failed nodes, and tests which members
-//! multicast reaches. One task drives `core/sync`, `core/swim` and the self-test of `io/datagram` over one pair of
+//! multicast reaches. One task drives `core/status-sync`, `core/swim` and the self-test of `io/datagram` over one pair of
 //! sockets.
 //!
 //! Not part of this module: the meaning of a silent node, which the hub decides, and declared objects, which come with
@@ -23,14 +23,14 @@ mod value;
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use acp_base::{BootInstant, EpochId, Uid};
+use acp_core_status_sync::{Config, Effect, Mode, Origin, Recipient, Sync};
 use acp_core_swim::{Output as RingOutput, Ring, State};
-use acp_core_sync::{Config, Effect, Mode, Origin, Recipient, Sync};
-use acp_io_client::Client;
 use acp_io_daemon::{Tasks, boot_now, wall_now};
 use acp_io_datagram::{
     Batch, Channel, Path, Refusal,
     selftest::{self, ClockReading, Input, SelfTest},
 };
+use acp_io_rpc::Client;
 use acp_wire_api::hub::{ReportRingRequest, RingState, RingStateKind};
 use tokio::{
     sync::{Notify, mpsc, watch},
@@ -428,7 +428,7 @@ fn seed(node: Uid, incarnation: u64) -> u64 {
         .fold(incarnation, |seed, byte| seed.rotate_left(7) ^ u64::from(*byte).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
-fn count(error: Option<acp_core_sync::PublishError>) {
+fn count(error: Option<acp_core_status_sync::PublishError>) {
     if let Some(error) = error {
         metrics::unpublished();
         tracing::debug!(%error, "a slot is not replicated");

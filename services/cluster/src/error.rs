@@ -4,8 +4,8 @@ pub(crate) use acp_base::sentence;
 use acp_base::{Code, Failure, Name};
 use acp_core_cdb::SnapshotError;
 use acp_io_daemon::Fatal;
-use acp_io_record::RecordError;
-use acp_io_store::StoreError;
+use acp_io_log_store::StoreError;
+use acp_io_state_file::RecordError;
 
 /// Error that ends the daemon. The failed operation has not changed the state.
 #[derive(Debug, thiserror::Error)]

@@ -2,7 +2,7 @@
 //! the leader of the log.
 //!
 //! Not part of this module: when a failover is due (`acp_core_lease::Failover`), and which node is best
-//! (`acp_core_place`).
+//! (`acp_core_placement`).
 //!
 //! **Invariant**: a system runs only once even if a decision here is wrong. The log rejects a `Move` unless the system
 //! and its lease are unchanged since the decision, and the storage locks out a node that writes too late.
@@ -12,9 +12,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use acp_base::{Change, Code, Failure, Name, Uid, WallTime};
 use acp_core_cdb::{FailoverState, Hash, Record, Spec, State};
 use acp_core_lease::{Failover, UnleasedSystem};
-use acp_core_place::{View, refusals, turn};
-use acp_io_client::Client;
+use acp_core_placement::{View, refusals, turn};
 use acp_io_daemon::{boot_now, wall_now};
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     hub::{GetQuorum, Proposal},

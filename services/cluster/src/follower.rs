@@ -17,8 +17,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::Failure;
 use acp_core_cdb::State;
-use acp_io_client::Client;
-use acp_io_store::StoreError;
+use acp_io_log_store::StoreError;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{Checkpoint, ControllerKey, FollowReply};
 use tokio::{
     sync::{mpsc, watch},

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::Failure;
 use acp_core_cdb::Image;
-use acp_io_client::{Client, persistently};
+use acp_io_rpc::{Client, persistently};
 
 use crate::{
     cluster_switch::{image_text, own_hub},

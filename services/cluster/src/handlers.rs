@@ -31,7 +31,7 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
 use acp_io_daemon::{CallContext, Caller, Router};
-use acp_io_store::Store;
+use acp_io_log_store::Store;
 use acp_wire_api::cluster::{self as api, Checkpoint};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};

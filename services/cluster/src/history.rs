@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use acp_base::{Code, Failure, WallTime};
 use acp_core_cdb::{Database, Outcome, Selector, State, View};
-use acp_io_store::{Anchor, Row, Store, StoreError};
+use acp_io_log_store::{Anchor, Row, Store, StoreError};
 use acp_wire_model::Kind;
 use tokio::sync::Semaphore;
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_base::{Name, Uid};
-use acp_io_record::RecordError;
+use acp_io_state_file::RecordError;
 use acp_wire_api::cluster::ControllerKey;
 use serde::{Deserialize, Serialize};
 
@@ -76,11 +76,11 @@ impl Record {
 
     /// Reads the record, if it exists.
     pub(crate) fn read(&self) -> Result<Option<Identity>, RecordError> {
-        acp_io_record::read(&self.path, VERSION)
+        acp_io_state_file::read(&self.path, VERSION)
     }
 
     /// Writes the record. When this returns, it is on stable storage.
     pub(crate) fn write(&self, identity: &Identity) -> io::Result<()> {
-        acp_io_record::write(&self.path, VERSION, identity)
+        acp_io_state_file::write(&self.path, VERSION, identity)
     }
 }

@@ -34,7 +34,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use acp_base::Failure;
 use acp_core_cdb::State;
 use acp_io_daemon::{Context, Daemon, Fatal, Pace, Reconciler, new_uid};
-use acp_io_store::{RecoveredState, Store};
+use acp_io_log_store::{RecoveredState, Store};
 use acp_wire_api::Interface;
 use acp_wire_model::unit::DISK_OF;
 use tokio::{
@@ -138,7 +138,7 @@ async fn can_answer(app: &App, database: &Handle) {
 async fn watch_room(state: PathBuf, following: FollowerHandle, mut reconciler: Reconciler) {
     while reconciler.due().await {
         let text = |percent: u64| format!("{DISK_OF}{} is {percent} % full: free some space there", state.display());
-        following.filling(acp_io_store::full_percent(&state).map(text).unwrap_or_default());
+        following.filling(acp_io_log_store::full_percent(&state).map(text).unwrap_or_default());
         reconciler.done(Ok::<_, Failure>(()));
     }
 }
@@ -149,7 +149,7 @@ fn start(
     context: &Context,
     (store, recovered, state): (Arc<Store>, RecoveredState, State),
     switch: ClusterSwitch,
-    failed: mpsc::Sender<acp_io_store::StoreError>,
+    failed: mpsc::Sender<acp_io_log_store::StoreError>,
 ) -> (App, Handle) {
     let stalled = state.stalled().map(ToString::to_string);
     let due = Arc::new(Notify::new());

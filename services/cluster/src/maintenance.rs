@@ -14,9 +14,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Name};
 use acp_core_maintenance::{Facts, Guests, Installation, Next, fail, next, quorum_obstacle};
-use acp_core_place::View;
-use acp_io_client::{Client, ServiceClient};
+use acp_core_placement::View;
 use acp_io_daemon::wall_now;
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{
     Empty,
     cluster::{Drain, RebootPlan},

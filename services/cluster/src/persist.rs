@@ -5,7 +5,7 @@ use std::path::Path;
 use acp_base::{Name, Uid};
 use acp_core_cdb::{Hash, Outcome, State, decode};
 use acp_io_daemon::new_uid;
-use acp_io_store::{RecoveredState, Row, Store, StoreError};
+use acp_io_log_store::{RecoveredState, Row, Store, StoreError};
 use acp_wire_model::entry::Action;
 
 use crate::{

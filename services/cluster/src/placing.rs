@@ -1,6 +1,6 @@
 //! Selects the node for a system, from the data of this replica: the log and the slots of the nodes' services.
 //!
-//! Not part of this module: which node is best (`acp_core_place`).
+//! Not part of this module: which node is best (`acp_core_placement`).
 //!
 //! **Invariant**: the log entry contains the selected node, so no replica has to compute it again.
 
@@ -12,7 +12,7 @@ use std::{
 
 use acp_base::{BootInstant, ByteSize, Failure, Mutex, Name, Uid};
 use acp_core_cdb::{Nodes, Record, SlotView, Spec, State, View as Object};
-use acp_core_place::{
+use acp_core_placement::{
     Host, Node, Prerequisite, RankedNode, RejectReason, System, View, best, common_cpu_model, rank, refusals,
 };
 use acp_core_system::command_line::Accelerator;

@@ -12,9 +12,9 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Blame, Change, Code, Failure};
-use acp_io_client::{Client, Conversation};
 use acp_io_daemon::Tasks;
 use acp_io_failpoint::point;
+use acp_io_rpc::{Client, Conversation};
 use acp_io_varlink::CallContext;
 use acp_wire_api::{
     Method,

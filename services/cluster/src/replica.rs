@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use acp_core_cdb::{Image, State};
 use acp_io_failpoint::{InjectedFailure, point};
-use acp_io_store::{Anchor, PendingAppend, Row, Snapshot, Store, StoreError};
+use acp_io_log_store::{Anchor, PendingAppend, Row, Snapshot, Store, StoreError};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},

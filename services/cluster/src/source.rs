@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use acp_base::{Failure, Name};
-use acp_io_client::{Client, Replies, ServiceClient};
+use acp_io_rpc::{Client, Replies, ServiceClient};
 use acp_wire_api::{
     cluster::{Follow, FollowReply, FollowRequest},
     hub,

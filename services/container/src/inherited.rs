@@ -17,7 +17,7 @@ pub(crate) fn take(numbers: &[String]) -> io::Result<Vec<OwnedFd>> {
         Ok(pidfd_getfd(&own, number, PidfdGetfdFlags::empty())?)
     };
     let taken = numbers.iter().map(duplicate).collect::<io::Result<Vec<OwnedFd>>>()?;
-    acp_io_unit::close_on_exec()?;
+    acp_io_supervised_process::close_on_exec()?;
     Ok(taken)
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Failure, Name};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::ListRequest;
 use acp_wire_model::{
     Kind, Object,

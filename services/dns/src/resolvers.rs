@@ -3,8 +3,8 @@
 
 use std::{net::IpAddr, path::Path};
 
-use acp_core_netplan::bridge_link;
-use acp_io_client::{Client, Unit};
+use acp_core_network::bridge_link;
+use acp_io_rpc::{Client, Unit};
 use acp_wire_api::framework::SpawnUnitRequest;
 use acp_wire_model::{network::NetworkSpec, object::DeclaredObject, zone::RESOLVER};
 

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 use acp_base::{Name, Uid};
-use acp_io_client::{Client, Mirror, Reporter};
 use acp_io_daemon::{Context, Pace, Reconciler};
+use acp_io_rpc::{Client, Mirror, Reporter};
 use acp_wire_api::{Empty, agent::ListMembers};
 use acp_wire_model::{Kind, host_name::HostName, object::Facet, zone::ZoneStatus};
 
@@ -168,7 +168,7 @@ impl Service {
 
     /// Writes a file. Returns whether its content has changed.
     fn write(&self, name: &str, text: &str) -> Result<bool, String> {
-        acp_io_record::publish(&self.state.join(name), text.as_bytes())
+        acp_io_state_file::publish(&self.state.join(name), text.as_bytes())
             .map_err(|error| format!("cannot write {name}: {error}"))
     }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, io};
 
-use acp_io_unit::{group, user};
+use acp_io_supervised_process::{group, user};
 use acp_wire_api::daemons::DAEMONS;
 
 /// Users that do not belong to a daemon, with their offset from the base id. Those of daemons are in the daemons'

@@ -3,10 +3,10 @@
 use std::{io, sync::Arc};
 
 use acp_base::{Uid, sentence};
-use acp_core_supervise::{Input, Machine, UnitHistory};
-use acp_io_cgroup::Group;
+use acp_core_supervisor::{Input, Machine, UnitHistory};
 use acp_io_failpoint::point;
-use acp_io_unit::{Process, is_bound_to, procfs, record::StartRecord};
+use acp_io_linux::cgroup::Group;
+use acp_io_supervised_process::{Process, is_bound_to, procfs, record::StartRecord};
 
 use crate::{
     account::Account,
@@ -24,7 +24,7 @@ impl Service {
     pub(crate) fn adopt(&mut self) -> io::Result<()> {
         let records = self.records.load()?;
         for record in &records {
-            acp_io_unit::record::check(&self.site.records(&record.name))?;
+            acp_io_supervised_process::record::check(&self.site.records(&record.name))?;
         }
         for record in records {
             if record.boot_id == self.site.boot_id {

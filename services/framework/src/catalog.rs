@@ -8,8 +8,8 @@ use std::{
 };
 
 use acp_base::Failure;
-use acp_core_supervise::start_order;
-use acp_io_unit::capability::Capability;
+use acp_core_supervisor::start_order;
+use acp_io_supervised_process::capability::Capability;
 
 use crate::{
     account::{CONTAINER, nouns},

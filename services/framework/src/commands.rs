@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, os::fd::OwnedFd, sync::Arc};
 
 use acp_base::{Code, Failure, sentence};
-use acp_core_supervise::{Input, Machine, UnitHistory};
-use acp_io_cgroup::Limits;
+use acp_core_supervisor::{Input, Machine, UnitHistory};
 use acp_io_daemon::Caller;
+use acp_io_linux::cgroup::Limits;
 use acp_wire_api::framework::{CpuLimits, RaiseMemoryLimitRequest, SpawnUnitRequest};
 use acp_wire_model::unit::UnitState;
 use rustix::process::Signal;

@@ -44,7 +44,7 @@ impl Devices {
     /// Reads the record. Devices without a group of their own are assigned to `gid`.
     pub(crate) fn open(run: &Path, gid: u32) -> io::Result<Self> {
         let record = run.join(RECORD);
-        let changed = acp_io_record::read(&record, VERSION)?.unwrap_or_default();
+        let changed = acp_io_state_file::read(&record, VERSION)?.unwrap_or_default();
         Ok(Self { record, gid, changed })
     }
 
@@ -78,7 +78,7 @@ impl Devices {
         // The record is written first, so that no change is lost.
         self.changed.entry(path.display().to_string()).or_insert(before);
         let aside = self.record.with_extension("new");
-        fs::write(&aside, acp_io_record::to_bytes(VERSION, &self.changed)?)?;
+        fs::write(&aside, acp_io_state_file::to_bytes(VERSION, &self.changed)?)?;
         fs::rename(&aside, &self.record)?;
         std::os::unix::fs::chown(path, None, Some(gid))?;
         fs::set_permissions(path, fs::Permissions::from_mode(MODE))?;
@@ -133,7 +133,8 @@ mod tests {
         assert_eq!(devices.give(&public, false, None).expect("nothing to do"), None);
         let again = Devices::open(run.path(), 61_007).expect("a record").give(&private, false, None);
         assert_eq!(again.expect("nothing to do"), Some(61_007));
-        let record = acp_io_record::read::<BTreeMap<String, OriginalPermissions>>(&run.path().join(RECORD), VERSION);
+        let record =
+            acp_io_state_file::read::<BTreeMap<String, OriginalPermissions>>(&run.path().join(RECORD), VERSION);
         let record = record.expect("well-formed").expect("there");
         let before = |path: PathBuf| (path.display().to_string(), OriginalPermissions { uid: 0, gid: 0, mode: 0o600 });
         assert_eq!(record, [private, own].map(before).into());

@@ -3,9 +3,9 @@
 use std::{os::fd::AsFd as _, path::PathBuf, sync::Arc, time::Duration};
 
 use acp_base::sentence;
-use acp_io_cgroup::{Group, Limits};
 use acp_io_failpoint::point;
-use acp_io_unit::{
+use acp_io_linux::cgroup::{Group, Limits};
+use acp_io_supervised_process::{
     Notification, NotifySocket, Process, SpawnError, SpawnedUnit,
     record::{ExitRecord, StartRecord},
     spawn, wait_for_end, wait_for_record,

@@ -2,8 +2,8 @@
 
 use std::{io, path::PathBuf};
 
-use acp_io_cgroup::CgroupError;
-use acp_io_unit::{ListenError, SpawnError};
+use acp_io_linux::cgroup::CgroupError;
+use acp_io_supervised_process::{ListenError, SpawnError};
 
 /// Reason why a unit could not be prepared or started. Existing directories and sockets remain, and are used again by
 /// the next attempt.

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Change, Code, Failure};
 use acp_io_daemon::{Call, Router, Sink};
-use acp_io_unit::guard;
+use acp_io_supervised_process::guard;
 use acp_wire_api::{
     Empty,
     framework::{

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use acp_io_client::Reporter;
+use acp_io_rpc::Reporter;
 use acp_wire_model::{Kind, object::Facet};
 use serde_json::{Value, json};
 use tokio::{

@@ -6,7 +6,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use acp_base::{Failure, sentence};
-use acp_io_process::Command;
+use acp_io_command::Command;
 
 use crate::unit_environment::UnitEnvironment;
 

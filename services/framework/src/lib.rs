@@ -2,7 +2,7 @@
 //!
 //! One task owns every unit:
 //! ```text
-//!  handlers --Command--> service --Input--> machine (acp-core-supervise)
+//!  handlers --Command--> service --Input--> machine (acp-core-supervisor)
 //!     ^                   |  ^                |
 //!     '--Snapshot---------'  |                v Output
 //!                            '---Event--- effects: spawn, watch, clear up (tasks)

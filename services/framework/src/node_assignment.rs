@@ -20,8 +20,8 @@ use std::{
 };
 
 use acp_base::{Failure, Name, Uid};
-use acp_io_client::{Client, Replies, persistently};
 use acp_io_daemon::NodeIdentity;
+use acp_io_rpc::{Client, Replies, persistently};
 use acp_wire_api::{
     Empty,
     agent::{WatchNode, WatchNodeReply},
@@ -89,7 +89,7 @@ impl AssignmentFile {
     /// settings again.
     pub(crate) fn open(state: &Path, configured: &Name) -> Self {
         let path = state.join(FILE);
-        let known: Option<Record> = acp_io_record::read(&path, VERSION).unwrap_or_else(|error| {
+        let known: Option<Record> = acp_io_state_file::read(&path, VERSION).unwrap_or_else(|error| {
             tracing::error!(%error, "cannot read the stored cluster settings of this node; starting with its configuration");
             None
         });

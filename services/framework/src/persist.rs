@@ -73,7 +73,7 @@ impl Records {
     /// Returns all records. A damaged one is moved away, and one of a newer version is an error.
     pub(crate) fn load(&self) -> io::Result<Vec<UnitRecord>> {
         self.remove_empty()?;
-        Ok(acp_io_record::read_all(&self.directory, VERSION)?)
+        Ok(acp_io_state_file::read_all(&self.directory, VERSION)?)
     }
 
     /// Deletes empty files, which remain after a power failure because the records are not synced. Their units have
@@ -135,7 +135,7 @@ impl SystemUsers {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
-        let table = acp_io_record::read(&path, VERSION)?.unwrap_or_default();
+        let table = acp_io_state_file::read(&path, VERSION)?.unwrap_or_default();
         Ok(Self { path, table })
     }
 
@@ -187,7 +187,7 @@ pub(crate) fn write<T: Serialize>(path: &Path, value: &T, durable: bool) -> io::
 
 fn replace<T: Serialize>(path: &Path, aside: &Path, value: &T, durable: bool) -> io::Result<()> {
     let mut file = fs::File::create(aside)?;
-    file.write_all(&acp_io_record::to_bytes(VERSION, value)?)?;
+    file.write_all(&acp_io_state_file::to_bytes(VERSION, value)?)?;
     if durable {
         file.sync_all()?;
     }

@@ -12,7 +12,7 @@ use std::{
 
 use acp_base::Failure;
 use acp_io_failpoint::point;
-use acp_io_unit::{Ownership, bind, ensure_directory, launch::Launch};
+use acp_io_supervised_process::{Ownership, bind, ensure_directory, launch::Launch};
 use rustix::fs::OFlags;
 
 use crate::{

@@ -1,7 +1,7 @@
 //! Finds processes that still have to be restarted after an upgrade, because their program was replaced on disk since
 //! they started.
 
-use acp_io_unit::{guard, procfs, record::StartRecord};
+use acp_io_supervised_process::{guard, procfs, record::StartRecord};
 use acp_wire_api::framework::{OutdatedProcess, Role, Unit};
 
 use crate::{

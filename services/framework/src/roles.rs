@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Failure, sentence};
-use acp_core_supervise::Input;
+use acp_core_supervisor::Input;
 use acp_wire_api::daemons::DAEMONS;
 
 use crate::{

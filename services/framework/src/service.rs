@@ -12,10 +12,10 @@ use std::{
 };
 
 use acp_base::{BootInstant, Uid, sentence};
-use acp_core_supervise::{Input, Output};
-use acp_io_client::Reporter;
+use acp_core_supervisor::{Input, Output};
 use acp_io_daemon::{Context, Fatal, Health, Tasks, boot_now};
-use acp_io_unit::{Notification, NotifySocket};
+use acp_io_rpc::Reporter;
+use acp_io_supervised_process::{Notification, NotifySocket};
 use acp_wire_api::framework;
 use acp_wire_model::{Kind, object::Facet};
 use rustix::process::Signal;

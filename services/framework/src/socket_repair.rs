@@ -3,7 +3,7 @@
 //! A deleted socket cannot get its name back, so the unit is restarted with a new one. Guests are not affected, because
 //! they are not children of the daemons.
 
-use acp_core_supervise::Input;
+use acp_core_supervisor::Input;
 use acp_wire_model::unit::UnitState;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Determines which units may start now, and which may stop during a shutdown.
 
-use acp_core_supervise::Input;
+use acp_core_supervisor::Input;
 use acp_wire_model::unit::UnitState;
 
 use crate::{

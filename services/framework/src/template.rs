@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use acp_core_supervise::Policy;
+use acp_core_supervisor::Policy;
 use acp_wire_api::daemons::Daemon;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -272,7 +272,7 @@ impl Template {
 
     /// Returns the rules for the state machine of its units.
     pub(crate) fn policy(&self) -> Policy {
-        use acp_core_supervise as core;
+        use acp_core_supervisor as core;
         Policy {
             restart: match self.restart {
                 Restart::Always => core::Restart::Always,

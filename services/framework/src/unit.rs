@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, os::fd::OwnedFd, sync::Arc};
 
 use acp_base::{Failure, Uid};
-use acp_core_supervise::{Machine, describe};
-use acp_io_cgroup::Group;
+use acp_core_supervisor::{Machine, describe};
 use acp_io_daemon::wall_now;
-use acp_io_unit::Process;
+use acp_io_linux::cgroup::Group;
+use acp_io_supervised_process::Process;
 use acp_wire_api::framework;
 use acp_wire_model::unit::{NOT_BEGUN, UnitState, UnitStats, UnitStatus, WITHHELD};
 use tokio::sync::oneshot;

@@ -7,9 +7,9 @@ use std::{
 };
 
 use acp_base::{Name, sentence};
-use acp_io_cgroup::Cgroups;
 use acp_io_daemon::{Context, Fatal, NodeFile, NodeIdentity, Paths};
-use acp_io_unit::{Ownership, ensure_directory, procfs};
+use acp_io_linux::cgroup::Cgroups;
+use acp_io_supervised_process::{Ownership, ensure_directory, procfs};
 use acp_wire_api::framework::Host;
 use rustix::fs::{FlockOperation, flock};
 

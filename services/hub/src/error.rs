@@ -7,7 +7,7 @@ use acp_core_membership::Rejection;
 use acp_io_daemon::Fatal;
 use acp_io_pki::PkiError;
 use acp_io_raft::OpenError;
-use acp_io_record::RecordError;
+use acp_io_state_file::RecordError;
 
 /// Error that prevents the daemon from starting. Nothing was changed.
 #[derive(Debug, thiserror::Error)]

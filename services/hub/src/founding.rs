@@ -9,10 +9,10 @@ use std::{sync::Arc, time::Duration};
 use acp_base::{EpochId, Failure, Mutex, Name, Uid, from_base64};
 use acp_core_cdb::{Image, State};
 use acp_core_membership::Command;
-use acp_io_client::Client;
 use acp_io_daemon::new_uid;
 use acp_io_failpoint::point;
 use acp_io_pki::{Authority, CheckpointKey};
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     agent::{GetStatus, Introduce, IntroduceRequest, ListMembers, ListMembersReply},

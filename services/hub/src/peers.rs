@@ -10,9 +10,9 @@ mod serve;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Failure, Mutex, Uid};
-use acp_io_client::Client;
 use acp_io_daemon::Tasks;
 use acp_io_raft::{Transport, Unreachable};
+use acp_io_rpc::Client;
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, timeout, timeout_at},

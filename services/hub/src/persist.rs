@@ -10,7 +10,7 @@ use std::{
 
 use acp_base::{Blame, Change, Code, Failure, Uid};
 use acp_io_failpoint::point;
-use acp_io_record::{Draft, RecordError};
+use acp_io_state_file::{Draft, RecordError};
 use serde::{Deserialize, Serialize};
 
 /// Format version.
@@ -64,7 +64,7 @@ impl Records {
         let failed = |source| RecordError::Io { path: directory.to_owned(), source };
         fs::create_dir_all(directory).map_err(failed)?;
         let path = directory.join(FILE);
-        let record = acp_io_record::read(&path, VERSION)?;
+        let record = acp_io_state_file::read(&path, VERSION)?;
         Ok((Self { path }, record.unwrap_or_default()))
     }
 
@@ -75,7 +75,7 @@ impl Records {
 
     /// Writes the record durably. Blocks.
     pub(crate) fn write(&self, record: &Record) -> Result<(), Failure> {
-        let draft = acp_io_record::to_bytes(VERSION, record).and_then(|bytes| draft(&self.path, &bytes));
+        let draft = acp_io_state_file::to_bytes(VERSION, record).and_then(|bytes| draft(&self.path, &bytes));
         let draft = draft.map_err(|error| self.failure(&error, Change::None))?;
         place(draft).map_err(|error| self.failure(&error, Change::Unknown))
     }

@@ -14,10 +14,10 @@ use acp_core_membership::{
     Command,
     voters::{AWAY_MAX_MS, Candidate, Step, View, plan},
 };
-use acp_io_client::Client;
 use acp_io_daemon::Reconciler as Schedule;
 use acp_io_pki::Authority;
 use acp_io_raft::{Former, Raft, Status};
+use acp_io_rpc::Client;
 use acp_wire_api::hub::{Prepare, PrepareRequest};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;

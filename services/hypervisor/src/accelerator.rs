@@ -13,7 +13,7 @@ use std::{
 
 use acp_base::Failure;
 use acp_core_system::command_line::Accelerator;
-use acp_io_process::{Command, ProcessError};
+use acp_io_command::{Command, ProcessError};
 use acp_wire_api::hypervisor::MachineHost;
 use acp_wire_model::{cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineType, system::SystemSpec};
 use serde::{Deserialize, Serialize};

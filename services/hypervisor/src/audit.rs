@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use acp_base::{Retry, Uid};
-use acp_io_client::persistently;
 use acp_io_daemon::Context;
+use acp_io_rpc::persistently;
 use acp_wire_api::cluster::{Note as NoteMethod, NoteRequest};
 use acp_wire_model::Kind;
 use tokio::sync::mpsc;

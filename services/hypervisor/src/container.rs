@@ -11,7 +11,7 @@ use acp_core_system::{
     command_line::{Accelerator, disk_fd},
     limits,
 };
-use acp_io_client::{Client, Unit};
+use acp_io_rpc::{Client, Unit};
 use acp_wire_api::{
     framework::{Limits, SpawnUnitRequest},
     network::{OpenTap, OpenTapRequest},

@@ -5,7 +5,7 @@ use acp_core_system::{
     command_line::Accelerator,
     cpu::{self, Vendor},
 };
-use acp_io_process::Command;
+use acp_io_command::Command;
 use acp_wire_model::{cpu_feature::CpuFeature, cpu_model::CpuModel};
 
 /// Protections that a processor only has with current microcode.

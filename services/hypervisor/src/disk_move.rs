@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::disk_move::{MirroredDisk, Side};
-use acp_io_client::Backoff;
 use acp_io_daemon::Context;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
+use acp_io_rpc::Backoff;
 use acp_wire_api::storage::{CopyLayers, CopyLayersRequest, OpenVolume, OpenVolumeRequest};
 use acp_wire_model::{
     Kind,

@@ -18,7 +18,7 @@ use acp_core_system::{
     command_line::{Accelerator, Disk, LayerIo},
     migrate,
 };
-use acp_io_client::{Client, ServiceClient, Unit};
+use acp_io_rpc::{Client, ServiceClient, Unit};
 use acp_wire_api::{
     Empty,
     framework::SpawnUnitRequest,

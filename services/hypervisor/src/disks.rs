@@ -11,8 +11,8 @@ use std::{
 };
 
 use acp_base::{ByteSize, Change, Code, Failure, Name, Retry, Uid};
-use acp_io_client::Client;
 use acp_io_failpoint::point;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest, GetStatus},

@@ -8,10 +8,10 @@ use std::{path::PathBuf, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{Step, additions::Additions, command_line::Accelerator};
-use acp_io_client::Client;
 use acp_io_daemon::Context;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     agent::GetStatus,
@@ -316,7 +316,7 @@ impl StepContext {
         if self.vmm_ended {
             self.remove_unit(VMM).await?;
         }
-        let vmm = acp_io_client::Unit::new(&self.client, VMM, self.system.uid.simple());
+        let vmm = acp_io_rpc::Unit::new(&self.client, VMM, self.system.uid.simple());
         let spawned = vmm.spawn_fds(SpawnUnitRequest::default(), Vec::new()).await?;
         point("hypervisor.start.vmm-spawned")?;
         Ok(Outcome::Spawned(spawned))

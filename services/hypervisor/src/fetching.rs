@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use acp_base::Failure;
 use acp_core_system::fetch;
-use acp_io_client::Client;
 use acp_io_daemon::Sink;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     hypervisor::{FetchDisks, FetchDisksReply, FetchDisksRequest},

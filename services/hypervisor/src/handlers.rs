@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use acp_base::{Change, Code, Failure, Name};
 use acp_core_system::{Task, policy};
-use acp_io_client::find_declared;
 use acp_io_daemon::{Context, Router, Sink};
+use acp_io_rpc::find_declared;
 use acp_wire_api::{
     Empty, Method,
     cluster::{Get, GetRequest, Update, UpdateRequest},

@@ -12,8 +12,8 @@ use acp_core_system::{
     change::{self, Change},
     command_line::Accelerator,
 };
-use acp_io_client::{Backoff, Client, ServiceClient};
 use acp_io_failpoint::point;
+use acp_io_rpc::{Backoff, Client, ServiceClient};
 use acp_wire_api::framework::{RaiseMemoryLimit, RaiseMemoryLimitRequest};
 use acp_wire_api::{
     Empty,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use acp_base::{Failure, Name};
 use acp_client::{JobNews, until_end};
-use acp_io_client::ServiceClient;
 use acp_io_jobs::JobHandle;
+use acp_io_rpc::ServiceClient;
 use acp_wire_api::storage::{FetchImage, FetchImageRequest};
 use acp_wire_model::system::{DiskSpec, SystemSpec};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use acp_base::{BootInstant, Failure, Uid};
 use acp_core_lease::Deadlines;
-use acp_io_client::{Client, Unit};
+use acp_io_rpc::{Client, Unit};
 use acp_wire_api::{
     hub::{RenewSession, RenewSessionReply, RenewSessionRequest},
     vmm::{ExtendLease, ExtendLeaseRequest},

@@ -13,10 +13,10 @@ use acp_core_system::{
     Step, migrate,
     migration_source::{self, Action, Input, Location},
 };
-use acp_io_client::{ServiceClient, Unit};
 use acp_io_daemon::Context;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
+use acp_io_rpc::{ServiceClient, Unit};
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetReply, GetRequest, GetStatus, GiveSystem, GiveSystemRequest},

@@ -4,8 +4,8 @@
 use std::os::fd::OwnedFd;
 
 use acp_base::Failure;
-use acp_io_client::{UpgradedStream, socket_pair};
 use acp_io_daemon::Context;
+use acp_io_rpc::{UpgradedStream, socket_pair};
 use tokio::{io::copy_bidirectional_with_sizes, net::UnixStream};
 use tokio_util::sync::CancellationToken;
 

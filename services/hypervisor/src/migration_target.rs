@@ -19,8 +19,8 @@ use acp_core_system::{
     migration_target::{self, Action},
     work::Work,
 };
-use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Call, Caller, Context, Sink};
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetReply, GetRequest, GetStatus},

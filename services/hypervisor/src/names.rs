@@ -1,7 +1,7 @@
 //! Names for messages to people. The specs of systems refer to pools, networks and images by their IDs.
 
 use acp_base::Name;
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::Kind;
 

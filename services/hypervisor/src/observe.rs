@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::Uid;
 use acp_core_system::{Guest, OffReason, UnitObservation};
-use acp_io_client::{Client, persistently};
+use acp_io_rpc::{Client, persistently};
 use acp_wire_api::{
     Empty,
     framework::{GetUnit, ListUnits, Unit, UnitRequest, WatchUnits, WatchUnitsReply, WatchUnitsRequest},

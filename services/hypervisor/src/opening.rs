@@ -4,7 +4,7 @@ use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Failure, Name, Uid};
 use acp_core_system::command_line::{Disk, DiskLayer, LayerIo, Nic};
-use acp_io_client::{Client, while_passing};
+use acp_io_rpc::{Client, while_passing};
 use acp_wire_api::{
     backup::{DiskSocketRequest, FindDiskSocket},
     network::{GuestNetwork, IncomingSystem, OpenTap, OpenTapRequest},

@@ -18,7 +18,7 @@ pub(crate) mod usb_server;
 use std::path::Path;
 
 use acp_base::{Failure, Name, Uid};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::{
     Kind,

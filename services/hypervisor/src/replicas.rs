@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_client::conditions;
-use acp_io_client::{Client, while_passing};
+use acp_io_rpc::{Client, while_passing};
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest, GetStatus, ListRequest},

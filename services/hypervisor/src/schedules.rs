@@ -11,14 +11,14 @@ use std::{
 
 use acp_base::{Code, Failure, Name, Uid, WallTime};
 use acp_client::conditions;
-use acp_core_storeplan::has_room;
+use acp_core_storage::has_room;
 use acp_core_system::{
     coverage,
     retention::{RestorePoint, expired},
     schedule,
 };
-use acp_io_client::{Mirror, Reporter};
 use acp_io_daemon::{Context, wall_now};
+use acp_io_rpc::{Mirror, Reporter};
 use acp_wire_api::{
     cluster::{ListRequest, Selector, SelectorOp},
     storage::{DeleteSnapshot, DeleteSnapshotRequest, OpenVolume, OpenVolumeRequest},

@@ -26,9 +26,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Failure, Name, Uid};
 use acp_core_system::{Guest, Input, Step, Task, migration_source::End, work::Work};
-use acp_io_client::{Client, Mirror, Reporter};
 use acp_io_daemon::{Context, boot_now};
 use acp_io_jobs::Jobs;
+use acp_io_rpc::{Client, Mirror, Reporter};
 use acp_wire_api::{
     framework::Unit,
     hub::RenewSessionReply,

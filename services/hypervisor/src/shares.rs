@@ -7,7 +7,7 @@ use std::os::{fd::OwnedFd, unix::net::UnixStream};
 
 use acp_base::{Failure, Name, Uid};
 use acp_core_system::command_line;
-use acp_io_client::{Client, Unit};
+use acp_io_rpc::{Client, Unit};
 use acp_wire_api::{
     framework::SpawnUnitRequest,
     storage::{OpenShare, ShareRequest},

@@ -12,9 +12,9 @@ use std::{collections::BTreeSet, os::fd::OwnedFd, time::Duration};
 use acp_base::{BootInstant, Change, Code, Failure, Name, Uid};
 use acp_core_lease::Timing;
 use acp_core_system::{additions::Additions, freeze, migrate, schedule};
-use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::{boot_now, new_uid, wall_now};
 use acp_io_failpoint::point;
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest},

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, io, path::PathBuf, time::Duration};
 
 use acp_base::{Code, Failure, Uid};
 use acp_core_system::Task;
-use acp_io_client::persistently;
 use acp_io_daemon::{Context, Fatal, Router};
 use acp_io_jobs::{InterruptedJob, Jobs};
+use acp_io_rpc::persistently;
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest},
@@ -182,7 +182,7 @@ fn spawn_observers(
 }
 
 /// Requests the layout of the node's cgroups, until the framework has answered.
-async fn ask_about_cgroups(client: acp_io_client::Client, inbox: mpsc::Sender<Message>) {
+async fn ask_about_cgroups(client: acp_io_rpc::Client, inbox: mpsc::Sender<Message>) {
     let framework = client.service("framework");
     let host = persistently(RETRY_PAUSE, "the layout of the cgroups", || framework.call::<GetHost>(Empty {})).await;
     // The owner task may have ended.

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use acp_io_process::Command;
+use acp_io_command::Command;
 use acp_wire_model::{
     certificate::{CertificateSpec, IssuerSpec},
     host_name::HostName,
@@ -49,7 +49,7 @@ pub(crate) fn thumbprint(key: &str) -> Option<String> {
 pub(crate) async fn order(issuer: &IssuerSpec, host: &HostName, directory: &Path) -> Result<CertificateSpec, AnyError> {
     let authority = issuer.ca.as_ref().map(|_ca| directory.join("issuer.pem"));
     if let Some((path, ca)) = authority.as_ref().zip(issuer.ca.as_ref()) {
-        acp_io_record::publish(path, ca.as_bytes())?;
+        acp_io_state_file::publish(path, ca.as_bytes())?;
     }
     let key = PrivatePkcs8KeyDer::from_pem_slice(issuer.key.as_ref().ok_or("it has no key")?.reveal().as_bytes())?;
     let key = (Key::from_pkcs8_der(key.clone_key())?, key.into());

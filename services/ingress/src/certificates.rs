@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use acp_base::WallTime;
-use acp_io_process::Command;
+use acp_io_command::Command;
 use acp_wire_model::host_name::HostName;
 use jiff::{Timestamp, fmt::strtime};
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{Name, Uid};
-use acp_io_client::Mirror;
+use acp_io_rpc::Mirror;
 use acp_wire_model::{
     Kind, Object,
     host_name::HostName,

@@ -5,7 +5,7 @@
 use std::{path::Path, time::Duration};
 
 use acp_base::Failure;
-use acp_io_client::{Client, Unit, until};
+use acp_io_rpc::{Client, Unit, until};
 use acp_wire_api::framework::{ReadLog, ReadLogRequest, SpawnUnitRequest};
 use tokio::time::Instant;
 

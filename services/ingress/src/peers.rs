@@ -12,8 +12,8 @@ use std::{
 };
 
 use acp_base::{Failure, Name, Uid};
-use acp_io_client::{Client, Reporter};
-use acp_io_record::{publish, replace};
+use acp_io_rpc::{Client, Reporter};
+use acp_io_state_file::{publish, replace};
 use acp_wire_api::{
     Empty,
     agent::{ListMembers, WatchNode},

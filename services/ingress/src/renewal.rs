@@ -14,9 +14,9 @@ use std::{
 
 use acp_base::{Failure, Name};
 use acp_client::Connection;
-use acp_io_client::{Mirror, while_passing};
 use acp_io_daemon::wall_now;
-use acp_io_record::replace;
+use acp_io_rpc::{Mirror, while_passing};
+use acp_io_state_file::replace;
 use acp_wire_model::{
     Kind,
     certificate::{CertificateSpec, DEFAULT_ISSUER, IssuerSpec},

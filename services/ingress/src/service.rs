@@ -10,9 +10,9 @@ use std::{
 
 use acp_base::{Name, Uid};
 use acp_client::Connection;
-use acp_io_client::{Client, Mirror, Reporter};
 use acp_io_daemon::{Context, Health, Pace, Reconciler, wall_now};
-use acp_io_record::publish;
+use acp_io_rpc::{Client, Mirror, Reporter};
+use acp_io_state_file::publish;
 use acp_wire_model::{
     Kind,
     host_name::HostName,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use acp_base::{Failure, Uid};
 use acp_core_health::Question;
-use acp_io_client::Client;
 use acp_io_daemon::wall_now;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     cluster::{GetAt, GetAtRequest, ReadLog, ReadLogRequest},
     monitor::Cause,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::Name;
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::monitor::Score;
 use acp_wire_model::message::{ALARM, ALIVE, Message};
 use serde_json::json;

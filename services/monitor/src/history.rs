@@ -4,9 +4,9 @@ use std::{path::Path, sync::Arc};
 
 use acp_base::{Code, Failure, Mutex, Uid};
 use acp_core_health::days_until_full;
-use acp_io_client::Client;
 use acp_io_daemon::{Health, wall_now};
-use acp_io_series::{Sample, SeriesQuery, Store, StoreError};
+use acp_io_rpc::Client;
+use acp_io_time_series::{Sample, SeriesQuery, Store, StoreError};
 use acp_wire_api::{
     cluster::{Get, GetRequest},
     monitor::{AVERAGES_MAX, CpuAverages, FieldSeries, Series, SeriesRequest},

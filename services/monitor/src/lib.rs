@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use acp_base::{Code, Failure};
 use acp_core_health::Measurements;
-use acp_io_client::{Client, Mirror};
 use acp_io_daemon::{Call, Context, Daemon, Fatal, Pace, Router, boot_now};
+use acp_io_rpc::{Client, Mirror};
 use acp_wire_api::{
     Interface,
     monitor::{self, GetCpuAverages, GetScore, GetSeries, Score},

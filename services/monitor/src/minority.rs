@@ -9,8 +9,8 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::{Failure, Name, WallTime};
 use acp_core_health::{Alarm, MAJORITY, is_muted, message, unwritten};
-use acp_io_client::Client;
 use acp_io_daemon::{Context, Reconciler};
+use acp_io_rpc::Client;
 use acp_wire_api::{
     cluster::{Get, GetRequest},
     monitor::Score,

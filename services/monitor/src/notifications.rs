@@ -9,8 +9,8 @@ use std::{
 
 use acp_base::{Failure, Name, WallTime};
 use acp_core_health::{Alarm, is_muted, message, unmuted_ms};
-use acp_io_client::Client;
 use acp_io_daemon::Reconciler;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     cluster::{Update, UpdateRequest},
     monitor::Score,

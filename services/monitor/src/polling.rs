@@ -9,9 +9,9 @@ use std::{
 use acp_base::{Code, Failure, Name};
 use acp_client::conditions;
 use acp_core_health::Measurements;
-use acp_io_client::Client;
 use acp_io_daemon::{Context, Reconciler, boot_now};
-use acp_io_series::Sample;
+use acp_io_rpc::Client;
+use acp_io_time_series::Sample;
 use acp_wire_api::{
     Empty,
     cluster::{GetDomain, GetFailover, List, ListRequest, Outcome, Selector, WhatIf, WhatIfRequest},

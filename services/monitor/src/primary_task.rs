@@ -15,8 +15,8 @@ use std::{
 use acp_base::{Code, Failure, Name, Uid, WallTime};
 use acp_client::conditions;
 use acp_core_health::{Alarm, Alarms, Order, is_outdated};
-use acp_io_client::{Change, Client, Mirror, Reporter};
 use acp_io_daemon::{Context, Reconciler, boot_now, wall_settled};
+use acp_io_rpc::{Change, Client, Mirror, Reporter};
 use acp_wire_api::{
     cluster::{Create, CreateRequest, Delete, DeleteRequest, Get, GetRequest, Update, UpdateRequest},
     hub::MemberLiveness,

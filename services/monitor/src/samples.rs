@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_base::{Name, Uid};
-use acp_io_series::{FIELDS_MAX, Sample};
+use acp_io_time_series::{FIELDS_MAX, Sample};
 use acp_wire_model::{
     Kind, Object,
     object::{Facet, Slot},

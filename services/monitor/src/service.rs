@@ -8,8 +8,8 @@ use std::{
 
 use acp_base::{Name, Uid};
 use acp_core_health::{Health, Measurements, Question, RuleInput, Subject};
-use acp_io_client::{Change, Mirror};
 use acp_io_daemon::{Reconciler, boot_now, wall_now};
+use acp_io_rpc::{Change, Mirror};
 use acp_wire_api::monitor::{Cause, Score};
 use tokio::sync::{mpsc, watch};
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_core_netplan::{DesiredState, LinkKind, ObservedLink, Problem};
+use acp_core_network::{DesiredState, LinkKind, ObservedLink, Problem};
 
 use crate::observe::Observation;
 

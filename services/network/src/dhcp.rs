@@ -6,7 +6,7 @@
 //! dnsmasq runs as its own unprivileged user. It needs CAP_NET_BIND_SERVICE for port 67, CAP_NET_RAW to check that an
 //! address is free before it assigns it, and CAP_NET_ADMIN to answer a guest that has no address yet. If any of them is
 //! missing, no guest gets a lease (tested with dnsmasq 2.90, busybox udhcpc and the options of
-//! `acp_core_netplan::dhcp`). Its hosts directory is described in [`hosts`].
+//! `acp_core_network::dhcp`). Its hosts directory is described in [`hosts`].
 
 pub(crate) mod hosts;
 
@@ -16,13 +16,13 @@ use std::{
 };
 
 use acp_base::{Failure, Uid, sentence};
-use acp_core_netplan::{
+use acp_core_network::{
     DesiredNetwork,
     dhcp::{Resolver, UplinkOptions, arguments},
 };
-use acp_io_client::{Client, Unit};
 use acp_io_daemon::{Context, Pace, Reconciler, wall_now};
 use acp_io_failpoint::point;
+use acp_io_rpc::{Client, Unit};
 use acp_wire_api::{
     Empty,
     framework::{ListUnits, SpawnUnitRequest},

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, io, net::IpAddr};
 
 use acp_base::Uid;
-use acp_core_netplan::{Alias, OVERLAY_PORT, ObservedLink, Step, no_ipv6_sysctl, overlay_mac};
+use acp_core_network::{Alias, OVERLAY_PORT, ObservedLink, Step, no_ipv6_sysctl, overlay_mac};
 use acp_io_failpoint::point;
 use acp_io_netlink::{Netlink, NetlinkError, Vxlan};
 use rustix::io::Errno;

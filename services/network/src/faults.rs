@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
-use acp_core_netplan::{DesiredState, DesiredTap, Plan};
+use acp_core_network::{DesiredState, DesiredTap, Plan};
 
 /// Reasons why networks are not up.
 #[derive(Debug, Default)]

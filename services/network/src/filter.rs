@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Failure, sentence};
-use acp_core_netplan::{ForeignFilters, TABLE_NAME, TableContent, refused, tracking_probe};
+use acp_core_network::{ForeignFilters, TABLE_NAME, TableContent, refused, tracking_probe};
+use acp_io_command::Command;
 use acp_io_failpoint::point;
-use acp_io_process::Command;
 use serde_json::Value;
 
 use crate::metrics;

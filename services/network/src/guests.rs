@@ -1,7 +1,7 @@
 //! Guests behind firewalls on all nodes. They are watched only while a firewall on this node refers to one as a peer.
 
-use acp_core_netplan::{DesiredState, Members, members};
-use acp_io_client::{Client, Mirror};
+use acp_core_network::{DesiredState, Members, members};
+use acp_io_rpc::{Client, Mirror};
 use acp_wire_model::{Kind, network::NetworkSpec, peer::Peer, system::SystemSpec};
 
 /// Object kinds that determine which guests are behind which firewall.

@@ -23,9 +23,9 @@ mod switch;
 mod taps;
 mod uplinks;
 
-use acp_io_client::Mirror;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_io_netlink::{Monitor, Netlink};
+use acp_io_rpc::Mirror;
 use acp_wire_api::Interface;
 use acp_wire_model::Kind;
 use tokio::sync::{mpsc, watch};

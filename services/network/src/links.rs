@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use acp_core_netplan::{DesiredState, LinkKind, ObservedLink};
+use acp_core_network::{DesiredState, LinkKind, ObservedLink};
 use acp_wire_model::node::NodeLink;
 
 use crate::observe::Observation;

@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
 };
 
-use acp_core_netplan::{
+use acp_core_network::{
     Cidr, DesiredState, LinkKind, Mac, ObservedLink, ObservedOverlay, ObservedRoute, ObservedState,
     advertisements_sysctl,
 };

@@ -12,11 +12,11 @@ use std::{
 };
 
 use acp_base::{Failure, Uid, sentence};
-use acp_core_netplan::{PeerAddresses, TUNNEL_LINK, TUNNEL_PREFIX};
-use acp_io_client::Client;
+use acp_core_network::{PeerAddresses, TUNNEL_LINK, TUNNEL_PREFIX};
+use acp_io_command::Command;
 use acp_io_daemon::{Context, Pace, Reconciler};
 use acp_io_netlink::Netlink;
-use acp_io_process::Command;
+use acp_io_rpc::Client;
 use acp_wire_api::{Empty, agent::ListMembers, cluster::ListRequest};
 use acp_wire_model::{Kind, Object};
 use rustix::io::Errno;
@@ -205,7 +205,7 @@ impl PathFinder {
         match fs::read_to_string(&self.key_file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let key = self.wg(&["genkey"], String::new()).await?;
-                acp_io_record::replace(&self.key_file, key.as_bytes(), 0o600)
+                acp_io_state_file::replace(&self.key_file, key.as_bytes(), 0o600)
                     .map_err(|error| Failure::unavailable(format!("cannot store the tunnel's key: {error}")))?;
                 Ok(key)
             }

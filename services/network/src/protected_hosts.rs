@@ -11,9 +11,9 @@ use std::{
 };
 
 use acp_base::{Failure, Uid};
-use acp_core_netplan::{StoragePort, StorageServer};
-use acp_io_client::Mirror;
+use acp_core_network::{StoragePort, StorageServer};
 use acp_io_daemon::{Context, Pace, Reconciler};
+use acp_io_rpc::Mirror;
 use acp_wire_api::{Empty, agent::ListMembers, cluster::ListRequest};
 use acp_wire_model::{Kind, Object, node::GuestAccess, pool::PoolSpec, repository::Location};
 use serde::{Deserialize, Serialize};
@@ -62,7 +62,7 @@ impl HostFinder {
     /// Returns the reconciler and a receiver that starts with the result of the previous run.
     pub(crate) fn open(config: &Config, context: &Context) -> (Self, watch::Receiver<ProtectedHosts>) {
         let file = context.paths.state.join("protected-hosts.json");
-        let stored: ProtectedHosts = acp_io_record::read(&file, VERSION)
+        let stored: ProtectedHosts = acp_io_state_file::read(&file, VERSION)
             .inspect_err(|error| tracing::warn!(%error, "cannot read the protected hosts; searching them again"))
             .ok()
             .flatten()
@@ -88,7 +88,7 @@ impl HostFinder {
         self.find_servers(&mut hosts).await;
         self.found.send_if_modified(|known| std::mem::replace(known, hosts.clone()) != hosts);
         if hosts != self.stored {
-            acp_io_record::write(&self.file, VERSION, &hosts)
+            acp_io_state_file::write(&self.file, VERSION, &hosts)
                 .map_err(|error| Failure::unavailable(format!("cannot write {}: {error}", self.file.display())))?;
             self.stored = hosts;
         }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
-use acp_core_netplan::{DesiredState, DesiredTap, ObservedLink, bridge_link};
-use acp_io_client::Reporter;
+use acp_core_network::{DesiredState, DesiredTap, ObservedLink, bridge_link};
 use acp_io_netlink::Stats;
+use acp_io_rpc::Reporter;
 use acp_wire_model::{
     Kind,
     firewall::{FirewallStatus, Reach},

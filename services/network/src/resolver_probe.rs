@@ -10,7 +10,7 @@ use std::{
 };
 
 use acp_base::Uid;
-use acp_core_netplan::{DesiredNetwork, dhcp::Resolver};
+use acp_core_network::{DesiredNetwork, dhcp::Resolver};
 use acp_wire_model::{
     host_name::HostName,
     zone::{PROBE, RESOLVER},

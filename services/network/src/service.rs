@@ -14,13 +14,13 @@ use std::{
 };
 
 use acp_base::{Name, Uid, sentence};
-use acp_core_netplan::{
+use acp_core_network::{
     BRIDGE_FAMILY, DesiredBridge, DesiredState, ForeignFilters, NetworkInput, Plan, Problem, SystemInput, TABLE_FAMILY,
     bridge_document, dhcp::UplinkOptions, nft_document, plan, switch_link,
 };
-use acp_io_client::{Mirror, Reporter};
 use acp_io_daemon::{Context, Fatal, Health, Pace, Reconciler};
 use acp_io_netlink::{Monitor, Netlink, NetlinkError};
+use acp_io_rpc::{Mirror, Reporter};
 use acp_wire_model::{
     Kind,
     network::NetworkSpec,

@@ -10,8 +10,8 @@ mod vpp;
 use std::{collections::BTreeMap, fs, io, path::PathBuf, time::Duration};
 
 use acp_base::Failure;
-use acp_io_client::{Helper, Unit};
 use acp_io_daemon::{Context, Pace};
+use acp_io_rpc::{Helper, Unit};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

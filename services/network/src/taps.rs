@@ -3,12 +3,12 @@
 use std::{net::Ipv4Addr, os::fd::OwnedFd};
 
 use acp_base::{Failure, Name};
-use acp_core_netplan::{
+use acp_core_network::{
     Alias, Cidr, Mac, NetworkInput, ObservedLink, SystemInput, bridge_link, default_nic, no_ipv6_sysctl, sender, tap_of,
 };
-use acp_io_client::Mirror;
 use acp_io_failpoint::point;
 use acp_io_netlink::{Netlink, open_tap_queues};
+use acp_io_rpc::Mirror;
 use acp_wire_api::network::{GuestNetwork, IncomingSystem, OpenTapReply, OpenTapRequest};
 use acp_wire_model::{
     container::Link,

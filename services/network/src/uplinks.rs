@@ -21,11 +21,11 @@ use std::{
 };
 
 use acp_base::{Name, Uid, sentence};
-use acp_core_netplan::{ObservedLink, UplinkDecision, bridge_link, turn};
-use acp_io_client::Client;
+use acp_core_network::{ObservedLink, UplinkDecision, bridge_link, turn};
 use acp_io_daemon::{Context, Pace, Reconciler};
 use acp_io_failpoint::point;
 use acp_io_netlink::{Holdings, Netlink};
+use acp_io_rpc::Client;
 use acp_wire_model::network::{Bond, UplinkState};
 use tokio::sync::watch;
 

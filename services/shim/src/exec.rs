@@ -11,7 +11,7 @@ use std::{
     process::Command,
 };
 
-use acp_io_unit::{capability::Capability, launch::Launch};
+use acp_io_supervised_process::{capability::Capability, launch::Launch};
 use rustix::{
     fs::{FileType, Mode, OFlags, open},
     io::{Errno, fcntl_dupfd_cloexec},

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_io_unit::{close_on_exec, guard::VARIABLE};
+use acp_io_supervised_process::{close_on_exec, guard::VARIABLE};
 use nix::sys::{signal::Signal, signalfd::SignalFd};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},

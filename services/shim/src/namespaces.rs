@@ -8,7 +8,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use acp_io_unit::{
+use acp_io_supervised_process::{
     launch::{IDS, MOUNT},
     loop_device,
 };

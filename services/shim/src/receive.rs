@@ -8,7 +8,7 @@ use std::{
     os::fd::{AsFd, AsRawFd as _, OwnedFd},
 };
 
-use acp_io_unit::launch::{BYTES_MAX, DESCRIPTORS_MAX, Launch};
+use acp_io_supervised_process::launch::{BYTES_MAX, DESCRIPTORS_MAX, Launch};
 use rustix::{
     io::fcntl_dupfd_cloexec,
     net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg},

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_io_unit::{
+use acp_io_supervised_process::{
     close_on_exec,
     launch::Launch,
     procfs,

@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_io_unit::{Notification, bind_notify, receive_notification};
+use acp_io_supervised_process::{Notification, bind_notify, receive_notification};
 
 /// Maximum silence of a running program. It sends three signs of life in this time. A host that is too busy for all of
 /// them has been blocked for longer than a restart of the framework takes.

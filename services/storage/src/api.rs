@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_client::{Client, ServiceClient, find_declared};
 use acp_io_daemon::{CallContext, Context};
 use acp_io_jobs::Jobs;
+use acp_io_rpc::{Client, ServiceClient, find_declared};
 use acp_wire_api::{
     cluster::{Get, GetRequest},
     worker::FileRef,

@@ -5,8 +5,8 @@ use std::{io, os::fd::OwnedFd, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Uid};
 use acp_io_blockpool::{BlockPool, Config, Lvm, Rbd, Store};
-use acp_io_client::Backoff;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
+use acp_io_rpc::Backoff;
 use acp_wire_api::{Empty, Interface, block_pool as api};
 use acp_wire_model::pool::PoolDriver;
 use schemars::JsonSchema;

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, io, path::Path};
 
 use acp_base::{Failure, Name};
-use acp_core_storeplan::Source;
+use acp_core_storage::Source;
 use acp_wire_api::storage::{CatalogueReply, KnownImage};
 use acp_wire_model::image::Template;
 use serde::Deserialize;
@@ -77,7 +77,7 @@ fn merged(own: &str, path: &Path) -> Result<Catalogue, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use acp_core_storeplan::Checksum;
+    use acp_core_storage::Checksum;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use acp_base::{Failure, Name};
-use acp_io_client::{Client, Reporter, Unit};
+use acp_io_rpc::{Client, Reporter, Unit};
 use acp_wire_api::framework::SpawnUnitRequest;
 use acp_wire_model::{Kind, object::Facet};
 use rustix::pipe::{PipeFlags, pipe_with};

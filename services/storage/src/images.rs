@@ -3,10 +3,10 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name, Uid};
-use acp_core_storeplan::{Algorithm, Checksum, Source};
-use acp_io_client::UpgradedStream;
+use acp_core_storage::{Algorithm, Checksum, Source};
 use acp_io_daemon::{Call, new_uid};
 use acp_io_failpoint::point;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Access, Empty, Scope,
     cluster::{Delete, DeleteRequest, ListRequest},

@@ -10,9 +10,9 @@ mod receive;
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Change, Failure, Name, Uid};
-use acp_io_client::until;
 use acp_io_daemon::Pace;
 use acp_io_jobs::{InterruptedJob, JobHandle};
+use acp_io_rpc::until;
 use acp_wire_api::worker::{FileRequest, Remove};
 use serde_json::Value;
 use tokio::time::Instant;

@@ -13,7 +13,7 @@ use std::{
 
 use acp_base::{Name, Uid};
 use acp_io_failpoint::point;
-use acp_io_record::Draft;
+use acp_io_state_file::Draft;
 
 use crate::users::User;
 

@@ -5,9 +5,9 @@
 use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_storeplan::{Verdict, judge, overlap};
-use acp_io_client::{Helper, Unit, while_passing};
+use acp_core_storage::{Verdict, judge, overlap};
 use acp_io_daemon::Context;
+use acp_io_rpc::{Helper, Unit, while_passing};
 use acp_wire_api::{
     block_pool::{Check, CheckRequest},
     framework::SpawnUnitRequest,

@@ -3,10 +3,10 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_core_storeplan::{CHAIN_LAYERS_MAX, LayerId};
-use acp_io_client::UpgradedStream;
+use acp_core_storage::{CHAIN_LAYERS_MAX, LayerId};
 use acp_io_daemon::{Call, new_uid};
-use acp_io_pieces::{deliver, pass_changes};
+use acp_io_rpc::UpgradedStream;
+use acp_io_sparse_transfer::{deliver, pass_changes};
 use acp_wire_api::{
     Empty,
     storage::{

@@ -3,9 +3,9 @@
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
-use acp_io_client::UpgradedStream;
 use acp_io_daemon::Call;
-use acp_io_pieces::PIECE_BYTES;
+use acp_io_rpc::UpgradedStream;
+use acp_io_sparse_transfer::PIECE_BYTES;
 use acp_wire_api::{
     Empty,
     storage::{PACK_MAX, ReadImage, ReadImageRequest, ReadVolume, VolumeRequest, WriteVolume},

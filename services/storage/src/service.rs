@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use acp_base::{Name, Uid};
-use acp_io_client::{Change, Mirror, Reporter};
 use acp_io_daemon::{Context, wall_settled};
+use acp_io_rpc::{Change, Mirror, Reporter};
 use acp_wire_api::worker::Keep;
 use acp_wire_model::{
     Kind, Object,

@@ -3,8 +3,8 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Failure, Uid};
-use acp_io_client::{Mirror, Reporter, find_declared};
 use acp_io_daemon::{Call, Pace};
+use acp_io_rpc::{Mirror, Reporter, find_declared};
 use acp_wire_api::{
     Empty,
     cluster::GetRequest,

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::{Name, Uid};
-use acp_core_storeplan::PoolFile;
-use acp_io_client::Reporter;
+use acp_core_storage::PoolFile;
+use acp_io_rpc::Reporter;
 use acp_wire_api::worker::{FileInfo, ScanReply};
 use acp_wire_model::{
     Kind,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid, WallTime};
-use acp_core_storeplan::{LayerId, PoolFile};
+use acp_core_storage::{LayerId, PoolFile};
 use acp_io_daemon::Call;
 use acp_wire_api::{
     Empty,

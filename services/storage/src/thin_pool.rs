@@ -6,7 +6,7 @@ mod setup;
 use std::{path::Path, process::ExitCode, time::Duration};
 
 use acp_base::{Uid, sentence};
-use acp_io_process::{Command, ProcessError};
+use acp_io_command::{Command, ProcessError};
 use acp_wire_model::pool::split_thin_pool;
 use serde::{Deserialize, Serialize};
 

@@ -6,9 +6,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Mutex, Uid};
-use acp_io_client::{UpgradedStream, socket_pair};
 use acp_io_daemon::Call;
-use acp_io_pieces::{PIECE_BYTES, PieceHeader};
+use acp_io_rpc::{UpgradedStream, socket_pair};
+use acp_io_sparse_transfer::{PIECE_BYTES, PieceHeader};
 use acp_wire_api::{
     Empty,
     storage::{ImportImageRequest, UploadPart, UploadPartEnd, UploadPartRequest, WriteVolumeRequest},

@@ -6,44 +6,24 @@
 //! **Invariants**: every path is opened below the pool's directory without following links (`directory`). A file appears in `images/` or
 //! `volumes/` complete and durable or not at all (`staged`). `qemu-img` receives file descriptors and never resolves names in the pool.
 
-mod block;
-mod ceph;
-mod claim;
 mod config;
-mod covered;
-mod digest;
 mod directory;
-mod download;
+mod drivers;
 mod error;
-mod files;
-mod firmware;
-mod import;
+mod images;
 mod inventory;
 mod layers;
 mod lock;
-mod memory;
-mod mount;
-mod nbd;
-mod online;
-mod prepared;
 mod provisioning;
-mod reading;
-mod registry;
 mod reservation;
-mod retrieve;
-mod scratch;
 mod send;
 mod share;
-mod shared;
 mod sidecar;
 mod staged;
 mod tool;
 mod transfer;
 mod trust;
 mod volume;
-mod write_check;
-mod writing;
-mod zfs;
 
 use std::{
     collections::BTreeSet,
@@ -56,24 +36,27 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Mutex, Uid};
-use acp_core_storeplan::PoolFile;
+use acp_core_storage::PoolFile;
 use acp_io_daemon::{Context, Daemon, Fatal, Router};
 use acp_wire_api::{Empty, Interface, worker as api};
 use acp_wire_model::pool::PoolDriver;
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use ceph::rbd_access;
 pub use config::WorkerConfig;
+pub(crate) use drivers::ceph::rbd_access;
+pub use drivers::mount::main;
+pub(crate) use drivers::mount::{check_size, finds_nothing};
 pub(crate) use error::LACKS_FILES;
 pub use error::WorkerError;
-pub use mount::main;
-pub(crate) use mount::{check_size, finds_nothing};
 
-pub(crate) use digest::ZEROS_HASHED_MAX;
+pub(crate) use images::digest::ZEROS_HASHED_MAX;
 
 use directory::Directory;
+use drivers::write_check;
+use images::scratch;
 use inventory::Inventory;
+use layers::{covered, reading};
 
 /// The worker as a daemon.
 #[derive(Clone, Copy, Debug)]
@@ -142,7 +125,7 @@ impl Pool {
         let text = std::env::var(Self::VARIABLE).map_err(|error| wrong(&error))?;
         let pool: Self = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
         if pool.driver == PoolDriver::Directory {
-            acp_core_storeplan::check_path(&pool.path.to_string_lossy()).map_err(|error| wrong(&error))?;
+            acp_core_storage::check_path(&pool.path.to_string_lossy()).map_err(|error| wrong(&error))?;
         }
         Ok(pool)
     }

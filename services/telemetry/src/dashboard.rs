@@ -8,8 +8,8 @@ use std::{
 };
 
 use acp_base::{Mutex, Uid};
-use acp_io_client::Reporter;
 use acp_io_daemon::wall_now;
+use acp_io_rpc::Reporter;
 use acp_wire_model::{Kind, message::Message, object::Facet, pipeline::SourceStatus};
 use serde_json::{Value, json};
 use tokio::time::interval;

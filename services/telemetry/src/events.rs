@@ -10,8 +10,8 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
 use acp_client::{Connection, Event, EventFormatter, EventStart, home::CLUSTER};
-use acp_io_client::Client;
 use acp_io_daemon::wall_now;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest, GetStatus},

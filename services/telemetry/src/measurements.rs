@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use acp_base::Failure;
-use acp_io_client::Client;
 use acp_io_daemon::wall_now;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::ListRequest;
 use acp_wire_model::{
     Kind, Object, merge,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_base::{Failure, Name, Uid};
-use acp_io_client::Mirror;
+use acp_io_rpc::Mirror;
 use acp_wire_model::{
     message::{ALARM, ALIVE, EVENT, Message, SYSTEM_METRICS},
     object::DeclaredObject,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex as StdMutex, Uid};
-use acp_io_client::{Client, ServiceClient, Unit};
+use acp_io_rpc::{Client, ServiceClient, Unit};
 use acp_wire_api::{
     Empty,
     framework::{Limits, ListUnits, SpawnUnitRequest},

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use acp_io_client::persistently;
 use acp_io_daemon::Context;
+use acp_io_rpc::persistently;
 use acp_wire_api::pipeline::{FetchReply, Line};
 use acp_wire_model::{message::Message, pipeline::PipelineState};
 use serde_json::Value;

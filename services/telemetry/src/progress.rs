@@ -52,7 +52,7 @@ impl Progresses {
     /// Reads the stored progress and starts the writer task.
     pub(crate) fn start(state: &Path, context: &Context) -> io::Result<Self> {
         let path = state.join("progress.json");
-        let record = acp_io_record::read(&path, VERSION)?.unwrap_or_default();
+        let record = acp_io_state_file::read(&path, VERSION)?.unwrap_or_default();
         let all = Self { path, record: Arc::new(Mutex::new(record)), changed: Arc::default(), writing: Arc::default() };
         let (writer, drain) = (all.clone(), context.drain.clone());
         context.tasks.spawn("progress", async move {
@@ -124,9 +124,9 @@ impl Progresses {
 
     async fn write(&self) {
         let _alone = self.writing.lock().await;
-        let bytes = acp_io_record::to_bytes(VERSION, &*self.record.lock());
+        let bytes = acp_io_state_file::to_bytes(VERSION, &*self.record.lock());
         let path = self.path.clone();
-        let written = tokio::task::spawn_blocking(move || acp_io_record::replace(&path, &bytes?, 0o600));
+        let written = tokio::task::spawn_blocking(move || acp_io_state_file::replace(&path, &bytes?, 0o600));
         match written.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use acp_base::Mutex;
-use acp_io_client::Reporter;
+use acp_io_rpc::Reporter;
 use acp_wire_model::{
     Kind,
     object::Facet,

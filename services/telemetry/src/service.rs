@@ -7,8 +7,8 @@ use std::{
 };
 
 use acp_base::{Failure, Mutex, Name, Uid};
-use acp_io_client::{Change, Mirror, Reporter};
 use acp_io_daemon::{Context, Pace, boot_now, wall_now};
+use acp_io_rpc::{Change, Mirror, Reporter};
 use acp_wire_model::{
     Kind,
     pipeline::{PipelineSpec, PipelineState, Start},

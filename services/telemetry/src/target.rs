@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::telemetry::{Deliver, DeliverRequest};
 use acp_wire_model::message::Message;
 

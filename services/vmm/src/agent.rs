@@ -12,8 +12,8 @@ use std::{
 };
 
 use acp_base::{Change, Code, Failure, from_base64};
-use acp_io_client::persistently;
 use acp_io_daemon::wall_now;
+use acp_io_rpc::persistently;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},

@@ -3,9 +3,9 @@
 use std::pin::Pin;
 
 use acp_base::Failure;
-use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Router, Sink};
 use acp_io_qmp::{ErrorClass, ExecuteError};
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,
     vmm::{

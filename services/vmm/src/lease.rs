@@ -13,8 +13,8 @@ use std::{io, path::Path, time::Duration};
 
 use acp_base::{BootInstant, Change, Code, Failure};
 use acp_core_lease::{DeadMan, DeadManAction, Deadlines, Timing};
-use acp_io_alarm::Alarm;
 use acp_io_daemon::boot_now;
+use acp_io_linux::alarm::Alarm;
 use acp_wire_api::vmm::{ExtendLeaseRequest, MachineState, MachineStatus};
 use tokio::{
     sync::{mpsc, oneshot, watch},

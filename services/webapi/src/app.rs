@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::{Context, NodeFile, Quota, Tasks};
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_model::user::AUTH;
 use tokio_util::sync::CancellationToken;
 

@@ -55,6 +55,6 @@ fn make(certificate: &Path, key: &Path, node: &str) -> Result<(), Fatal> {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, format!("ACP node {node}"));
     let made = params.self_signed(&pair).map_err(|error| broken(&error))?;
-    let write = |path: &Path, text: String| acp_io_record::replace(path, text.as_bytes(), 0o600);
+    let write = |path: &Path, text: String| acp_io_state_file::replace(path, text.as_bytes(), 0o600);
     write(key, pair.serialize_pem()).and_then(|()| write(certificate, made.pem())).map_err(|error| broken(&error))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use acp_base::{Failure, Name};
 use acp_client::{Connection, home};
-use acp_io_client::{DEADLINE_DEFAULT, ServiceClient, UpgradedStream};
+use acp_io_rpc::{DEADLINE_DEFAULT, ServiceClient, UpgradedStream};
 use acp_wire_api::{
     Empty,
     vmm::{AttachConsole, AttachConsoleRequest, AttachDisplay, ScreenRequest},

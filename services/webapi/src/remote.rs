@@ -5,7 +5,7 @@
 use std::{future::ready, net::IpAddr, sync::Arc};
 
 use acp_base::{Code, Failure};
-use acp_io_client::{
+use acp_io_rpc::{
     UpgradedStream,
     remote::{End, FRAME_BYTES_MAX, carry},
 };

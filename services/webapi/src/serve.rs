@@ -60,7 +60,7 @@ async fn accept_all(listener: TcpListener, acceptor: TlsAcceptor, app: Arc<App>)
 /// Lets the kernel close a connection if the other side acknowledges no data. Otherwise clients could block connections
 /// by requesting pages without reading them.
 fn with_send_timeout(stream: TcpStream) -> TcpStream {
-    if let Err(error) = acp_io_client::remote::tune(&stream, UNREAD_MS_MAX) {
+    if let Err(error) = acp_io_rpc::remote::tune(&stream, UNREAD_MS_MAX) {
         tracing::debug!(%error, "cannot set the timeout of a connection");
     }
     stream

@@ -14,8 +14,8 @@ use std::{
 };
 
 use acp_base::{Failure, Mutex};
-use acp_io_client::Client;
 use acp_io_pki::{Fingerprint, random};
+use acp_io_rpc::Client;
 use tokio::time::timeout_at;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

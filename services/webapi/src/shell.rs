@@ -1,7 +1,7 @@
 //! Shells in containers, for browsers. A shell has a terminal of its own, and ends when the browser closes it.
 
 use acp_base::{Failure, Name};
-use acp_io_client::UpgradedStream;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::vmm::AttachProgram;
 use acp_wire_model::program::{Frame, Program, TerminalSize};
 use axum::{body::Bytes, extract::ws::Message};

@@ -4,8 +4,8 @@
 use std::{io, pin::pin};
 
 use acp_base::{ByteSize, Failure, Name};
-use acp_io_client::ServiceClient;
-use acp_io_pieces::{PlainReader, cut, deliver};
+use acp_io_rpc::ServiceClient;
+use acp_io_sparse_transfer::{PlainReader, cut, deliver};
 use acp_wire_api::storage::{ReadVolume, VolumeRequest, WriteVolume, WriteVolumeEnd, WriteVolumeRequest};
 use acp_wire_model::image::DiskFormat;
 use axum::{

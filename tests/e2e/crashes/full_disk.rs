@@ -1,5 +1,5 @@
 //! S6: full and read-only file systems. The cluster database, the logs and a pool of a separate node are on small file
-//! systems in memory. Disks that fail during a write are tested in `crates/io/store/tests`.
+//! systems in memory. Disks that fail during a write are tested in `crates/io/log-store/tests`.
 
 use acp_dev_testkit::{Node, guard, mount::Mount, node::CommandOutput, process::Identity, wait_for};
 use anyhow::{Context as _, Result, ensure};

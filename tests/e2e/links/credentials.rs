@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, process::Stdio, time::Duration};
 
 use acp_base::Uid;
 use acp_dev_testkit::wait_for;
-use acp_io_link::{Class, Link, LinkError};
+use acp_io_node_link::{Class, Link, LinkError};
 use acp_io_pki::{Authority, Certificate, NodeIdentity, NodeKey, Validity};
 use anyhow::{Context as _, Result, bail, ensure};
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
@@ -203,7 +203,7 @@ async fn join(door: &AgentAddress, text: &str, uid: Uid, key: &NodeKey) -> Resul
     let mut parts = text.split('.').skip(1);
     let fingerprint = parts.next().and_then(acp_io_pki::Fingerprint::parse).context("a token has a fingerprint")?;
     let secret = parts.next().context("a token has a secret")?;
-    let stream = acp_io_link::dial_to_join(door.address, fingerprint).await?;
+    let stream = acp_io_node_link::dial_to_join(door.address, fingerprint).await?;
     let link = Link::over(stream, &acp_io_daemon::Tasks::default()).await?;
     let mut hub = converse(&link, &opening("hub", json!({}))).await??;
     let request = acp_base::to_hex(key.request()?.der());

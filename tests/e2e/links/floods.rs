@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_dev_testkit::{process, varlink::Conversation, wait_for};
-use acp_io_link::{Class, limits};
+use acp_io_node_link::{Class, limits};
 use anyhow::{Context as _, Result, ensure};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, connect, socket_with};
 use serde_json::json;

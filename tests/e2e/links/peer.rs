@@ -7,7 +7,7 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 use acp_base::Uid;
 use acp_dev_lab::Member;
 use acp_io_daemon::Tasks;
-use acp_io_link::{Class, Conversation, ConversationHeader, Dialer, Link, LinkError};
+use acp_io_node_link::{Class, Conversation, ConversationHeader, Dialer, Link, LinkError};
 use acp_io_pki::{Certificate, NodeCredentials, NodeKey, Trust};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};

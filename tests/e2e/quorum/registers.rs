@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use acp_dev_history::{Action, Recorder, Violation, check};
+use acp_dev_linearizability::{Action, Recorder, Violation, check};
 use acp_dev_testkit::{objects, varlink::Conversation, wait_for};
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use acp_io_link::{Class, ConversationHeader, Link, LinkError};
+use acp_io_node_link::{Class, ConversationHeader, Link, LinkError};
 use acp_wire_api::MethodDescription;
 use anyhow::{Context as _, Result, ensure};
 use rustix::{

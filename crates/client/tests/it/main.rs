@@ -25,7 +25,7 @@ use acp_client::{
         job::{Job, JobState},
     },
 };
-use acp_dev_nodes::{Nodes, name, only};
+use acp_dev_fakes::{Nodes, name, only};
 use acp_io_daemon::Router;
 use futures_util::future::join_all;
 

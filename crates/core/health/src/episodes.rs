@@ -13,9 +13,9 @@ use acp_wire_model::Kind;
 use crate::{
     RuleInput,
     alarms::named,
-    bill,
-    blame::Roots,
+    root_cause::Roots,
     rules::{Finding, Strength, findings, of_complaint},
+    score,
 };
 
 /// Time without findings after which a problem is over. If it returns sooner, it is the same problem.
@@ -114,7 +114,7 @@ impl Health {
         }
         let questions: Vec<Question> = self.episodes.values().filter_map(question).collect();
         self.causes.retain(|question, _| questions.contains(question));
-        let score = bill::make(known, &Roots::of(&self.episodes), &self.episodes, &self.causes);
+        let score = score::make(known, &Roots::of(&self.episodes), &self.episodes, &self.causes);
         Score { at_ms: wall.0, ..score }
     }
 
@@ -167,7 +167,7 @@ impl Health {
         asked.filter(|question| !self.causes.contains_key(question)).collect()
     }
 
-    /// Returns the alarms of problems that exist but are not in the bill. Either they are now consequences of another
+    /// Returns the alarms of problems that exist but are not in the score. Either they are now consequences of another
     /// problem, for example systems on a node that is offline, or their hold time is not over on this monitor, while
     /// the previous primary has seen them for longer. These alarms must not end.
     pub fn beneath(&self) -> BTreeSet<Name> {

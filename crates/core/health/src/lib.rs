@@ -1,6 +1,6 @@
 //! Health of the cluster: finds problems and their causes, calculates the health score, and suggests remedies.
 //!
-//! The steps are `(status of all objects, time) -> findings -> episodes -> bill`. A rule finds problems at one instant.
+//! The steps are `(status of all objects, time) -> findings -> episodes -> score`. A rule finds problems at one instant.
 //! [`Health`] remembers since when they exist, waits for the hold time, and applies hysteresis to measured values. This
 //! crate does no I/O: it neither collects the data nor sends notifications, and does not store measurements.
 //!
@@ -9,13 +9,13 @@
 
 mod alarms;
 mod backups;
-mod bill;
-mod blame;
 mod episodes;
 mod forecast;
 mod measurements;
 mod remedy;
+mod root_cause;
 mod rules;
+mod score;
 mod subject;
 
 pub use alarms::{Alarm, Alarms, Order, is_muted, is_outdated, message, unmuted_ms, unwritten};

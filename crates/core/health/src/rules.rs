@@ -37,9 +37,8 @@ use self::{
     unused::unused,
 };
 use crate::{
-    Measurements, Subject,
-    blame::names,
-    remedy,
+    Measurements, Subject, remedy,
+    root_cause::names,
     subject::{Complaint, RemedyKind},
 };
 

@@ -3,7 +3,7 @@
 //! **Invariant**: QEMU never reads an untrusted VMDK descriptor. The caller opens the [`VmdkExtent`]s itself, and writes
 //! a new descriptor for them.
 
-use acp_core_storeplan::{InspectError, Qcow2, TABLE_BYTES, firmware, inspect};
+use acp_core_storage::{InspectError, Qcow2, TABLE_BYTES, firmware, inspect};
 use acp_wire_model::system::Firmware;
 
 use crate::{
@@ -42,7 +42,7 @@ pub struct VmdkExtent {
     pub flat_offset: Option<u64>,
 }
 
-/// Recognises a disk file by its name, its first [`HEAD_BYTES`](acp_core_storeplan::HEAD_BYTES), its last sector and
+/// Recognises a disk file by its name, its first [`HEAD_BYTES`](acp_core_storage::HEAD_BYTES), its last sector and
 /// its length. `is_raw`: the description says that it is a raw disk.
 pub fn recognise_disk(
     name: &str,

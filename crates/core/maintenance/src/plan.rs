@@ -1,7 +1,7 @@
 //! Effects of a maintenance on systems and on the quorum.
 
 use acp_base::{Name, listed};
-use acp_core_place::{Node, System, View};
+use acp_core_placement::{Node, System, View};
 use acp_wire_model::{
     entry::NodeStanding,
     maintenance::{Maintenance, MaintenanceAction},

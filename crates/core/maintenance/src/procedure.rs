@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{Name, WallTime};
-use acp_core_place::View;
+use acp_core_placement::View;
 use acp_wire_model::{
     maintenance::{Maintenance, MaintenanceAction, MaintenanceStep},
     node::NodeSpec,

@@ -36,7 +36,7 @@ const BYTES_PER_CACHE_BYTE: u64 = 8192;
 /// Size at which QEMU stops growing the caches of a qcow2 layer: 32 MiB of tables, and the reference counts.
 const LAYER_CACHE_MAX: ByteSize = ByteSize::mib(33);
 
-/// Maximum number of layers of a disk, as `core/storeplan` enforces it.
+/// Maximum number of layers of a disk, as `core/storage` enforces it.
 const LAYERS_MAX: u64 = 16;
 
 /// Minimum room above the guest's memory and the caches of its layers.

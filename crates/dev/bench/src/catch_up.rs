@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use acp_dev_testkit::{varlink, wait_for};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
 

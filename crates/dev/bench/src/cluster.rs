@@ -7,7 +7,7 @@ use std::{
 
 use acp_dev_lab::{Lab, Member, Plan};
 use acp_dev_testkit::{node, process::Identity, varlink, wait_for};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use anyhow::{Context as _, Result, bail};
 use serde_json::json;
 

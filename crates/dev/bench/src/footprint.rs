@@ -11,7 +11,7 @@ use std::{
 };
 
 use acp_dev_testkit::{Layout, Node, cgroup, process, record::Record, wait_for};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{

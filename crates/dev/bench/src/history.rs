@@ -9,8 +9,8 @@ use std::{
 
 use acp_base::Uid;
 use acp_dev_testkit::process;
-use acp_io_client::Client;
-use acp_io_series::{Sample, Store};
+use acp_io_rpc::Client;
+use acp_io_time_series::{Sample, Store};
 use acp_wire_api::{
     cluster::{Create, CreateRequest, Report as SlotReport},
     monitor::{GetSeries, SeriesRequest},

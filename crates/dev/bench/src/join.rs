@@ -65,7 +65,7 @@ fn join(cluster: &Cluster) -> Result<f64> {
 
 /// Returns whether n2 is online, or nothing if it is not a member.
 fn is_online(cluster: &Cluster) -> Result<Option<bool>> {
-    let client = acp_io_client::Client::new(cluster.member(1)?.layout.run());
+    let client = acp_io_rpc::Client::new(cluster.member(1)?.layout.run());
     let look = async { Ok(client.service("hub").deadline(LOOK_LIMIT).call::<ListNodes>(NodeFilter::default()).await?) };
     let hub::ListNodesReply { nodes, .. } = block_on(look)?;
     Ok(nodes.iter().find(|presence| presence.node.name.as_str() == "n2").map(|presence| presence.online))

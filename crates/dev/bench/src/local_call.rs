@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_dev_testkit::wait_for;
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{Empty, daemon::GetHealth};
 use anyhow::{Context as _, Result, ensure};
 use rustix::{

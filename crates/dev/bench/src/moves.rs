@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_dev_testkit::{node::acpctl_command, objects, wait_for};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     vmm::{MachineState, Watch},

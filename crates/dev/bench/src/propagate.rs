@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{Watch, WatchRequest};
 use acp_wire_model::Kind;
 use anyhow::{Context as _, Result};

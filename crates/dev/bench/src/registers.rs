@@ -12,7 +12,7 @@ use std::{
 };
 
 use acp_base::Uid;
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{Create, CreateRequest, Get, GetRequest, Update, UpdateRequest};
 use acp_wire_model::Kind;
 use anyhow::{Result, ensure};

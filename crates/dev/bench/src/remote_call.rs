@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{Empty, daemon::GetHealth};
 use anyhow::{Result, ensure};
 

@@ -1,7 +1,7 @@
 //! Measures the cost per node in domains of 100, 300 and 1,000 nodes, with the same number of changes in each.
 //!
 //! A thousand nodes would need a thousand processes. Instead, the real replication code runs in virtual time
-//! (`crates/dev/domain`), and its datagrams are encrypted and decrypted for real.
+//! (`crates/dev/sync-simulator`), and its datagrams are encrypted and decrypted for real.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use std::{
 };
 
 use acp_base::{BootInstant, Uid};
-use acp_dev_domain::scale::{Cost, SLOTS, VALUE_BYTES, domain, measure};
+use acp_dev_sync_simulator::scale::{Cost, SLOTS, VALUE_BYTES, domain, measure};
 use acp_io_datagram::{Arrival, Channel, GroupKey, Identity, KeyRing, Opener, Path, Sealer, limits::MTU_BYTES};
 use anyhow::{Context as _, Result, anyhow};
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_dev_testkit::{Node, node::acpctl_command, process, wait_for};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     vmm::{MachineState, Watch},

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::agent::{Measure, MeasureRequest};
 use anyhow::Result;
 

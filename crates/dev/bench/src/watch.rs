@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use acp_base::Uid;
-use acp_io_client::{Client, Replies};
+use acp_io_rpc::{Client, Replies};
 use acp_wire_api::cluster::{
     List, ListRequest, Publish, PublishRequest, Report as SlotReport, Watch, WatchChange, WatchRequest,
 };

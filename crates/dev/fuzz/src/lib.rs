@@ -39,8 +39,8 @@ const SHRINK_STEPS_MAX: u32 = 2_000;
 /// # Panics
 /// Panics if an input violates the property.
 pub fn check(crate_dir: &str, target: &str, property: impl Fn(&[u8])) {
-    let cases = CASES.saturating_mul(acp_dev_dice::times());
-    check_with(crate_dir, target, cases, acp_dev_dice::seed().unwrap_or_default(), property);
+    let cases = CASES.saturating_mul(acp_dev_seeded_rng::times());
+    check_with(crate_dir, target, cases, acp_dev_seeded_rng::seed().unwrap_or_default(), property);
 }
 
 fn check_with(crate_dir: &str, target: &str, cases: u32, seed: u64, property: impl Fn(&[u8])) {

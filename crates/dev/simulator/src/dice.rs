@@ -1,6 +1,6 @@
 //! The only source of random decisions.
 
-use acp_dev_dice::Random;
+use acp_dev_seeded_rng::Random;
 
 /// A pseudo-random number generator.
 #[derive(Debug)]

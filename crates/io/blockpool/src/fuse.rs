@@ -46,8 +46,10 @@ pub(crate) fn mount(pool: Arc<BlockPool>, owner: u32) -> io::Result<OwnedFd> {
     let channel = File::options().read(true).write(true).open("/dev/fuse")?;
     let number = channel.as_raw_fd().to_string();
     let options = [("fd", number.as_str()), ("rootmode", "40000"), ("user_id", "0"), ("group_id", "0")];
-    let root =
-        acp_io_mount::attach("fuse", &[&options[..], &[("allow_other", ""), ("default_permissions", "")]].concat())?;
+    let root = acp_io_linux::mount::attach(
+        "fuse",
+        &[&options[..], &[("allow_other", ""), ("default_permissions", "")]].concat(),
+    )?;
     let mut config = fuser::Config::default();
     config.n_threads = Some(THREADS);
     let server = Server { pool, owner, directories: Mutex::default() };

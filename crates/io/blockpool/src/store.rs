@@ -11,7 +11,7 @@ use std::{
 };
 
 use acp_base::sentence;
-use acp_io_process::{Command, Output};
+use acp_io_command::{Command, Output};
 use rustix::io::Errno;
 
 pub use lvm::Lvm;

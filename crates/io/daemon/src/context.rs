@@ -11,7 +11,7 @@ use std::{
 };
 
 use acp_base::{Mutex, Name, Uid};
-use acp_io_client::{Client, Reporter};
+use acp_io_rpc::{Client, Reporter};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, future::Future, io, path::Path, process::ExitCode, sync::Arc, time::Duration};
 
 use acp_base::Name;
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::Interface;
 use clap::{CommandFactory, FromArgMatches};
 use rustix::{
@@ -222,7 +222,7 @@ fn incarnation(state: &Path) -> u64 {
     let path = state.join("incarnation");
     let before = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u64>().ok()).unwrap_or(0);
     let now = crate::wall_now().0.max(before + 1);
-    if let Err(error) = acp_io_record::publish(&path, now.to_string().as_bytes()) {
+    if let Err(error) = acp_io_state_file::publish(&path, now.to_string().as_bytes()) {
         tracing::debug!(%error, "cannot store the incarnation: there is no state directory");
     }
     now

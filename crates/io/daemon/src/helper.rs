@@ -1,4 +1,4 @@
-//! Entry point of the programs that [`acp_io_client::Helper`] calls.
+//! Entry point of the programs that [`acp_io_rpc::Helper`] calls.
 
 use std::{
     io::{self, Write as _},
@@ -6,7 +6,7 @@ use std::{
     process::ExitCode,
 };
 
-use acp_io_client::HelperChannel;
+use acp_io_rpc::HelperChannel;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -13,7 +13,7 @@ use std::{
 use acp_base::{Mutex, Name, Uid};
 use serde::{Deserialize, Serialize};
 
-use acp_io_record::publish;
+use acp_io_state_file::publish;
 
 /// Name of the file in the run directory.
 const FILE: &str = "node.json";

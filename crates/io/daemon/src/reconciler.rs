@@ -19,7 +19,7 @@
 use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
 use acp_base::Mutex;
-use acp_io_client::Mirror;
+use acp_io_rpc::Mirror;
 use acp_wire_api::daemon::ReconcilerRun;
 use tokio::{
     sync::watch,

@@ -7,7 +7,7 @@ use std::{
 
 use acp_base::Uid;
 use acp_io_failpoint::point;
-use acp_io_record::{Draft, RecordError};
+use acp_io_state_file::{Draft, RecordError};
 use acp_wire_model::job::Job;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -30,7 +30,7 @@ pub(crate) fn path(directory: &Path, id: Uid) -> PathBuf {
 pub(crate) fn write(directory: &Path, record: &Record) -> io::Result<()> {
     let path = path(directory, record.job.id);
     // The data of a job can contain secrets, like a URL with credentials.
-    let draft = Draft::write(&path, &acp_io_record::to_bytes(VERSION, record)?, 0o600)?;
+    let draft = Draft::write(&path, &acp_io_state_file::to_bytes(VERSION, record)?, 0o600)?;
     point("jobs.record.aside-written")?;
     draft.place()?;
     Ok(point("jobs.record.renamed")?)
@@ -38,13 +38,13 @@ pub(crate) fn write(directory: &Path, record: &Record) -> io::Result<()> {
 
 /// Deletes the file of a job durably. A missing file is not an error.
 pub(crate) fn remove(directory: &Path, id: Uid) -> io::Result<()> {
-    acp_io_record::remove(&path(directory, id))
+    acp_io_state_file::remove(&path(directory, id))
 }
 
 /// Reads all records in a directory, oldest first. Damaged files are renamed, incomplete ones are deleted. A record of
 /// a newer version is an error.
 pub(crate) fn read_all(directory: &Path) -> Result<Vec<Record>, RecordError> {
-    let mut records: Vec<Record> = acp_io_record::read_all(directory, VERSION)?;
+    let mut records: Vec<Record> = acp_io_state_file::read_all(directory, VERSION)?;
     records.sort_by_key(|record| (record.job.started_ms, record.job.id));
     Ok(records)
 }

@@ -7,10 +7,10 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_client::Reporter;
 use acp_io_daemon::{new_uid, wall_now};
 use acp_io_failpoint::point;
-use acp_io_record::RecordError;
+use acp_io_rpc::Reporter;
+use acp_io_state_file::RecordError;
 use acp_wire_model::{
     Kind,
     job::{Job, JobError, JobState},
@@ -234,7 +234,7 @@ impl Jobs {
 
     fn store(&self, record: &Record) -> Result<(), Failure> {
         let directory = &self.shared.directory;
-        acp_io_record::with_reserve(directory, || file::write(directory, record))
+        acp_io_state_file::with_reserve(directory, || file::write(directory, record))
             .map_err(|error| broken(directory, &error))
     }
 
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     fn open(directory: &Path) -> (Jobs, Vec<InterruptedJob>) {
-        let reporter = Reporter::new(acp_io_client::Client::new(directory), 1);
+        let reporter = Reporter::new(acp_io_rpc::Client::new(directory), 1);
         Jobs::open(&directory.join("jobs"), "test", reporter).expect("a writable directory")
     }
 
@@ -379,7 +379,7 @@ mod tests {
         let path = file::path(&directory.path().join("jobs"), job.id());
         let newer = std::fs::read_to_string(&path).expect("there").replace("\"version\":1", "\"version\":7");
         std::fs::write(&path, &newer).expect("written");
-        let reporter = Reporter::new(acp_io_client::Client::new(directory.path()), 1);
+        let reporter = Reporter::new(acp_io_rpc::Client::new(directory.path()), 1);
         let failure = Jobs::open(&directory.path().join("jobs"), "test", reporter).expect_err("newer");
         assert_eq!(failure.code, Code::FailedPrecondition);
         assert!(failure.message.contains("has layout 7, but this version of ACP supports up to 1"), "{failure}");

@@ -4,7 +4,7 @@
 //! changes. [`open_tap`] creates a tap that exists as long as its file descriptor. All of them use the network
 //! namespace of the thread that calls `open`.
 //!
-//! `acp-core-netplan` computes the desired state of links. The caller checks before each change whether a link belongs
+//! `acp-core-network` computes the desired state of links. The caller checks before each change whether a link belongs
 //! to ACP.
 //!
 //! **Invariant**: if the kernel's description of a link cannot be parsed, the link is reported as [`Kind::Unknown`]. It

@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use acp_io_record::replace;
+use acp_io_state_file::replace;
 
 use crate::PkiError;
 

@@ -1,7 +1,7 @@
 //! Public key infrastructure of a cluster: the certificate authority, keys and certificates of nodes, TLS
 //! configurations, and the keys with which controllers sign checkpoints.
 //!
-//! Connections are in `io/link`. The control plane decides who may join and who is removed, and passes the list of
+//! Connections are in `io/node-link`. The control plane decides who may join and who is removed, and passes the list of
 //! removed nodes to [`Trust`].
 //!
 //! **Invariants**: a certificate contains only the cluster and the node ([`NodeIdentity`]). Nothing else from a signing

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use acp_base::Uid;
-use acp_io_store::StoreError;
+use acp_io_log_store::StoreError;
 
 /// The log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -209,7 +209,7 @@ impl OpenError {
                 Self::Damaged { path: path.to_owned(), what: source.to_string() }
             }
             // On a full disk, even reading can fail, because SQLite cannot extend the index of the write-ahead log.
-            _ if path.parent().is_some_and(|directory| !acp_io_store::has_room(directory)) => {
+            _ if path.parent().is_some_and(|directory| !acp_io_log_store::has_room(directory)) => {
                 let path = path.display();
                 let reason = format!("{source}; there is no room left on the file system of {path}: make room");
                 Self::Store { doing, reason }

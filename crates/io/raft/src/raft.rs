@@ -215,7 +215,7 @@ impl<M: Machine> Raft<M> {
         }
         // With several voters, a full disk makes this node step down instead.
         let directory = &self.shared.options.directory;
-        if self.shared.status.borrow().voters.len() == 1 && !acp_io_store::has_room(directory) {
+        if self.shared.status.borrow().voters.len() == 1 && !acp_io_log_store::has_room(directory) {
             return Err(ProposeError::Full(directory.clone()));
         }
         let taken = AppendFlag::watched();

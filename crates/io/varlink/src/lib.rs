@@ -1,7 +1,7 @@
 //! Varlink messages over Unix sockets, for clients and servers.
 //!
 //! Framing, size limits and file descriptors are implemented here and not taken from zlink (see `docs/adr/0001`).
-//! Dispatching of calls is in `acp-io-daemon`, connecting and retries are in `acp-io-client`.
+//! Dispatching of calls is in `acp-io-daemon`, connecting and retries are in `acp-io-rpc`.
 //!
 //! **Invariants**: a message larger than the limit of the reader is never completely in memory. The memory of all
 //! connections of a daemon together is limited too ([`Budget`]). A message must be complete within a time limit.

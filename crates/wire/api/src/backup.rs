@@ -52,7 +52,7 @@ interface! {
         => POST deleteBackup "/backups/{repository}/{system}/delete" "--yes backup delete";
     /// Lists a directory in a backup or a snapshot. A small virtual machine reads the disks, which needs libguestfs.
     Once ListFiles(FilesRequest) -> ListFilesReply, Write, [], system system => POST listFiles "/systems/{name}/files";
-    /// Sends a file of a backup or a snapshot, or a directory as a tar archive, in the format of `acp-io-pieces` for changes.
+    /// Sends a file of a backup or a snapshot, or a directory as a tar archive, in the format of `acp-io-sparse-transfer` for changes.
     /// The mark of the end is missing if not everything could be read.
     Upgrade ReadFiles(FilesRequest) -> ReadFilesReply, Write, [], system system;
     /// Returns the socket at which a system that is being restored reads a disk of its backup.

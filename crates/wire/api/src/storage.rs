@@ -51,7 +51,7 @@ interface! {
     Once CloneVolume(CloneVolumeRequest) -> StartedJob, Write, ["hypervisor"], volume pool volume => POST cloneVolume "/volumes/{pool}/{volume}/clone";
     /// Copies or moves an unused volume to another pool or node.
     Once CopyVolume(CopyVolumeRequest) -> StartedJob, Write, [], volume pool volume => POST copyVolume "/volumes/{pool}/{volume}/copy";
-    /// Uploads a new volume in parts without holes, in the format of `acp-io-pieces`. The last message is a
+    /// Uploads a new volume in parts without holes, in the format of `acp-io-sparse-transfer`. The last message is a
     /// `WriteVolumeEnd` in JSON.
     Upgrade WriteVolume(WriteVolumeRequest) -> Empty, Write, ["backup", "storage", "node"], volume pool volume;
     /// Downloads an unused volume in the same format.
@@ -106,7 +106,7 @@ interface! {
     /// socket is open, no file that the layer depends on is merged.
     Once OpenLayer(OpenLayerRequest) -> OpenLayerReply, Internal, ["backup"];
     /// Creates a frozen layer from the changes since another restore point, which follow in the format of
-    /// `acp-io-pieces`. The layer appears when all changes are on disk. The last message is the same as for
+    /// `acp-io-sparse-transfer`. The layer appears when all changes are on disk. The last message is the same as for
     /// `WriteVolume`. Another node can only write replicas of its own systems.
     Upgrade WriteLayer(WriteLayerRequest) -> Empty, Internal, ["backup", "node"];
     /// Makes a restore point the base for the next backup or replica, in place of the last one.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use acp_base::{Change, Failure, Name};
 use acp_client::Connection;
 use acp_core_system::dependency::{self, Readiness};
-use acp_io_client::Backoff;
+use acp_io_rpc::Backoff;
 use acp_wire_api::{
     Method,
     hypervisor::{ShutdownSystem, ShutdownSystemRequest, StartSystem, SystemRequest},

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name};
-use acp_io_client::until;
+use acp_io_rpc::until;
 use acp_wire_api::telemetry::{Send, SendRequest};
 use acp_wire_model::{Kind, Object, message::Message, object::Facet, pipeline::SourceStatus};
 use serde_json::json;

@@ -3,8 +3,8 @@
 use std::{fs::File, io, os::unix::fs::OpenOptionsExt as _, path::Path, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Failure, Name};
-use acp_io_client::UpgradedStream;
-use acp_io_pieces::{TransferError, deliver, send, take};
+use acp_io_rpc::UpgradedStream;
+use acp_io_sparse_transfer::{TransferError, deliver, send, take};
 use acp_wire_api::storage::{
     CloneVolume, CloneVolumeRequest, CopyVolume, CopyVolumeRequest, PACK_MAX, ReadVolume, VolumeRequest, WriteVolume,
     WriteVolumeEnd, WriteVolumeRequest,

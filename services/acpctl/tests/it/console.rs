@@ -39,7 +39,7 @@ pub(crate) fn add_vmm(node: &mut Node) -> Arc<AtomicU32> {
         let life = counted.fetch_add(1, Ordering::Relaxed);
         let position = call.request.position.unwrap_or(1000);
         let screen = call.request.screen.map(|size| format!("{} by {}: ", size.columns, size.rows)).unwrap_or_default();
-        let serve = move |mut io: acp_io_client::UpgradedStream| async move {
+        let serve = move |mut io: acp_io_rpc::UpgradedStream| async move {
             io.write_all(format!("life {life} at {position}\r\n").as_bytes()).await.expect("the terminal reads");
             let mut byte = [0];
             while let Ok(1) = io.read(&mut byte).await {

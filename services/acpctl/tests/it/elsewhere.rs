@@ -7,10 +7,10 @@ use std::{
 };
 
 use acp_base::{Code, Failure};
-use acp_dev_nodes::{LIMIT, Nodes};
-use acp_io_client::UpgradedStream;
+use acp_dev_fakes::{LIMIT, Nodes};
 use acp_io_daemon::Router;
-use acp_io_pieces::take;
+use acp_io_rpc::UpgradedStream;
+use acp_io_sparse_transfer::take;
 use acp_wire_api::{
     Empty, Method,
     framework::{ReadLog, ReadLogReply},

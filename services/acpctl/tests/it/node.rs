@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_base::{Failure, Uid};
-use acp_dev_nodes::Nodes;
+use acp_dev_fakes::Nodes;
 use acp_io_daemon::{Context, Router};
 use acp_wire_api::{
     Interface, Method,

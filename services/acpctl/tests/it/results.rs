@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use acp_dev_nodes::Nodes;
+use acp_dev_fakes::Nodes;
 use serde_json::json;
 use tokio::{io::AsyncReadExt as _, net::UnixListener, time::timeout};
 

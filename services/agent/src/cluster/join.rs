@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use acp_base::Failure;
 use acp_io_failpoint::point;
-use acp_io_link::{Class, Link, dial_to_join};
+use acp_io_node_link::{Class, Link, dial_to_join};
 use acp_io_pki::Fingerprint;
 use acp_wire_api::{
     agent::{JoinClusterRequest, JoinReply},

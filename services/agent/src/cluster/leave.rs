@@ -107,7 +107,7 @@ async fn is_out(node: &Node, member: &Arc<Member>) -> bool {
     for controller in member.controllers().into_iter().filter(|controller| controller.uid != member.me) {
         let (member, tasks) = (Arc::clone(member), node.context.tasks.clone());
         asked.spawn(async move {
-            let link = dial::link(&member, &controller, acp_io_link::Class::Control, &tasks);
+            let link = dial::link(&member, &controller, acp_io_node_link::Class::Control, &tasks);
             let met = timeout(limit(&member).min(HUB_LIMIT), link).await;
             matches!(met, Ok(Err(unreached)) if unreached.is_removed)
         });

@@ -8,7 +8,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_io_daemon::{Call, Sink};
-use acp_io_link::{dial_to_ask, dial_to_join};
+use acp_io_node_link::{dial_to_ask, dial_to_join};
 use acp_io_pki::Fingerprint;
 use acp_wire_api::{
     agent::{RequestJoin, RequestJoinReply, RequestJoinRequest},

@@ -12,7 +12,7 @@ async fn one_connection_too_many_is_rejected_without_affecting_others() {
     let key = n1.hub.key("ops", Scope::Admin, None);
     n1.knows(&n1.hub).await;
     n2.knows(&n1.hub).await;
-    let max = acp_io_link::limits::CONVERSATIONS_MAX;
+    let max = acp_io_node_link::limits::CONVERSATIONS_MAX;
     let mut open = Vec::new();
     for number in 0..max {
         let opened = n1.open(wanted("network", Some(n2), Some(&key))).await;

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, time::Duration};
 use acp_base::{Code, Uid};
 use acp_dev_wait::wait_for_async;
 use acp_io_daemon::{Tasks, new_uid};
-use acp_io_link::{CertificateRejection, Class, ConversationHeader, Dialer, Link, LinkError};
+use acp_io_node_link::{CertificateRejection, Class, ConversationHeader, Dialer, Link, LinkError};
 use acp_io_pki::{Authority, NodeCredentials, NodeKey, Trust, Validity};
 use acp_wire_api::Scope;
 use rustls::pki_types::UnixTime;

@@ -134,7 +134,7 @@ async fn an_unrecorded_cluster_is_found_again() {
 }
 
 /// Waits until a client that watches the node receives this name and these excluded units.
-async fn wait_told(told: &mut acp_io_client::Replies<api::WatchNode>, name: &str, withheld: &[&str]) {
+async fn wait_told(told: &mut acp_io_rpc::Replies<api::WatchNode>, name: &str, withheld: &[&str]) {
     let waiting = async {
         loop {
             let reply = told.next().await.expect("it goes on").expect("it answers");

@@ -47,7 +47,7 @@ async fn an_unreachable_node_is_called_over_its_own_link_with_a_key() {
     n1.hub.revoke_key("ops");
     n1.knows(&n1.hub).await;
     // A new client is used, because a call on the old connection may fail while that is being closed.
-    let fresh = acp_io_client::Client::new(n2.directory.path());
+    let fresh = acp_io_rpc::Client::new(n2.directory.path());
     let service = fresh.on(Some(&hidden.name)).with_key(&key).service("network").deadline(LIMIT);
     assert_eq!(delete(&service, "d").await.expect_err("revoked").code, Code::PermissionDenied);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::{Code, Failure};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::Replies;
+use acp_io_rpc::Replies;
 use acp_wire_api::{
     agent::{self as api, LeaveClusterRequest, RequestJoin, RequestJoinReply, RequestJoinRequest},
     hub::JoinOutcome,

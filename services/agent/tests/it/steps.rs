@@ -7,7 +7,7 @@ use std::{
 
 use acp_base::{Failure, Name};
 use acp_dev_wait::wait_for_async;
-use acp_io_client::{Client, ServiceClient};
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{
     Empty,
     agent::{self as api, JoinClusterRequest, LeaveClusterRequest},

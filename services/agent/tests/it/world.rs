@@ -13,8 +13,8 @@ use std::{
 use acp_agent::{Agent, Config};
 use acp_base::{Failure, Name, Uid};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::{Client, ServiceClient, UpgradedStream};
 use acp_io_daemon::{Context, Daemon, Router};
+use acp_io_rpc::{Client, ServiceClient, UpgradedStream};
 use acp_wire_api::{
     Empty,
     agent::{self as api, AgentStatus, InitClusterRequest, JoinClusterRequest, JoinReply, OpenReply, OpenRequest},

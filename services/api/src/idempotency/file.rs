@@ -10,17 +10,17 @@ use super::{Record, Ticket};
 /// Format version of a record.
 const LAYOUT: u64 = 1;
 
-pub(super) fn read_all(directory: &Path) -> Result<Vec<Record>, acp_io_record::RecordError> {
-    acp_io_record::read_all(directory, LAYOUT)
+pub(super) fn read_all(directory: &Path) -> Result<Vec<Record>, acp_io_state_file::RecordError> {
+    acp_io_state_file::read_all(directory, LAYOUT)
 }
 
 pub(super) fn read(directory: &Path, ticket: &Ticket) -> io::Result<Option<Record>> {
-    Ok(acp_io_record::read(&path(directory, ticket), LAYOUT)?)
+    Ok(acp_io_state_file::read(&path(directory, ticket), LAYOUT)?)
 }
 
 /// Writes a record. It survives a crash once this function returns.
 pub(super) fn write(directory: &Path, ticket: &Ticket, record: &Record) -> io::Result<()> {
-    acp_io_record::write(&path(directory, ticket), LAYOUT, record)
+    acp_io_state_file::write(&path(directory, ticket), LAYOUT, record)
 }
 
 /// Removes a record. If that fails, the next process removes it.

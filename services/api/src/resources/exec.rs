@@ -1,7 +1,7 @@
 //! Execution of programs in a system. They get no input, and the response contains their complete output.
 
 use acp_base::{Code, Failure, Name};
-use acp_io_client::UpgradedStream;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::vmm::{AttachProgram, Execute};
 use acp_wire_model::{
     program::{Frame, Program},

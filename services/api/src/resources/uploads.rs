@@ -1,7 +1,7 @@
 //! Uploads of images, volumes and virtual machines in parts, which can continue after an interruption.
 
 use acp_base::{ByteSize, Failure, Name, to_base64};
-use acp_io_client::UpgradedStream;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     backup::{
         UploadImportPart,

@@ -293,7 +293,7 @@ fn store_host_keys(server: &SftpLocation, file: &Path) -> io::Result<()> {
         return Err(io::Error::other(format!("no SSH server responds at {host}, port {port}")));
     }
     file.parent().map(fs::create_dir_all).transpose()?;
-    acp_io_record::replace(file, keys.as_bytes(), 0o600)
+    acp_io_state_file::replace(file, keys.as_bytes(), 0o600)
 }
 
 /// Runs a program of a Debian package, and returns its output.

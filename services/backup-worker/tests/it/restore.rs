@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::FileExt as _, process::Command, time::Duration};
 
 use acp_base::{ByteSize, Code};
-use acp_io_pieces::read_change;
+use acp_io_sparse_transfer::read_change;
 use acp_wire_api::{Empty, backup::worker as api};
 use acp_wire_model::volume::Extent;
 

@@ -14,7 +14,7 @@ use std::{
 
 use acp_base::{Code, Failure, Uid};
 use acp_dev_wait::{wait_for, wait_for_async};
-use acp_io_client::{Client, ServiceClient};
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::backup::{BackedUpState, worker as api};
 use acp_wire_model::volume::Extent;
 use nix::{

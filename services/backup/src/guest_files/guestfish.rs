@@ -3,9 +3,9 @@
 use std::{io, time::Duration};
 
 use acp_base::{Code, Failure, Name};
-use acp_io_client::{Unit, UpgradedStream, socket_pair};
 use acp_io_daemon::{Context, new_uid};
-use acp_io_pieces::ChangeHeader;
+use acp_io_rpc::{Unit, UpgradedStream, socket_pair};
+use acp_io_sparse_transfer::ChangeHeader;
 use acp_wire_api::{Empty, framework::SpawnUnitRequest, hypervisor::GetNode};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},

@@ -4,9 +4,9 @@ use std::{fs::File, io, os::fd::OwnedFd, sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure};
 use acp_core_import::reader::{Conversion, GuestOrder, ReaderMessage, ReaderOrder, Survey};
-use acp_io_client::{Unit, socket_pair};
 use acp_io_daemon::Context;
 use acp_io_jobs::JobHandle;
+use acp_io_rpc::{Unit, socket_pair};
 use acp_wire_api::{backup::import::ImportMachineRequest, framework::SpawnUnitRequest};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},

@@ -13,8 +13,8 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure, Name};
-use acp_io_client::UpgradedStream;
 use acp_io_daemon::Pace;
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,
     backup::import::{ImportMachineRequest, ImportPartEnd, ImportPartRequest, UploadProgress},
@@ -139,7 +139,7 @@ fn store(api: &Api, request: &ImportPartRequest, part: &[u8]) -> Result<UploadPr
 
 /// Deletes an upload, if it exists. A job that has opened it continues.
 pub(crate) fn remove(api: &Api, upload: &Name) -> Result<Empty, Failure> {
-    acp_io_record::remove(&directory(api).join(upload.as_str())).map(|_removed| Empty {}).map_err(failed)
+    acp_io_state_file::remove(&directory(api).join(upload.as_str())).map(|_removed| Empty {}).map_err(failed)
 }
 
 /// Deletes idle uploads, until the daemon shuts down.
@@ -150,7 +150,7 @@ pub(crate) async fn expire(api: Api) {
             for entry in fs::read_dir(directory(&api))? {
                 let entry = entry?;
                 if entry.metadata()?.modified()?.elapsed().is_ok_and(|idle| idle > IDLE_MAX) {
-                    acp_io_record::remove(&entry.path())?;
+                    acp_io_state_file::remove(&entry.path())?;
                 }
             }
             Ok::<_, io::Error>(())

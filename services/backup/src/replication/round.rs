@@ -6,11 +6,11 @@
 use std::{io, sync::Arc, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
-use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::new_uid;
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
-use acp_io_pieces::{ChangeHeader, TransferError, deliver};
+use acp_io_rpc::{Client, ServiceClient};
+use acp_io_sparse_transfer::{ChangeHeader, TransferError, deliver};
 use acp_wire_api::{
     hypervisor::TakeRestorePointRequest,
     storage::{

@@ -9,10 +9,10 @@ use std::sync::{
 
 use acp_backup::{Backup, Config};
 use acp_base::{Code, Failure, Name, Uid};
-use acp_dev_nodes::{ClusterStandIn, FrameworkStandIn, LIMIT};
+use acp_dev_fakes::{ClusterStandIn, FrameworkStandIn, LIMIT};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::ServiceClient;
 use acp_io_daemon::{Context, Daemon as _};
+use acp_io_rpc::ServiceClient;
 use acp_wire_api::{
     backup::{BackupsRequest, CreateBackup, CreateBackupRequest, DeleteBackup, ListBackups, RestoreBackup},
     jobs::{Cancel, Get, JobRequest},

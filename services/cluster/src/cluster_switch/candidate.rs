@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::{Failure, Uid};
 use acp_core_cdb::{Outcome, State};
-use acp_io_client::{Client, ServiceClient};
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{
     Empty,
     cluster::{ControllerKey, FollowReply},

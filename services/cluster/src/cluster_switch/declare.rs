@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::{Failure, Name};
 use acp_core_cdb::State;
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::hub::{Proposal, Propose, ProposeRequest};
 use acp_wire_model::entry::Action;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     hub::{Found, FoundReply, FoundRequest, GetQuorum, Retire},

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{BootInstant, Uid};
 use acp_core_cdb::RemoteSlot;
-use acp_core_sync::{Slot, SlotKey, Sync};
+use acp_core_status_sync::{Slot, SlotKey, Sync};
 
 use super::{rollup, roster::Roster, value};
 use crate::{

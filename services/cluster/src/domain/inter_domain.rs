@@ -4,13 +4,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{BootInstant, Failure, Uid};
+use acp_core_status_sync::{LinkId, Origin, Sync, limits::SILENT_AFTER, wire::OriginPosition};
 use acp_core_swim::{
     Ring, State,
     relays::{RELAYS, ranked},
 };
-use acp_core_sync::{LinkId, Origin, Sync, limits::SILENT_AFTER, wire::OriginPosition};
-use acp_io_client::Client;
 use acp_io_daemon::{Tasks, boot_now};
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{DomainLink, RelayRequest};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;

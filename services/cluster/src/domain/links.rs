@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Failure, Name, Uid, from_base64, to_base64};
-use acp_io_client::{Client, Replies};
 use acp_io_daemon::Tasks;
+use acp_io_rpc::{Client, Replies};
 use acp_wire_api::cluster::{AskRelay, AskRelayRequest, Relay, RelayPosition, RelayReply, RelayRequest};
 use tokio::{
     sync::{mpsc, oneshot, watch},

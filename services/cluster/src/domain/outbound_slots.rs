@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use acp_base::BootInstant;
 use acp_core_cdb::PendingSlots;
-use acp_core_sync::SlotKey;
+use acp_core_status_sync::SlotKey;
 use acp_io_daemon::boot_now;
 use acp_wire_model::object::Facet;
 

@@ -3,8 +3,8 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use acp_base::{BootInstant, Failure, Name, Uid};
+use acp_core_status_sync::OriginState;
 use acp_core_swim::State;
-use acp_core_sync::OriginState;
 use acp_io_daemon::boot_now;
 use acp_io_datagram::{limits::MTU_BYTES, selftest};
 use acp_wire_api::{

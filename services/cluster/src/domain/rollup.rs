@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::BootInstant;
-use acp_core_sync::SlotKey;
+use acp_core_status_sync::SlotKey;
 use acp_wire_model::{Kind, object::Facet};
 
 /// Publishing interval. A node with a hundred systems then sends 2 KB/s to other domains.

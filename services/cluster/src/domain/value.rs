@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use acp_base::{BootInstant, Name, Uid};
 use acp_core_cdb::{RemoteSlot, RemoteValue, SlotId, SlotRecord};
-use acp_core_sync::{Slot, SlotKey};
+use acp_core_status_sync::{Slot, SlotKey};
 use serde_json::Value;
 
 /// Returns the key that the replication uses for a slot. The reporter is without its node, because the node is the

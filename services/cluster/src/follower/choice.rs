@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::Failure;
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
     agent::ListMembers,

@@ -1,7 +1,7 @@
 //! Reasons for leaving a source, and their messages.
 
 use acp_base::Failure;
-use acp_io_store::StoreError;
+use acp_io_log_store::StoreError;
 use tokio::time::Instant;
 
 use super::{AVOID, DEPARTED, Follower};

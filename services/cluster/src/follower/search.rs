@@ -2,7 +2,7 @@
 
 use std::{fmt, future::Future, pin::Pin};
 
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::FollowRequest;
 
 use super::choice;

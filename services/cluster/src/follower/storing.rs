@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use acp_io_store::StoreError;
+use acp_io_log_store::StoreError;
 use tokio::time::sleep;
 
 use super::Follower;

@@ -1,6 +1,6 @@
 //! Handlers for rebalancing.
 //!
-//! Not part of this module: which migration is best (`acp_core_place`).
+//! Not part of this module: which migration is best (`acp_core_placement`).
 //!
 //! **Invariant**: a plan contains only migrations that the hypervisors of both nodes have confirmed.
 
@@ -12,7 +12,7 @@ use std::{
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_core_cdb::{Spec, State};
-use acp_core_place::{BalanceFacts, Balancer, Migration, View};
+use acp_core_placement::{BalanceFacts, Balancer, Migration, View};
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::{
     Empty,

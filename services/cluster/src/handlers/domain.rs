@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use acp_base::{Failure, from_base64, to_base64};
-use acp_core_sync::limits::Config;
+use acp_core_status_sync::limits::Config;
 use acp_io_daemon::{Call, Sink};
 use acp_wire_api::cluster::{AskRelay, Domain, GetDomain, Relay, RelayReply};
 use tokio::time::timeout;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use acp_base::Failure;
 use acp_core_cdb::{Hash, decode};
 use acp_io_daemon::{Call, Sink};
-use acp_io_store::{Row, StoreError};
+use acp_io_log_store::{Row, StoreError};
 use acp_wire_api::cluster::{LogEntry, ReadLog, ReadLogReply, VerifyLog, VerifyLogReply};
 use serde_json::json;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use acp_base::{Change, Code, Failure, Name, listed};
 use acp_core_cdb::State;
-use acp_io_client::{Client, until};
 use acp_io_daemon::Call;
+use acp_io_rpc::{Client, until};
 use acp_wire_api::{
     Empty, Method,
     daemon::GetHealth,

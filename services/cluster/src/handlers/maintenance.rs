@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use acp_base::{Code, Failure, Name};
 use acp_core_maintenance::{begin, end, upgrade::may_maintain};
-use acp_io_client::until;
 use acp_io_daemon::{Call, wall_now};
+use acp_io_rpc::until;
 use acp_wire_api::{
     Empty,
     cluster::{

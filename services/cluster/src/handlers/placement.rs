@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use acp_base::{Failure, Name, Uid, by_reason};
 use acp_core_cdb::{State, decode};
-use acp_core_place::{self as place, Change, RejectReason, what_if};
+use acp_core_placement::{self as place, Change, RejectReason, what_if};
 use acp_core_system::priority::reservable_cpu;
 use acp_io_daemon::{Call, wall_now};
 use acp_wire_api::cluster::{

@@ -1,6 +1,6 @@
 //! Migrates the systems of this node to other nodes for its maintenance.
 //!
-//! Not part of this module: which node is best (`acp_core_place`), and the migration itself, which the local hypervisor
+//! Not part of this module: which node is best (`acp_core_placement`), and the migration itself, which the local hypervisor
 //! service does.
 //!
 //! **Invariant**: a system is migrated only to a node whose hypervisor has confirmed that it can run it.
@@ -11,8 +11,8 @@ use acp_base::{Code, Failure, Name};
 use acp_client::until_end;
 use acp_core_cdb::Spec;
 use acp_core_maintenance::leaves;
-use acp_core_place::{System, View, turn};
-use acp_io_client::until;
+use acp_core_placement::{System, View, turn};
+use acp_io_rpc::until;
 use acp_wire_api::{
     cluster::{Drain, PlannedMove, RemainingSystem},
     hypervisor::{MoveSystem, MoveSystemRequest, PlanMove},

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, time::Duration};
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_cdb::Spec;
 use acp_core_maintenance::finish;
-use acp_io_client::until;
 use acp_io_daemon::wall_now;
+use acp_io_rpc::until;
 use acp_wire_api::{
     cluster::{RestoreSystem, RestoreSystemRequest},
     hypervisor::{

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, net::SocketAddr};
 use acp_base::{EpochId, Name, Uid, to_base64};
 use acp_cluster::Config;
 use acp_core_membership::{Command, Digest, NewNode, NewToken};
-use acp_dev_nodes::{HubStandIn, Nodes};
+use acp_dev_fakes::{HubStandIn, Nodes};
 use acp_dev_wait::wait_for_async;
-use acp_io_client::Replies;
+use acp_io_rpc::Replies;
 use acp_wire_api::{
     Empty,
     cluster::{self as api, JoinLogRequest, Watch, WatchChange, WatchRequest},

@@ -7,7 +7,7 @@ use acp_cluster::Config;
 use acp_core_cdb::Hash;
 use acp_dev_wait::wait_for_async;
 use acp_io_daemon::Fatal;
-use acp_io_store::{Row, Store};
+use acp_io_log_store::{Row, Store};
 use acp_wire_api::cluster as api;
 use acp_wire_model::{Kind, object::Facet};
 use serde_json::json;

@@ -4,9 +4,9 @@ use std::{path::Path, time::Duration};
 
 use acp_base::{Failure, Name};
 use acp_cluster::{Cluster, Config};
-use acp_dev_nodes::HubStandIn;
-use acp_io_client::{Client, Replies, ServiceClient};
+use acp_dev_fakes::HubStandIn;
 use acp_io_daemon::{Context, Daemon, Fatal};
+use acp_io_rpc::{Client, Replies, ServiceClient};
 use acp_wire_api::cluster::{self as api, CreateRequest, ListRequest, WriteReply};
 use acp_wire_model::{Kind, Object};
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Tests of secrets in specs.
 
 use acp_base::{Code, Uid};
-use acp_io_client::Conversation;
+use acp_io_rpc::Conversation;
 use acp_io_varlink::CallContext;
 use acp_wire_api::{
     Method, Scope, cluster as api,

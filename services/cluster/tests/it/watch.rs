@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::{Code, Uid};
-use acp_io_client::Replies;
+use acp_io_rpc::Replies;
 use acp_wire_api::cluster::{self as api, DeleteRequest, PublishRequest, Watch, WatchChange, WatchEvent, WatchRequest};
 use acp_wire_model::{Kind, Object};
 use serde_json::json;

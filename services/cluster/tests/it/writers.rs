@@ -1,7 +1,7 @@
 //! Tests of the changes that the scope `write` must not make.
 
 use acp_base::{Code, Failure, Uid};
-use acp_io_client::Conversation;
+use acp_io_rpc::Conversation;
 use acp_io_varlink::CallContext;
 use acp_wire_api::{Method, Scope, cluster as api};
 use acp_wire_model::Kind;

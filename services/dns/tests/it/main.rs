@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
-use acp_dev_nodes::{ClusterStandIn, FrameworkStandIn};
+use acp_dev_fakes::{ClusterStandIn, FrameworkStandIn};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_dns::{Config, Dns};
 use acp_io_daemon::{Context, Daemon as _, Router};

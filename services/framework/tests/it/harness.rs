@@ -13,7 +13,7 @@ use std::{
 
 use acp_base::Failure;
 use acp_dev_wait::{seen, wait_for, wait_for_async};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Method,
     daemons::{DAEMONS, Daemon},

@@ -126,7 +126,7 @@ struct Member {
     here: bool,
 }
 
-async fn level_of(program: acp_io_client::ServiceClient) -> ReportedLevel {
+async fn level_of(program: acp_io_rpc::ServiceClient) -> ReportedLevel {
     match timeout(ANSWER_LIMIT, program.deadline(ANSWER_LIMIT).call::<GetHealth>(Empty {})).await {
         Ok(Ok(health)) => Ok(health.feature_level),
         Ok(Err(failure)) => Err(failure.to_string()),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_client::{Client, UpgradedStream};
+use acp_io_rpc::{Client, UpgradedStream};
 use acp_wire_api::{
     Empty,
     hub::{GetQuorum, Raft, RaftRequest},

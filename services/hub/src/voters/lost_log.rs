@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{Name, Uid};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::{Empty, hub::GetQuorum};
 use tokio::time::Instant;
 

@@ -9,7 +9,7 @@ use std::{
 
 use acp_base::{Code, Failure};
 use acp_dev_wait::wait_for;
-use acp_io_client::{Client, ServiceClient};
+use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{
     Method,
     hub::{self as api, CreateTokenRequest, FoundRequest, InitClusterRequest, JoinRequest, NodeRequest},

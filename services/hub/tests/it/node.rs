@@ -7,8 +7,8 @@ use std::{
 
 use acp_base::{Failure, Name};
 use acp_hub::{Config, Hub};
-use acp_io_client::ServiceClient;
 use acp_io_daemon::{Context, Daemon, Fatal};
+use acp_io_rpc::ServiceClient;
 use acp_io_varlink::{OutgoingCall, Reader, Writer};
 use acp_wire_api::{
     Empty, Method,

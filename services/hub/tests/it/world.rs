@@ -12,8 +12,8 @@ use std::{
 
 use acp_base::{Failure, Mutex, Uid};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::{Client, ServiceClient};
 use acp_io_daemon::{Context, Router};
+use acp_io_rpc::{Client, ServiceClient};
 use acp_io_varlink::UpgradedStream;
 use acp_wire_api::{
     Empty, Interface, Method,

@@ -3,9 +3,9 @@
 //! This needs only the log, so the new node of a floating system can do it after a failover.
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_client::Client;
 use acp_io_daemon::Context;
 use acp_io_failpoint::point;
+use acp_io_rpc::Client;
 use acp_wire_api::storage::{OpenVolume, OpenVolumeRequest};
 use acp_wire_model::system::DiskSpec;
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! Reads and changes one disk of a system in the cluster log.
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_client::ServiceClient;
 use acp_io_daemon::Context;
+use acp_io_rpc::ServiceClient;
 use acp_wire_api::{
     Empty,
     cluster::{Get, GetRequest, GetStatus, Update, UpdateRequest},

@@ -7,8 +7,8 @@ use acp_core_system::{
     disk_move::{self, MirroredDisk, Side},
     migrate,
 };
-use acp_io_client::{Backoff, ServiceClient, Unit};
 use acp_io_failpoint::point;
+use acp_io_rpc::{Backoff, ServiceClient, Unit};
 use acp_wire_api::{
     Empty,
     framework::SpawnUnitRequest,

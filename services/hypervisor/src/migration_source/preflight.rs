@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use acp_base::{ByteSize, Failure, Uid};
-use acp_io_client::{Client, Replies, ServiceClient};
+use acp_io_rpc::{Client, Replies, ServiceClient};
 use acp_wire_api::{
     cluster::ListRequest,
     hypervisor::{PlanMoveReply, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, os::fd::OwnedFd, pin::pin, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
 use acp_core_system::{additions::Additions, freeze, migrate, passthrough::take_all_usb};
-use acp_io_client::while_passing;
 use acp_io_failpoint::point;
+use acp_io_rpc::while_passing;
 use acp_wire_api::{
     Empty,
     hypervisor::{

@@ -7,8 +7,8 @@ use acp_core_system::{
     Step, migrate,
     migration_target::{self, Action, Input},
 };
-use acp_io_client::{ServiceClient, persistently};
 use acp_io_failpoint::point;
+use acp_io_rpc::{ServiceClient, persistently};
 use acp_wire_api::{
     Empty,
     framework::{ReadLog, ReadLogRequest},

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use acp_base::{Failure, Name};
 use acp_core_system::{Step, migrate};
-use acp_io_client::socket_pair;
 use acp_io_daemon::Call;
+use acp_io_rpc::socket_pair;
 use acp_wire_api::{
     Empty,
     hypervisor::{CarryFirmware, CarryFirmwareRequest},

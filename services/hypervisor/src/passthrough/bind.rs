@@ -17,7 +17,7 @@ use std::{
 };
 
 use acp_base::Failure;
-use acp_io_client::{Client, Unit};
+use acp_io_rpc::{Client, Unit};
 use acp_wire_api::framework::SpawnUnitRequest;
 use acp_wire_model::device::DeviceClass;
 use rustix::{

@@ -13,8 +13,8 @@ use std::{
 };
 
 use acp_base::{Failure, Name};
-use acp_io_client::{Mirror, Reporter};
 use acp_io_daemon::{Context, Pace};
+use acp_io_rpc::{Mirror, Reporter};
 use acp_wire_model::{
     Kind,
     device::{DeviceClass, DeviceState, DeviceStatus},

@@ -15,7 +15,7 @@ use std::{
 
 use acp_base::{Code, Failure, Name};
 use acp_core_system::passthrough::pci_arguments;
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::framework::SpawnUnitRequest;
 use acp_wire_model::{Kind, device::DeviceClass};
 use rustix::fs::{FlockOperation, flock};

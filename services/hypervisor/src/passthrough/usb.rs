@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 
 use acp_base::{Failure, Name};
 use acp_core_system::passthrough::{has_remote_usb, plug_usb, take_usb, usb_in};
-use acp_io_client::Client;
+use acp_io_rpc::Client;
 use acp_wire_api::vmm::Hardware;
 use acp_wire_model::{
     device::DeviceClass,

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Failure, Mutex, Name, Uid};
 use acp_core_system::passthrough::plug_remote_usb;
-use acp_io_client::{UpgradedStream, socket_pair};
 use acp_io_daemon::Context;
+use acp_io_rpc::{UpgradedStream, socket_pair};
 use acp_wire_api::hypervisor::{ConnectUsb, ConnectUsbRequest};
 use tokio::{
     io::{copy, split},

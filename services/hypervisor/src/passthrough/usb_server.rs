@@ -15,8 +15,8 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Mutex, Uid};
-use acp_io_client::{Unit, UpgradedStream, persistently, socket_pair};
 use acp_io_daemon::{Call, Context, Router};
+use acp_io_rpc::{Unit, UpgradedStream, persistently, socket_pair};
 use acp_io_usbredir::UsbServer;
 use acp_wire_api::{
     Empty,

@@ -6,8 +6,8 @@
 
 use acp_base::{ByteSize, Failure, Uid};
 use acp_core_system::Input;
-use acp_io_client::Client;
 use acp_io_failpoint::point;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{Update, UpdateRequest};
 use acp_wire_model::{
     Kind,

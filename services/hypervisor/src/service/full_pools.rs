@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::{Name, Uid};
-use acp_io_client::Mirror;
+use acp_io_rpc::Mirror;
 use acp_wire_api::{
     Empty, Method,
     vmm::{Pause, Resume},

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{Input, Task, work::Work};
-use acp_io_client::Change;
+use acp_io_rpc::Change;
 use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::{
     Kind, Object,

@@ -4,8 +4,8 @@
 //! crash. A virtual machine keeps its disks, so its operator chooses the time of the restart.
 
 use acp_base::{Failure, Uid};
-use acp_io_client::Client;
-use acp_io_unit::procfs::start_time;
+use acp_io_rpc::Client;
+use acp_io_supervised_process::procfs::start_time;
 use acp_wire_api::{Empty, framework::Unit, vmm::Quit};
 use acp_wire_model::system::{DiskSpec, Firmware, SystemSpec};
 
@@ -85,7 +85,7 @@ impl PoolServer {
 
 /// Kills a container unless it has another process by now. Returns whether it was killed.
 async fn kill_container(client: &Client, system: Uid, pid: u32) -> Result<bool, Failure> {
-    if acp_io_client::Unit::new(client, CONTAINER, system.simple()).status().await?.pid != Some(pid) {
+    if acp_io_rpc::Unit::new(client, CONTAINER, system.simple()).status().await?.pid != Some(pid) {
         return Ok(false);
     }
     client.instance(VMM, &system.simple()).deadline(BUTTON_DEADLINE).call::<Quit>(Empty {}).await.map(|_done| true)

@@ -13,7 +13,7 @@ use acp_core_system::{
     priority::{cpu_weights, may_preempt, reservable_cpu, to_preempt},
     work::{Admission, Work},
 };
-use acp_io_client::{Client, persistently};
+use acp_io_rpc::{Client, persistently};
 use acp_wire_api::framework::{CpuLimits, SetCpuLimits, SetCpuLimitsRequest};
 use tokio::sync::watch;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use acp_base::{Uid, WallTime};
 use acp_core_system::{Input, UnitObservation, command_line::Accelerator, exit::describe, limits};
-use acp_io_client::persistently;
+use acp_io_rpc::persistently;
 use acp_wire_api::framework::Unit;
 use acp_wire_model::system::Kill;
 use tokio_util::sync::CancellationToken;

@@ -6,8 +6,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Change, Code, Failure, Name};
-use acp_io_client::{Backoff, Client};
 use acp_io_failpoint::point;
+use acp_io_rpc::{Backoff, Client};
 use acp_wire_api::cluster::{Get, GetRequest};
 use acp_wire_model::{Kind, snapshot::SnapshotStatus, system::DiskSpec};
 use tokio::time::Instant;

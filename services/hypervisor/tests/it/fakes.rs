@@ -22,7 +22,7 @@ pub(crate) use hub::{HERE, THERE};
 
 use acp_base::{Failure, Mutex, Uid};
 use acp_core_lease::Fact;
-use acp_dev_nodes::{ClusterStandIn, FrameworkStandIn};
+use acp_dev_fakes::{ClusterStandIn, FrameworkStandIn};
 use acp_io_daemon::{Context, Router, new_uid};
 use acp_wire_api::{
     Method,

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use acp_base::{Failure, Name, Uid};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_hypervisor::{AcceleratorChoice, Config, Hypervisor};
-use acp_io_client::Client;
 use acp_io_daemon::{Context, Daemon, NodeFile, new_uid};
+use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty, Method,
     hypervisor::{DeleteSystemRequest, GetNode, SystemRequest},

@@ -16,7 +16,7 @@ use acp_core_system::command_line::{
     self, Accelerator, DiskLayer, FD_AGENT, FD_CD, FD_CONSOLE, FD_CONSOLE_LOG, FD_QMP, FD_SEED, FDS_FIRMWARE, LayerIo,
     Machine,
 };
-use acp_io_process::Command;
+use acp_io_command::Command;
 use acp_wire_model::{
     image::DiskFormat,
     system::{CloudSpec, Firmware, SystemSpec},

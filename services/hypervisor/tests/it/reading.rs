@@ -1,7 +1,7 @@
 //! Tests of other operations while the disks are read for a backup.
 
 use acp_base::{Code, Uid};
-use acp_io_client::Replies;
+use acp_io_rpc::Replies;
 use acp_wire_api::hypervisor::{DeleteSystem, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest};
 
 use crate::node::{Node, deletion, name};

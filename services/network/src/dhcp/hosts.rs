@@ -13,7 +13,7 @@ use std::{
 };
 
 use acp_base::Uid;
-use acp_core_netplan::dhcp::{Host, host_changes};
+use acp_core_network::dhcp::{Host, host_changes};
 use acp_io_failpoint::point;
 
 /// Mode that lets dnsmasq's user traverse the directory but not list it.
@@ -142,7 +142,7 @@ fn done(result: io::Result<()>, path: &Path) -> Result<(), HostsError> {
 
 #[cfg(test)]
 mod tests {
-    use acp_core_netplan::Mac;
+    use acp_core_network::Mac;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, os::fd::OwnedFd};
 
 use acp_base::Failure;
-use acp_core_netplan::{Cidr, NetworkInput};
+use acp_core_network::{Cidr, NetworkInput};
 use acp_wire_api::network::OpenTapReply;
 use acp_wire_model::{
     host_name::HostName,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::Uid;
-use acp_core_netplan::{DesiredBridge, DesiredState, switch_link};
+use acp_core_network::{DesiredBridge, DesiredState, switch_link};
 use acp_wire_model::network::{NetworkState, UplinkState};
 
 use super::Service;

@@ -3,7 +3,7 @@
 use std::{io, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Failure, Uid};
-use acp_core_netplan::{DesiredState, MTU, switch_link};
+use acp_core_network::{DesiredState, MTU, switch_link};
 use acp_io_netlink::TapError;
 use acp_wire_api::network::OpenTapReply;
 use acp_wire_model::{

@@ -12,7 +12,7 @@ use std::{
 };
 
 use acp_base::sentence;
-use acp_io_process::Command;
+use acp_io_command::Command;
 use acp_wire_model::network::is_switch_name;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use acp_io_process::Command;
+use acp_io_command::Command;
 
 use super::{Port, PortReport, PortReports, Ports, ovs::COMMAND_LIMIT, sockets::VhostSockets};
 
-/// Beginning of the names of [`acp_core_netplan::switch_link`].
+/// Beginning of the names of [`acp_core_network::switch_link`].
 const TAP_PREFIX: &str = "acps";
 
 /// Maximum size of an output. An interface takes a few KiB.

@@ -6,7 +6,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use acp_base::Uid;
-use acp_core_netplan::{ObservedLink, advertisements_sysctl, bridge_mac, no_ipv6_sysctl};
+use acp_core_network::{ObservedLink, advertisements_sysctl, bridge_mac, no_ipv6_sysctl};
 use acp_io_failpoint::point;
 use acp_io_netlink::{Holdings, Netlink, NetlinkError};
 use rustix::io::Errno;

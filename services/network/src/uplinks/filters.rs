@@ -5,8 +5,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::sentence;
-use acp_core_netplan::TABLE_NAME;
-use acp_io_process::Command;
+use acp_core_network::TABLE_NAME;
+use acp_io_command::Command;
 use serde_json::Value;
 
 /// Time limit for nft.

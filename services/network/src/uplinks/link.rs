@@ -2,7 +2,7 @@
 //! bond of several links.
 
 use acp_base::Uid;
-use acp_core_netplan::{Alias, LinkKind, Mac, ObservedLink, bond_link, bridge_mac, patch_links};
+use acp_core_network::{Alias, LinkKind, Mac, ObservedLink, bond_link, bridge_mac, patch_links};
 use acp_io_netlink::{Kind, Link};
 use rustix::io::Errno;
 

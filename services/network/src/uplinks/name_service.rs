@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
-use acp_core_netplan::ObservedLink;
-use acp_io_client::until;
+use acp_core_network::ObservedLink;
+use acp_io_command::Command;
 use acp_io_daemon::new_uid;
-use acp_io_process::Command;
+use acp_io_rpc::until;
 use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},

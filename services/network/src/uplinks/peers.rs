@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use acp_base::{Failure, Name, Uid};
-use acp_core_netplan::Peer;
-use acp_io_client::Client;
+use acp_core_network::Peer;
+use acp_io_rpc::Client;
 use acp_wire_api::cluster::{Get, GetRequest, ListRequest};
 use acp_wire_model::{
     Kind, Object,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_base::Uid;
-use acp_core_netplan::Mac;
+use acp_core_network::Mac;
 use acp_io_netlink::Holdings;
 use serde::{Deserialize, Serialize};
 
@@ -83,11 +83,11 @@ impl UplinkRecords {
         let epoch = epoch()?;
         // Other users may traverse the parent directory.
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        let known: Vec<UplinkRecord> = acp_io_record::read_all(&directory, VERSION)?;
+        let known: Vec<UplinkRecord> = acp_io_state_file::read_all(&directory, VERSION)?;
         let (known, old): (Vec<_>, Vec<_>) = known.into_iter().partition(|note| note.epoch == epoch);
         let cards_file = directory.with_extension("cards");
         // An error is ignored, because this list only helps operators to find a card again.
-        let cards = acp_io_record::read(&cards_file, VERSION).ok().flatten().unwrap_or_default();
+        let cards = acp_io_state_file::read(&cards_file, VERSION).ok().flatten().unwrap_or_default();
         let mut notes = Self {
             directory,
             cards_file,
@@ -112,7 +112,7 @@ impl UplinkRecords {
         let mac = mac.to_string();
         if self.cards.cards.get(link) != Some(&mac) {
             self.cards.cards.insert(link.to_owned(), mac);
-            acp_io_record::write(&self.cards_file, VERSION, &self.cards)?;
+            acp_io_state_file::write(&self.cards_file, VERSION, &self.cards)?;
         }
         Ok(())
     }
@@ -134,7 +134,7 @@ impl UplinkRecords {
         let (link, about, epoch) = (link.to_owned(), holdings.to_string(), self.epoch.clone());
         let note = UplinkRecord { network, link, stage, about, addresses, routes, epoch };
         if self.known.get(&network) != Some(&note) {
-            acp_io_record::write(&self.path(network), VERSION, &note)?;
+            acp_io_state_file::write(&self.path(network), VERSION, &note)?;
             self.known.insert(network, note);
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use acp_core_netplan::bridge_link;
+use acp_core_network::bridge_link;
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_model::Kind;
 use nix::{

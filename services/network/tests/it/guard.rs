@@ -3,7 +3,7 @@
 use std::{net::Ipv6Addr, os::fd::OwnedFd};
 
 use acp_base::Uid;
-use acp_core_netplan::{Mac, bridge_mac};
+use acp_core_network::{Mac, bridge_mac};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_model::{Kind, prefix::Prefix};
 use serde_json::json;

@@ -10,12 +10,12 @@ use std::{
 };
 
 use acp_base::{Failure, Uid};
-use acp_core_netplan::bridge_link;
-use acp_dev_nodes::ClusterStandIn;
+use acp_core_network::bridge_link;
+use acp_dev_fakes::ClusterStandIn;
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::Client;
 use acp_io_daemon::{Context, Daemon, NodeFile, Tasks};
 use acp_io_netlink::{Link, Netlink};
+use acp_io_rpc::Client;
 use acp_network::{Config, Network};
 use acp_wire_api::network as api;
 use acp_wire_model::{

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::Uid;
-use acp_core_netplan::bridge_link;
+use acp_core_network::bridge_link;
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_model::{Kind, node::GuestAccess, object::Facet};
 use nix::sched::{CloneFlags, setns};

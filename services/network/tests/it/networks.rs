@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use acp_base::Uid;
-use acp_core_netplan::{Alias, bridge_link};
+use acp_core_network::{Alias, bridge_link};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_io_netlink::{Kind as LinkKind, Link};
 use acp_wire_model::{

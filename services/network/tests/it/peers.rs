@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_base::{Mutex, Uid};
-use acp_dev_nodes::{ClusterStandIn, FrameworkStandIn, only};
+use acp_dev_fakes::{ClusterStandIn, FrameworkStandIn, only};
 use acp_io_daemon::{Context, Router, wall_now};
 use acp_wire_api::agent;
 use acp_wire_model::unit::UnitState;

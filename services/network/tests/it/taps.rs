@@ -1,7 +1,7 @@
 //! Tests of creating, attaching and counting taps.
 
 use acp_base::{Code, Uid};
-use acp_core_netplan::{Alias, bridge_link, tap_link};
+use acp_core_network::{Alias, bridge_link, tap_link};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_io_netlink::{Kind as LinkKind, Link};
 use acp_wire_model::{

@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_base::Uid;
-use acp_core_netplan::{TUNNEL_LINK, bond_link, bridge_link, overlay_link, patch_links, vlan_link};
+use acp_core_network::{TUNNEL_LINK, bond_link, bridge_link, overlay_link, patch_links, vlan_link};
 use acp_dev_wait::{seen, wait_for, wait_for_async};
 use acp_io_netlink::Link;
 use acp_wire_model::{

@@ -11,7 +11,9 @@ use std::{
 };
 
 use acp_dev_wait::{seen, wait_for};
-use acp_io_unit::{Process, SpawnError, SpawnedUnit, launch::Launch, record::ExitRecord, spawn, wait_for_end};
+use acp_io_supervised_process::{
+    Process, SpawnError, SpawnedUnit, launch::Launch, record::ExitRecord, spawn, wait_for_end,
+};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -248,7 +250,8 @@ async fn what_outlives_the_main_process_does_not_hold_the_shim() {
     let ended = bench.end(&bench.shell("sleep 1000 & echo $!; exit 0")).await;
     assert_eq!(ended.status, Some(0));
     let orphan: u32 = bench.logged().trim().parse().expect("its id");
-    let start = acp_io_unit::procfs::start_time(orphan).expect("it runs on: ending it is the framework's matter");
+    let start =
+        acp_io_supervised_process::procfs::start_time(orphan).expect("it runs on: ending it is the framework's matter");
     let orphan = Process::open(orphan, start).expect("no error").expect("it runs");
     orphan.signal(Signal::KILL).expect("root may");
     orphan.ended().await;

@@ -8,7 +8,7 @@ use std::{io, time::Duration};
 use acp_base::{Failure, Name};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
-use acp_io_pieces::{deliver, pass};
+use acp_io_sparse_transfer::{deliver, pass};
 use acp_wire_api::{
     jobs::StartedJob,
     storage::{PACK_MAX, ReadFirmwareRequest, WriteVolume, WriteVolumeEnd, WriteVolumeRequest},

@@ -11,12 +11,12 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure, Name, Uid};
-use acp_core_storeplan::Source;
-use acp_io_client::UpgradedStream;
+use acp_core_storage::Source;
 use acp_io_daemon::{Pace, new_uid};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
-use acp_io_pieces::{TransferError, pass};
+use acp_io_rpc::UpgradedStream;
+use acp_io_sparse_transfer::{TransferError, pass};
 use acp_wire_api::{
     jobs::StartedJob,
     storage::{ReadImage, ReadImageRequest},

@@ -3,9 +3,9 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{ByteSize, Code, Failure, Name, Retry, Uid};
-use acp_io_client::{socket_pair, while_passing};
 use acp_io_failpoint::point;
 use acp_io_jobs::JobHandle;
+use acp_io_rpc::{socket_pair, while_passing};
 use acp_wire_api::{
     cluster::{Create, CreateRequest, ListRequest, Update, UpdateRequest},
     jobs::StartedJob,

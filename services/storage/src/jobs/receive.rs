@@ -3,9 +3,9 @@
 use std::{os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Code, Failure, Name, Uid};
-use acp_io_client::{UpgradedStream, socket_pair};
 use acp_io_jobs::JobHandle;
-use acp_io_pieces::{TransferError, pass};
+use acp_io_rpc::{UpgradedStream, socket_pair};
+use acp_io_sparse_transfer::{TransferError, pass};
 use acp_wire_api::{
     jobs::StartedJob,
     storage::{WriteVolumeEnd, WriteVolumeRequest},

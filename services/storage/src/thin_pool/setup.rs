@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use acp_base::{ByteSize, Uid, sentence};
-use acp_io_process::Command;
+use acp_io_command::Command;
 use serde::Deserialize;
 
 use super::{ThinPool, run};

@@ -15,7 +15,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Mutex, Uid};
-use acp_core_storeplan::PoolFile;
+use acp_core_storage::PoolFile;
 use acp_io_daemon::NodeFile;
 use acp_io_failpoint::point;
 use acp_wire_model::{image::DiskFormat, pool::PoolDriver};
@@ -25,7 +25,10 @@ use rustix::{
 };
 
 use self::mark::{MARK, MARK_ASIDE, mark_identity, read_mark, write_mark};
-use super::{Pool, WorkerError, mount, prepared::PreparedFlag, shared};
+use super::{
+    Pool, WorkerError,
+    drivers::{mount, prepared::PreparedFlag, shared},
+};
 
 /// Directory of the shares, which are named by their uids.
 const SHARES: &str = "shares";

@@ -3,11 +3,11 @@
 use std::{io, net::IpAddr};
 
 use acp_base::{Blame, ByteSize, Code, Failure, Name, Uid};
-use acp_core_storeplan::{
+use acp_core_storage::{
     CHAIN_LAYERS_MAX, ChainError, Checksum, ChecksumError, InspectError, PoolFile, SizeError, SourceError,
 };
+use acp_io_command::ProcessError;
 use acp_io_failpoint::InjectedFailure;
-use acp_io_process::ProcessError;
 
 /// Explanation and remedy for a file system without free inodes.
 pub(crate) const LACKS_FILES: &str = "its file system has no inodes left (`df -i` shows them); delete files there, or move the pool to a file system with more inodes";

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Name, Uid};
-use acp_core_storeplan::{FileProperties, HEAD_BYTES, HeaderError, PoolFile, Qcow2, SECTOR_BYTES};
+use acp_core_storage::{FileProperties, HEAD_BYTES, HeaderError, PoolFile, Qcow2, SECTOR_BYTES};
 use acp_wire_api::worker::{FileInfo, FileRef};
 use acp_wire_model::{
     Kind,
@@ -28,7 +28,7 @@ pub(super) const BLOCK_BYTES: u64 = 512;
 /// Files of a pool at the time of a scan.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
-    pub(super) files: acp_core_storeplan::Inventory,
+    pub(super) files: acp_core_storage::Inventory,
     sizes: BTreeMap<PoolFile, Sizes>,
     /// Labels of frozen layers.
     pub(super) labels: BTreeMap<PoolFile, Label>,
@@ -130,7 +130,7 @@ impl Inventory {
 
     /// Returns a file that must exist.
     pub(super) fn info(&self, place: &PoolFile) -> Result<FileInfo, WorkerError> {
-        let facts = self.files.get(place).ok_or_else(|| acp_core_storeplan::ChainError::Missing(place.clone()))?;
+        let facts = self.files.get(place).ok_or_else(|| acp_core_storage::ChainError::Missing(place.clone()))?;
         Ok(self.info_of(place, facts))
     }
 
@@ -156,7 +156,7 @@ impl Inventory {
     }
 
     /// Returns the allocated space of all files in a chain.
-    pub(super) fn allocated(&self, chain: &acp_core_storeplan::Chain) -> ByteSize {
+    pub(super) fn allocated(&self, chain: &acp_core_storage::Chain) -> ByteSize {
         let sizes = chain.0.iter().filter_map(|(place, _)| self.sizes.get(place));
         ByteSize(sizes.map(|sizes| sizes.allocated_bytes).sum())
     }
@@ -165,7 +165,7 @@ impl Inventory {
         let sizes = self.sizes.get(place).cloned().unwrap_or_default();
         let reason = match self.files.chain(place) {
             Ok(_) => String::new(),
-            Err(acp_core_storeplan::ChainError::Unusable { place: at, problem }) if at == *place => problem,
+            Err(acp_core_storage::ChainError::Unusable { place: at, problem }) if at == *place => problem,
             Err(error) => error.to_string(),
         };
         FileInfo {

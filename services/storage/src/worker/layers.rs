@@ -3,6 +3,15 @@
 //! **Invariants**: a volume reads the same before and after each step of freezing, removing and merging, even if the process dies between
 //! two steps. A merge writes only to layers that nobody reads on their own, and stops when somebody else needs the files of the pool.
 
+pub(super) mod covered;
+pub(super) mod files;
+pub(super) mod firmware;
+pub(super) mod memory;
+pub(super) mod nbd;
+pub(super) mod online;
+pub(super) mod reading;
+pub(super) mod writing;
+
 use std::{
     os::fd::OwnedFd,
     sync::{Arc, atomic::Ordering},
@@ -10,7 +19,7 @@ use std::{
 };
 
 use acp_base::{BootInstant, ByteSize, Failure, Mutex, Name};
-use acp_core_storeplan::{Chain, CleanupStep, Inventory, LayerId, PoolFile, has_room, spare_bases, tidy};
+use acp_core_storage::{Chain, CleanupStep, Inventory, LayerId, PoolFile, has_room, spare_bases, tidy};
 use acp_io_daemon::{boot_now, wall_settled};
 use acp_io_failpoint::point;
 use acp_wire_api::{
@@ -27,9 +36,10 @@ use tokio::sync::{Notify, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Worker, WorkerError, blocking, covered, directory::Directory, firmware::StagedFirmware, inventory, lock, shared,
-    staged::StagedFile, tool, volume,
+    Worker, WorkerError, blocking, directory::Directory, drivers::shared, inventory, lock, staged::StagedFile, tool,
+    volume,
 };
+use firmware::StagedFirmware;
 
 /// Maximum time between the last check that a layer is not in use and its renaming. A server forgets the locks of a node that was silent
 /// for longer, and another node may then start a guest that uses the layer.

@@ -1,6 +1,6 @@
 //! Limit for the total size of the volumes of a pool.
 
-use acp_core_storeplan::PoolFile;
+use acp_core_storage::PoolFile;
 use acp_wire_model::pool::check_provisioning;
 
 use super::{Worker, WorkerError, blocking, directory::Directory, inventory::Inventory};

@@ -6,7 +6,7 @@
 use std::{fs::File, io, os::unix::fs::MetadataExt as _};
 
 use acp_base::{ByteSize, Failure, Mutex, Name};
-use acp_core_storeplan::PoolFile;
+use acp_core_storage::PoolFile;
 use acp_wire_model::{image::DiskFormat, pool::PoolDriver};
 use rustix::{
     fs::{FallocateFlags, Mode, OFlags, fallocate},
@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Worker, WorkerError, blocking,
-    covered::{has, set_mark},
     directory::Directory,
     inventory::{BLOCK_BYTES, Inventory},
+    layers::covered::{has, set_mark},
     lock,
     volume::open_file,
 };

@@ -3,10 +3,10 @@
 use std::{fs::File, pin::Pin, sync::Arc};
 
 use acp_base::ByteSize;
-use acp_core_storeplan::PoolFile;
-use acp_io_client::UpgradedStream;
+use acp_core_storage::PoolFile;
 use acp_io_failpoint::point;
-use acp_io_pieces::send;
+use acp_io_rpc::UpgradedStream;
+use acp_io_sparse_transfer::send;
 use acp_wire_api::worker::{ReadReply, ReadRequest};
 use acp_wire_model::image::DiskFormat;
 use rustix::fs::OFlags;

@@ -5,7 +5,7 @@
 
 use std::io::{self, Read as _};
 
-use acp_core_storeplan::PoolFile;
+use acp_core_storage::PoolFile;
 use acp_wire_api::storage::FirmwareFile;
 use acp_wire_model::{image::DiskFormat, snapshot::Label, system::VolumeOwner};
 use rustix::{
@@ -13,7 +13,7 @@ use rustix::{
     io::Errno,
 };
 
-use super::{WorkerError, directory::Directory, firmware, staged::StagedFile};
+use super::{WorkerError, directory::Directory, layers::firmware, staged::StagedFile};
 
 /// Extension of the file that names the snapshot for which a layer is kept.
 const LABEL: &str = "label";

@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::BootInstant;
-use acp_core_storeplan::PoolFile;
+use acp_core_storage::PoolFile;
 use acp_io_daemon::boot_now;
 use acp_io_failpoint::point;
 use acp_wire_api::storage::FirmwareContent;

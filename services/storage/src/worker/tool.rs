@@ -11,8 +11,8 @@ use std::{
 };
 
 use acp_base::ByteSize;
-use acp_core_storeplan::PoolFile;
-use acp_io_process::{Command, ProcessError};
+use acp_core_storage::PoolFile;
+use acp_io_command::{Command, ProcessError};
 use acp_wire_model::{image::DiskFormat, volume::Extent};
 use serde::Deserialize;
 
@@ -127,7 +127,7 @@ pub(super) async fn convert(
     let source = format!("json:{}", chain_node(&mut command, layers));
     let command = command.args(["convert", "-p"]).args(packing.arguments()).arg(source).arg(target);
     let run = command.run_lines(|line| percent(line).into_iter().for_each(&mut on_percent)).await;
-    run.and_then(acp_io_process::Output::success).map(drop).map_err(|error| failed("copying the disk", error))
+    run.and_then(acp_io_command::Output::success).map(drop).map_err(|error| failed("copying the disk", error))
 }
 
 /// Lists the parts of the disk of the first layer in their order. `on_part` receives the number of layers above the one that contains the
@@ -145,7 +145,7 @@ pub(super) async fn map(
         None => unclear = Some(line.to_owned()),
     };
     let run = command.args(["map", "--output=json"]).arg(format!("json:{disk}")).run_lines(on_line).await;
-    run.and_then(acp_io_process::Output::success).map_err(|error| failed("comparing layers", error))?;
+    run.and_then(acp_io_command::Output::success).map_err(|error| failed("comparing layers", error))?;
     match unclear {
         // A missing part could be one that has changed.
         Some(line) => Err(WorkerError::Defect(format!("{PROGRAM} map wrote {line:?}"))),

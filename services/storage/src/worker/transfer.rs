@@ -13,7 +13,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Name};
-use acp_core_storeplan::{Chain, PoolFile};
+use acp_core_storage::{Chain, PoolFile};
 use acp_io_daemon::Sink;
 use acp_io_failpoint::point;
 use acp_wire_api::worker::{
@@ -25,12 +25,10 @@ use rustix::{fs::OFlags, io::Errno};
 use tokio::time::interval;
 
 use super::{
-    Worker, WorkerError, blocking, covered,
+    Worker, WorkerError, blocking,
     directory::Directory,
-    firmware,
     inventory::{BLOCK_BYTES, Inventory},
-    memory,
-    reading::check_unwritten,
+    layers::{covered, firmware, memory, reading::check_unwritten},
     sidecar::beside,
     staged::StagedFile,
     tool,

@@ -4,7 +4,7 @@
 //! that a worker has created and only the kernels of nodes have written to, or if an admin has vouched for them.
 
 use acp_base::Uid;
-use acp_core_storeplan::PoolFile;
+use acp_core_storage::PoolFile;
 use acp_wire_api::{Empty, worker::FileRef};
 use acp_wire_model::system::VolumeOwner;
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure, Name};
-use acp_core_storeplan::{Chain, ChainError, PoolFile, check_expansion, check_size};
+use acp_core_storage::{Chain, ChainError, PoolFile, check_expansion, check_size};
 use acp_io_daemon::Sink;
 use acp_io_failpoint::point;
 use acp_wire_api::{
@@ -23,10 +23,10 @@ use rustix::fs::OFlags;
 use super::{
     Worker, WorkerError, blocking,
     directory::Directory,
-    firmware,
+    drivers::shared::Change,
     inventory::{self, Inventory},
+    layers::firmware,
     lock,
-    shared::Change,
     staged::StagedFile,
     tool::{self, OutputFormat, ResizeError},
     trust,

@@ -14,10 +14,10 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure, Uid};
-use acp_dev_nodes::{ClusterStandIn, name};
+use acp_dev_fakes::{ClusterStandIn, name};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::ServiceClient;
 use acp_io_daemon::{Context, Daemon};
+use acp_io_rpc::ServiceClient;
 use acp_storage::{Config, Storage};
 use acp_wire_api::{Empty, jobs, storage as api};
 use acp_wire_model::{

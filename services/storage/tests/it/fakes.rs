@@ -7,7 +7,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Mutex, Uid};
-use acp_dev_nodes::FrameworkStandIn;
+use acp_dev_fakes::FrameworkStandIn;
 use acp_storage::worker::{self, Pool, WorkerConfig};
 use acp_wire_model::{Kind, object::Facet};
 

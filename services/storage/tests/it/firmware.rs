@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use acp_base::ByteSize;
-use acp_dev_dice::Random;
+use acp_dev_seeded_rng::Random;
 use acp_wire_api::worker as api;
 
 use crate::{

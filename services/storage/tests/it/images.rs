@@ -4,7 +4,7 @@ use std::{fs, io::Write, os::unix::fs::FileExt, path::Path};
 
 use acp_base::{ByteSize, Code};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_pieces::{PieceHeader, pass};
+use acp_io_sparse_transfer::{PieceHeader, pass};
 use acp_storage::worker::WorkerConfig;
 use acp_wire_api::worker as api;
 use acp_wire_model::{image::DiskFormat, system::Firmware};

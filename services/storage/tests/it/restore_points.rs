@@ -8,7 +8,7 @@ use std::{
 };
 
 use acp_base::{ByteSize, Code, Failure, Uid};
-use acp_io_pieces::{ChangeHeader, TransferError, deliver};
+use acp_io_sparse_transfer::{ChangeHeader, TransferError, deliver};
 use acp_wire_api::{
     storage::{
         ListLayers, ListLayersRequest, NameSnapshot, NameSnapshotRequest, OpenLayerReply, SetBase, SetBaseRequest,

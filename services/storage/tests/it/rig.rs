@@ -10,8 +10,8 @@ use std::{
 
 use acp_base::{ByteSize, Failure, Uid};
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::ServiceClient;
 use acp_io_daemon::Context;
+use acp_io_rpc::ServiceClient;
 use acp_storage::worker::{self, Pool, WorkerConfig};
 use acp_wire_api::{storage::Layer, worker as api};
 use acp_wire_model::{Kind, image::DiskFormat};

@@ -147,14 +147,14 @@ async fn a_clone_without_its_base_names_the_missing_file() {
 async fn the_chain_is_bounded() {
     let rig = Rig::start();
     rig.create("v0", Some(SIZE)).await.expect("made");
-    for depth in 1..acp_core_storeplan::CHAIN_LAYERS_MAX {
+    for depth in 1..acp_core_storage::CHAIN_LAYERS_MAX {
         let below = Some(volume(&format!("v{}", depth - 1)));
         rig.create_as(&format!("v{depth}"), DiskFormat::Qcow2, None, below).await.expect("made");
     }
-    let last = format!("v{}", acp_core_storeplan::CHAIN_LAYERS_MAX - 1);
+    let last = format!("v{}", acp_core_storage::CHAIN_LAYERS_MAX - 1);
     let refused = rig.create_as("more", DiskFormat::Qcow2, None, Some(volume(&last))).await.expect_err("too long");
     assert_eq!(refused.code, Code::FailedPrecondition);
-    assert_eq!(rig.open(&last).await.expect("opens").1.len(), acp_core_storeplan::CHAIN_LAYERS_MAX);
+    assert_eq!(rig.open(&last).await.expect("opens").1.len(), acp_core_storage::CHAIN_LAYERS_MAX);
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 use acp_base::{BootInstant, Mutex, Uid};
-use acp_io_client::Reporter;
 use acp_io_daemon::Context;
+use acp_io_rpc::Reporter;
 use serde_json::{Value, json};
 
 use super::*;

@@ -3,7 +3,7 @@
 use std::{io::Write as _, os::fd::OwnedFd, time::Duration};
 
 use acp_base::{Failure, Name, fnv1a};
-use acp_io_process::Command;
+use acp_io_command::Command;
 use acp_wire_model::{message::Message, pipeline::Form};
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::json;

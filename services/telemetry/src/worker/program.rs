@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use acp_base::Failure;
+use acp_io_command::{Command, Process, ProcessError};
 use acp_io_daemon::wall_now;
-use acp_io_process::{Command, Process, ProcessError};
 use acp_wire_model::{
     message::Message,
     pipeline::{PipelineSpec, PipelineState, Restart},
@@ -68,7 +68,7 @@ impl RunMarkers {
         Self { started_ms, begun: Instant::now(), result: "interrupted".to_owned() }
     }
 
-    fn set_result(&mut self, ended: Result<&acp_io_process::Output, &ProcessError>) {
+    fn set_result(&mut self, ended: Result<&acp_io_command::Output, &ProcessError>) {
         self.result = ended.map_or_else(in_words, |finished| finished.status.to_string());
     }
 }
@@ -215,7 +215,7 @@ fn command(work: &Work) -> Command {
 
 /// Reads the output of the program to its end. The lines are messages if the pipeline produces any, otherwise they are
 /// written to its log.
-async fn lines(mut process: Process, work: &Work, output: &Output) -> Result<acp_io_process::Output, ProcessError> {
+async fn lines(mut process: Process, work: &Work, output: &Output) -> Result<acp_io_command::Output, ProcessError> {
     let (mut line, mut chunk) = (Vec::new(), vec![0; 16 << 10]);
     loop {
         let count = process.read(&mut chunk).await?;

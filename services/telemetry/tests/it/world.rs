@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use acp_base::Failure;
-use acp_dev_nodes::{ClusterStandIn, FrameworkStandIn};
+use acp_dev_fakes::{ClusterStandIn, FrameworkStandIn};
 use acp_dev_wait::wait_for_async;
 use acp_io_daemon::{Context, Daemon as _};
 use acp_telemetry::{Config, Telemetry, worker::Pipeline};

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use acp_io_unit::{Process, record::StartRecord};
+use acp_io_supervised_process::{Process, record::StartRecord};
 use rustix::process::Signal;
 
 /// The unit of QEMU, or of the monitor that takes its place for a container.

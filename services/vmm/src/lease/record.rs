@@ -42,7 +42,7 @@ impl DeadlineFile {
     /// Reads the stored deadlines, and whether the timer had paused the machine. Returns `None` if they belong to
     /// another QEMU process or boot.
     pub(crate) fn load(&self, qemu: &Qemu) -> Option<(Deadlines, bool)> {
-        let record: Record = match acp_io_record::read(&self.path, VERSION) {
+        let record: Record = match acp_io_state_file::read(&self.path, VERSION) {
             Ok(record) => record?,
             Err(error) => {
                 warn!(%error, "cannot read the stored lease; the hypervisor will send it again");
@@ -70,6 +70,6 @@ impl DeadlineFile {
             kill_at_ns: deadlines.kill_at.as_nanos(),
             has_paused,
         };
-        acp_io_record::publish(&self.path, &acp_io_record::to_bytes(VERSION, &record)?).map(drop)
+        acp_io_state_file::publish(&self.path, &acp_io_state_file::to_bytes(VERSION, &record)?).map(drop)
     }
 }

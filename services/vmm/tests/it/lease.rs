@@ -5,7 +5,7 @@ use std::{os::unix::process::ExitStatusExt, path::Path};
 use acp_base::{Code, Failure};
 use acp_core_lease::Timing;
 use acp_io_daemon::boot_now;
-use acp_io_unit::{procfs, record::StartRecord};
+use acp_io_supervised_process::{procfs, record::StartRecord};
 use acp_wire_api::{
     Empty,
     vmm::{ExtendLease, ExtendLeaseRequest, MachineState, MachineStatus, Resume},

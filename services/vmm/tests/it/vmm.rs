@@ -2,8 +2,8 @@
 
 use std::{path::Path, time::Duration};
 
-use acp_io_client::{Client, Replies, ServiceClient, UpgradedStream};
 use acp_io_daemon::{Context, Daemon};
+use acp_io_rpc::{Client, Replies, ServiceClient, UpgradedStream};
 use acp_vmm::{Vmm, config::Config};
 use acp_wire_api::vmm::{AttachConsole, AttachConsoleReply, AttachConsoleRequest, MachineState, MachineStatus, Watch};
 use tokio::{

@@ -1,6 +1,6 @@
 //! Slots of reporters on other nodes.
 //!
-//! The replication (`core/sync`) handles order and restarts of nodes, and only passes on the latest slots. They are
+//! The replication (`core/status-sync`) handles order and restarts of nodes, and only passes on the latest slots. They are
 //! validated like publications, because anyone with the group key could have written them. They never replace slots of
 //! reporters on this node.
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{BootInstant, Name, WallTime, listed};
-use acp_core_place::View;
+use acp_core_placement::View;
 use acp_wire_model::{
     entry::NodeStanding,
     maintenance::{Maintenance, MaintenanceAction},

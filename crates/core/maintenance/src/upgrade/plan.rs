@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::{Name, WallTime, by_reason, listed};
-use acp_core_place::View;
+use acp_core_placement::View;
 use acp_wire_model::{
     maintenance::{Maintenance, MaintenanceAction},
     upgrade::{RebootPolicy, UpgradeNode, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeWork},

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use acp_base::{Name, Uid, WallTime};
 use acp_core_maintenance::{Facts, Guests, Installation, Next, begin, end, finish, next};
-use acp_core_place::{Node, View};
-use acp_dev_dice::{Tier, tiers};
+use acp_core_placement::{Node, View};
+use acp_dev_seeded_rng::{Tier, tiers};
 use acp_wire_model::{
     entry::NodeStanding,
     maintenance::{Maintenance, MaintenanceAction, MaintenanceStep, MovedSystem},

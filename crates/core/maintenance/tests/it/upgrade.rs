@@ -8,8 +8,8 @@ use acp_core_maintenance::{
     Facts as NodeFacts, Installation, Next, OpenWindows, automatic_upgrade, begin, end, finish, next,
     upgrade::{self, Coordinator, Decision, Facts, HealthError, NodePackages, Options, plan},
 };
-use acp_core_place::{Node, View};
-use acp_dev_dice::{Tier, tiers};
+use acp_core_placement::{Node, View};
+use acp_dev_seeded_rng::{Tier, tiers};
 use acp_wire_model::{
     entry::NodeStanding,
     maintenance::{Maintenance, MaintenanceAction},

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
 use acp_core_membership::voters::{AWAY_MAX_MS, Candidate, LAG_MAX, Step, View, plan};
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 use proptest::prelude::*;
 
 use crate::model::uid;

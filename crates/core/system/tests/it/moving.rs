@@ -6,7 +6,7 @@ mod world;
 
 use std::collections::BTreeMap;
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 use world::{Mistake, World};
 
 /// Number of simulations in which a deliberate bug must be detected.

@@ -6,7 +6,7 @@ use acp_base::{BootInstant, Code, Failure, Uid};
 use acp_core_system::{
     Durable, Effect, Guest, Input, OffReason, Origin, Report, Step, System, Task, UnitObservation, Verdict,
 };
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 use acp_wire_model::{
     system::{PowerIntent, SystemState},
     unit::UnitExit,

@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 use acp_dev_simulator::{Mistake, Summary, run};
 
 fn every_invariant_holds_with_every_seed(tier: Tier) {

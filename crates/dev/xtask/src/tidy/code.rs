@@ -21,7 +21,7 @@ const LEFT_OPEN: [(&str, &str); 5] = [
 /// Folders that may sleep: the implementation of waiting, and tools.
 const WAITING: [&str; 3] = ["crates/dev", "crates/io", "tests/e2e"];
 
-/// Number of sleeps that are left in each folder. Others use `until` or `Backoff` of `acp_io_client`, or a
+/// Number of sleeps that are left in each folder. Others use `until` or `Backoff` of `acp_io_rpc`, or a
 /// `Reconciler`: these have named bounds and report why they wait. Lower a number when you replace a sleep.
 const SLEEPS_LEFT: [(&str, usize); 12] = [
     ("crates/client", 4),
@@ -93,7 +93,7 @@ fn waits(files: &[File]) -> Vec<String> {
         let code = file.text.lines().take_while(|line| !line.starts_with("#[cfg(test)]")).enumerate();
         let sleeps =
             code.filter(|(_, line)| !WAITING.contains(&folder.as_str()) && line.contains(concat!("sleep", "(")));
-        let sleeps = sleeps.map(|(number, _)| file.at(number, "sleeps; use `acp_io_client::until` or a `Reconciler`"));
+        let sleeps = sleeps.map(|(number, _)| file.at(number, "sleeps; use `acp_io_rpc::until` or a `Reconciler`"));
         found.entry(folder.clone()).or_default().extend(sleeps);
     }
     let left = |folder: &str| SLEEPS_LEFT.iter().find(|(known, _)| *known == folder).map_or(0, |(_, count)| *count);

@@ -9,8 +9,8 @@ use std::{
 };
 
 use acp_base::{Mutex, Uid};
+use acp_io_command::{Command, Output};
 use acp_io_failpoint::point;
-use acp_io_process::{Command, Output};
 
 use super::{
     CATALOG, CATALOG_BYTES, EXTENT_BYTES, Space, Store, attribute, entries, failure, require, reservation, run, stdout,

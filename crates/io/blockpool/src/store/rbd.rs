@@ -6,7 +6,7 @@
 use std::{fs, io, path::PathBuf, sync::OnceLock};
 
 use acp_base::Uid;
-use acp_io_process::{Command, Output};
+use acp_io_command::{Command, Output};
 use rustix::io::Errno;
 use serde_json::{Value, json};
 

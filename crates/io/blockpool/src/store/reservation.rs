@@ -4,7 +4,7 @@
 
 use std::io;
 
-use acp_io_process::Command;
+use acp_io_command::Command;
 
 use super::{failure, run, stdout};
 

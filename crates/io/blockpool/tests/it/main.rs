@@ -9,7 +9,7 @@ use std::{
     os::unix::fs::{FileExt as _, MetadataExt as _},
 };
 
-use acp_dev_dice::Random;
+use acp_dev_seeded_rng::Random;
 use nix::libc;
 use rustix::fs::{FallocateFlags, fallocate};
 

@@ -87,7 +87,7 @@ fn start() -> Daemon {
                 std::future::pending::<()>().await;
             }
             drop(counted);
-            let echo = |mut io: acp_io_client::UpgradedStream| async move {
+            let echo = |mut io: acp_io_rpc::UpgradedStream| async move {
                 let mut bytes = vec![0; 64];
                 while let Ok(count @ 1..) = io.read(&mut bytes).await {
                     io.write_all(&bytes[..count]).await.expect("the test reads");

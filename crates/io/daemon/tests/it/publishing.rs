@@ -8,8 +8,8 @@ use std::{
 
 use acp_base::Uid;
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_client::{Change, Client, Mirror, Reporter};
 use acp_io_daemon::{Context, Router};
+use acp_io_rpc::{Change, Client, Mirror, Reporter};
 use acp_wire_api::cluster::{self, Publish, PublishReply, PublishRequest, Watch, WatchChange, WatchEvent, WatchReply};
 use acp_wire_model::{Kind, Object, object::Facet};
 use serde_json::json;

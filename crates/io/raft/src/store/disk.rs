@@ -79,7 +79,7 @@ impl Disk {
     pub(crate) fn open(vfs: &CStr, directory: &Path, node: Uid) -> Result<(Self, RecoveredState), OpenError> {
         std::fs::create_dir_all(directory).map_err(OpenError::io("create the log's directory"))?;
         let path = directory.join(schema::FILE);
-        acp_io_store::inspect_write_ahead_log(&path, &directory.join(schema::LOG_FILE))
+        acp_io_log_store::inspect_write_ahead_log(&path, &directory.join(schema::LOG_FILE))
             .map_err(OpenError::LogDamaged)?;
         let connection = schema::open(vfs, &path)?;
         let mut disk = Self {

@@ -44,7 +44,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) fn open(vfs: &CStr, path: &Path) -> Result<Connection, OpenError> {
     let opening = || OpenError::sqlite(path, "open the log");
     let mut connection = Connection::open_with_flags_and_vfs(path, OpenFlags::default(), vfs).map_err(opening())?;
-    acp_io_store::keep_private(path).map_err(OpenError::io("set the mode of the log"))?;
+    acp_io_log_store::keep_private(path).map_err(OpenError::io("set the mode of the log"))?;
     connection.busy_timeout(BUSY_TIMEOUT).map_err(opening())?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true).map_err(opening())?;
     check_owner(&connection, path)?;
@@ -67,7 +67,7 @@ pub(crate) fn settle(connection: &Connection, path: &Path) -> Result<(), OpenErr
     let moving = || OpenError::sqlite(path, "move the write-ahead log into the database");
     let busy: i64 = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0)).map_err(moving())?;
     if busy == 0 {
-        acp_io_store::reserve_write_ahead_log(&path.with_file_name(LOG_FILE));
+        acp_io_log_store::reserve_write_ahead_log(&path.with_file_name(LOG_FILE));
         return Ok(());
     }
     Err(OpenError::Store {

@@ -1,6 +1,6 @@
 //! Tests groups in one process, with real logs on disk and a simulated network that loses and delays messages.
 
-#[path = "../../../store/tests/it/disk.rs"]
+#[path = "../../../log-store/tests/it/disk.rs"]
 #[expect(dead_code, reason = "the store's own tests use all of it")]
 mod disk;
 mod durable;
@@ -9,5 +9,5 @@ mod group;
 mod hostile;
 mod members;
 mod network;
-#[path = "../../../store/tests/it/vfs.rs"]
+#[path = "../../../log-store/tests/it/vfs.rs"]
 mod vfs;

@@ -31,7 +31,7 @@ interface! {
     /// the other files follow. If something cannot be read or written, the last reply says so, and the process ends with
     /// status 75; there is no backup then.
     Stream Backup(BackupRequest) -> BackupReply, Internal, ["backup"];
-    /// Sends the content of a disk, or the differences between two backups of it, in the format of `acp-io-pieces` for
+    /// Sends the content of a disk, or the differences between two backups of it, in the format of `acp-io-sparse-transfer` for
     /// changes.
     Upgrade Read(ReadRequest) -> ReadReply, Internal, ["backup"];
     /// Serves a disk of a backup over NBD, read-only, until the client disconnects. The call contains the connection.

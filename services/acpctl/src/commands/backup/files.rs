@@ -9,8 +9,8 @@ use std::{
 };
 
 use acp_base::{ByteSize, Failure};
-use acp_io_client::UpgradedStream;
-use acp_io_pieces::read_change;
+use acp_io_rpc::UpgradedStream;
+use acp_io_sparse_transfer::read_change;
 use acp_wire_api::backup::{FilesRequest, ListFiles, ReadFiles};
 use acp_wire_model::resource::Secret;
 use serde_json::json;

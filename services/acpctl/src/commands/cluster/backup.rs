@@ -9,7 +9,7 @@ use std::{
 
 use acp_base::{ByteSize, Change, Code, Failure, Name, WallTime};
 use acp_client::home::CLUSTER;
-use acp_io_client::until;
+use acp_io_rpc::until;
 use acp_wire_api::{
     Empty,
     agent::{GetStatus, InitCluster, InitClusterRequest},

@@ -4,7 +4,7 @@
 //! they are updated.
 
 use acp_base::{Failure, Name};
-use acp_core_storeplan::Source;
+use acp_core_storage::Source;
 use acp_wire_api::storage::{DeleteImage, ImageRequest, ImportImage, ImportImageRequest};
 use acp_wire_model::{Kind, Object};
 use serde_json::{Value, json};

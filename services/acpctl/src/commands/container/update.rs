@@ -10,7 +10,7 @@ use std::{
 };
 
 use acp_base::{Change, Code, Failure, Name};
-use acp_io_client::Backoff;
+use acp_io_rpc::Backoff;
 use acp_wire_api::{
     hypervisor::{RevertSystem, RevertSystemRequest, TakeSnapshot, TakeSnapshotRequest},
     storage::{DeleteSnapshot, DeleteSnapshotRequest},

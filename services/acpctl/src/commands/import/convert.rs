@@ -6,8 +6,8 @@ use std::{fmt::Write as _, fs::File, io::Write as _, os::unix::fs::FileTypeExt a
 
 use acp_base::Failure;
 use acp_core_import::{DiskFile, ImportError, VmdkExtent, check_extent_file, firmware_of, recognise_disk};
-use acp_core_storeplan::TABLE_BYTES;
-use acp_io_process::{Command, ProcessError};
+use acp_core_storage::TABLE_BYTES;
+use acp_io_command::{Command, ProcessError};
 use acp_wire_model::system::Firmware;
 use serde_json::{Value, json};
 
@@ -147,7 +147,7 @@ impl Image {
         };
         let (command, node) = self.command(scratch)?;
         let mapped = command.args(["map", "--output=json", &format!("json:{node}")]).run_lines(look).await;
-        mapped.and_then(acp_io_process::Output::success).map_err(|error| self.failure(&error))?;
+        mapped.and_then(acp_io_command::Output::success).map_err(|error| self.failure(&error))?;
         let error = || invalid(ImportError::Truncated("the end of its data is missing".to_owned()));
         truncated.map_or(Ok(()), |name| Err(error().context(name)))
     }
@@ -178,7 +178,7 @@ impl Image {
         };
         progress.say("");
         let command = command.args(["convert", "-p", "-O", "qcow2", &format!("json:{node}"), &target]);
-        match command.run_lines(show).await.and_then(acp_io_process::Output::success) {
+        match command.run_lines(show).await.and_then(acp_io_command::Output::success) {
             Ok(_output) => Ok(()),
             Err(error)
                 if error.stderr().contains("error while writing") || error.stderr().contains("No space left") =>

@@ -14,7 +14,7 @@ use std::{
 
 use acp_base::Failure;
 use acp_core_import::{DESCRIPTION_BYTES_MAX, ImportError, base_name, has_extension};
-use acp_core_storeplan::{HEAD_BYTES, unpacker};
+use acp_core_storage::{HEAD_BYTES, unpacker};
 use rustix::fs::{Mode, OFlags, SeekFrom as Position};
 
 use crate::progress::Progress;

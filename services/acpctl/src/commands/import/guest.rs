@@ -18,7 +18,7 @@ use acp_core_import::{
     reader::GuestOrder,
 };
 
-use acp_io_client::until;
+use acp_io_rpc::until;
 use tokio::time::Instant;
 
 use super::files::Scratch;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::{Code, Failure, Name, listed};
 use acp_client::{Connection, home::CLUSTER};
-use acp_io_client::until;
+use acp_io_rpc::until;
 use acp_wire_api::{
     Empty,
     agent::GetStatus,

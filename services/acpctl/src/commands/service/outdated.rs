@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use acp_base::{Code, Failure};
 use acp_client::{home::CLUSTER, units};
-use acp_io_client::until;
+use acp_io_rpc::until;
 use acp_wire_api::{
     Empty,
     framework::{ListReplaced, OutdatedProcess, RestartFramework, RestartUnit, Role},

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, Mutex, Name, listed};
 use acp_client::Connection;
-use acp_io_client::until;
+use acp_io_rpc::until;
 use acp_wire_api::cluster::UpgradeReply;
 use acp_wire_model::{
     Kind,

@@ -230,7 +230,7 @@ fn agent_router(heard: &RequestLog, cluster: Cluster, takes_root_key: bool, root
 }
 
 /// The simulated agent forwards no calls.
-async fn end(_io: acp_io_client::UpgradedStream) {}
+async fn end(_io: acp_io_rpc::UpgradedStream) {}
 
 fn hub_router(heard: &RequestLog) -> Router {
     let mut router = Router::new();

@@ -10,8 +10,8 @@ use std::{
 };
 
 use acp_base::{Code, Failure, Uid};
-use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Context, Router};
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Interface, agent,
     agent::{AuthenticateReply, ListMembersReply, OpenReply, OpenRequest},

@@ -9,9 +9,9 @@ use std::{
 
 use acp_base::{Failure, Mutex, Uid};
 use acp_core_lease::{Fact, Renewal, Sessions, Timing};
-use acp_dev_nodes::ClusterStandIn;
-use acp_io_client::UpgradedStream;
+use acp_dev_fakes::ClusterStandIn;
 use acp_io_daemon::{Router, boot_now};
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     agent::{Open, OpenReply, OpenRequest},
     hub::{RenewSession, RenewSessionReply, RenewSessionRequest},

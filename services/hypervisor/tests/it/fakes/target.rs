@@ -3,8 +3,8 @@
 use std::{future::Future, pin::Pin};
 
 use acp_base::{Failure, Uid};
-use acp_io_client::UpgradedStream;
 use acp_io_daemon::{Router, Sink};
+use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,
     hypervisor::{CarryFirmware, CarryPart, KeepSystem, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use acp_dev_nodes::FrameworkStandIn;
+use acp_dev_fakes::FrameworkStandIn;
 use acp_wire_api::vmm::MachineState;
 use acp_wire_model::unit::{UnitExit, UnitState, UnitStats};
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use acp_core_storeplan::{is_full, lacks_files, used_percent};
+use acp_core_storage::{is_full, lacks_files, used_percent};
 
 use super::{Directory, WorkerError};
 

@@ -1,6 +1,6 @@
 //! **Invariant**: requested systems do run. Otherwise the other simulations would prove nothing.
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::world::{Mistake, World};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::Uid;
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::world::{Mistake, World};
 

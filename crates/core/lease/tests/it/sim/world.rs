@@ -2,7 +2,7 @@
 
 use acp_base::Uid;
 use acp_core_lease::Renewal;
-use acp_dev_dice::Random;
+use acp_dev_seeded_rng::Random;
 use acp_wire_api::hub::{RenewSessionReply, RenewSessionRequest};
 use acp_wire_model::entry::LeaseAct;
 

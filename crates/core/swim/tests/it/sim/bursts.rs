@@ -1,7 +1,7 @@
 //! **Invariant**: a node that is cut off for 2 s every 10 s is not declared dead by the hub, and declares no other node
 //! dead.
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::{
     network::{Bursts, Network},

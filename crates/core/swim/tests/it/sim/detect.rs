@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::{
     network::Network,

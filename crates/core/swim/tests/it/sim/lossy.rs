@@ -2,7 +2,7 @@
 //! applies to a node whose datagrams are all dropped while its session is open.
 
 use acp_core_swim::Verdict;
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::{
     network::Network,

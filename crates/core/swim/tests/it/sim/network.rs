@@ -1,7 +1,7 @@
 //! The simulated network: packet loss and delays.
 
 use crate::sim::world::{Micros, SECOND_US};
-use acp_dev_dice::Random;
+use acp_dev_seeded_rng::Random;
 
 /// A node that is cut off regularly: duration and interval.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,6 @@
 //! **Invariant**: at 10 % loss, no living node is declared dead, neither by a ring nor by the hub.
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::{
     network::Network,

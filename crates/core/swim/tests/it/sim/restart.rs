@@ -1,7 +1,7 @@
 //! **Invariant**: a node that restarts is back in its ring within 5 s, whether its failure was detected or not, and
 //! also if its clock went back.
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::{
     network::Network,

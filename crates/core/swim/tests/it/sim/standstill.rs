@@ -1,7 +1,7 @@
 //! **Invariant**: a node that was frozen does not suspect others because of messages that it missed. If it was frozen
 //! for less than 2 s, the hub does not declare it dead.
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::{
     network::Network,

@@ -1,6 +1,6 @@
 //! **Invariant**: a node outside the list of members never becomes a member of a ring, whoever sends or mentions it.
 
-use acp_dev_dice::{Tier, tiers};
+use acp_dev_seeded_rng::{Tier, tiers};
 
 use crate::sim::{
     network::Network,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
 use acp_core_swim::{Effect, Output, State};
-use acp_dev_dice::Random;
+use acp_dev_seeded_rng::Random;
 
 use crate::sim::{
     hub::Hub,

@@ -7,7 +7,7 @@ use acp_core_system::{
     migration_source::{self, Location, MigrationSource},
     migration_target::{self, MigrationTarget},
 };
-use acp_dev_dice::Random;
+use acp_dev_seeded_rng::Random;
 
 const NODES: usize = 3;
 
