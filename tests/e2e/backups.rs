@@ -178,7 +178,7 @@ fn whole_life(world: &World) -> Result<()> {
     world.node.run(&["backup", "create", "nas/safe"])?;
     let all = nas.list("safe")?;
     let second = all.last().filter(|_| all.len() == 2).context("two backups")?;
-    let read = second["effort"]["read_bytes"].as_u64().with_context(|| second.to_string())?;
+    let read = second["statistics"]["read_bytes"].as_u64().with_context(|| second.to_string())?;
     ensure!((1..=INCREMENT_BYTES_MAX).contains(&read), "the increment has read {read} bytes");
     let now = nas.frozen(second)?;
 

@@ -115,15 +115,15 @@ fn declared(kind: Kind) -> Option<KindExample> {
             (json!({"rules": {"web": {"protocol": "tcp", "port": 80}}}), json!({"rules": {"web": {"port": 81}}}))
         }),
         Kind::Pipeline => {
-            (&["--takes", "alarm", "--to", "https://example.org/a"], &["--only", "severity=error"], || {
-                (json!({"takes": ["alarm"], "to": "https://example.org/a"}), json!({"only": "severity=error"}))
+            (&["--inputs", "alarm", "--to", "https://example.org/a"], &["--filter", "severity=error"], || {
+                (json!({"inputs": ["alarm"], "to": "https://example.org/a"}), json!({"filter": "severity=error"}))
             })
         }
-        Kind::Rule => (&["--of", "system", "--when", "state=paused"], &["--for", "5m"], || {
-            (json!({"of": "system", "when": "state=paused"}), json!({"for_s": 300}))
+        Kind::Rule => (&["--object-kind", "system", "--condition", "state=paused"], &["--for", "5m"], || {
+            (json!({"object_kind": "system", "condition": "state=paused"}), json!({"for_s": 300}))
         }),
         Kind::Mute => {
-            (&["--only", "at=n9"], &["--note", "disks"], || (json!({"only": "at=n9"}), json!({"note": "disks"})))
+            (&["--filter", "at=n9"], &["--note", "disks"], || (json!({"filter": "at=n9"}), json!({"note": "disks"})))
         }
         Kind::Schedule => (&["--systems", "none-*", "--every", "1h"], &["--keep", "3"], || {
             (json!({"systems": "none-*", "every_s": 3600}), json!({"keep": 3}))
@@ -143,11 +143,11 @@ fn declared(kind: Kind) -> Option<KindExample> {
         Kind::Registry => {
             (&["--host", "alike"], &["--insecure"], || (json!({"host": "alike"}), json!({"insecure": true})))
         }
-        Kind::Element => {
-            (&["--type", "ups"], &["--serves", "n1"], || (json!({"type": "ups"}), json!({"serves": ["n1"]})))
-        }
-        Kind::Window => (&["--at", "02:00", "--does", "balance", "--paused"], &["--days", "sat,sun"], || {
-            (json!({"at": "02:00", "does": ["balance"], "paused": true}), json!({"days": ["sat", "sun"]}))
+        Kind::Element => (&["--type", "ups"], &["--dependent-nodes", "n1"], || {
+            (json!({"type": "ups"}), json!({"dependent_nodes": ["n1"]}))
+        }),
+        Kind::Window => (&["--at", "02:00", "--tasks", "balance", "--paused"], &["--days", "sat,sun"], || {
+            (json!({"at": "02:00", "tasks": ["balance"], "paused": true}), json!({"days": ["sat", "sun"]}))
         }),
         Kind::Issuer => (&[], &["--url", "https://alike/"], || (json!({}), json!({"url": "https://alike/"}))),
         Kind::User => (&["--may", "read"], &["--disabled"], || (json!({"may": "read"}), json!({"disabled": true}))),

@@ -128,7 +128,7 @@ fn moves_at_once(cluster: &Cluster) -> Result<()> {
         let shown =
             last_tick(cluster, NodeId::N2, NAME).and_then(|_tick| cluster.json(NodeId::N2, &["system", "show", NAME]));
         let shown = shown.map_err(|error| format!("{error:#}"))?;
-        if shown["spec"]["power"] == "on" { Ok(()) } else { Err(shown.to_string()) }
+        if shown["runtime"]["power"]["intent"] == "on" { Ok(()) } else { Err(shown.to_string()) }
     })?;
     drop(points);
     // The same while that update is on its way.
@@ -158,10 +158,13 @@ fn has_ended(cluster: &Cluster, at: NodeId, unit: &str) -> Result<(), &'static s
 fn begin_another(cluster: &Cluster) -> Result<()> {
     let points = Failpoints::open(cluster.layout(NodeId::N2))?;
     points.arm(MADE, Mode::Error, 1)?;
-    let how = ["--on", "n2", "--floating", "--power", "on", "--firmware", "uefi", "--no-wait"];
+    let how = ["--on", "n2", "--floating", "--firmware", "uefi", "--no-wait"];
     let disk = ["--disk", "root,size=8MiB,pool=nas"];
     cluster.run(NodeId::N1, &[&["system", "create", BEGUN], &how[..], &disk].concat())?;
-    wait_for("its disk to be made", LIMIT, || if points.has_fired(MADE) { Ok(()) } else { Err("not yet") })
+    wait_for("its disk to be made", LIMIT, || if points.has_fired(MADE) { Ok(()) } else { Err("not yet") })?;
+    cluster
+        .call(NodeId::N1, "cluster", "acp.cluster.RequestPower", serde_json::json!({ "name": BEGUN, "intent": "on" }))
+        .map(drop)
 }
 
 /// Checks that another node has finished the system of [`begin_another`], and deletes it.

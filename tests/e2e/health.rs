@@ -24,9 +24,9 @@ fn remedy(world: &World) -> Result<()> {
     world.node.run(&["service", "stop", UNIT])?;
     let mut command = String::new();
     wait_for("the health report to name the stopped daemon", LIMIT, || {
-        let trouble = trouble(world).map_err(|error| format!("{error:#}"))?;
-        let trouble = trouble.ok_or_else(|| "all is well".to_owned())?;
-        command = trouble["remedy"][0]["command"].as_str().ok_or_else(|| trouble.to_string())?.to_owned();
+        let problem = problem(world).map_err(|error| format!("{error:#}"))?;
+        let problem = problem.ok_or_else(|| "all is well".to_owned())?;
+        command = problem["remedies"][0]["command"].as_str().ok_or_else(|| problem.to_string())?.to_owned();
         Ok::<(), String>(())
     })?;
     let check = world.node.acpctl(&["health", "--check"])?;
@@ -34,18 +34,18 @@ fn remedy(world: &World) -> Result<()> {
     ensure!(check.status == 2 && check.stdout.contains("1 service"), "{check:?}");
     let words: Vec<&str> = command.split(' ').skip(1).collect();
     world.node.run(&words).with_context(|| format!("the remedy: {command}"))?;
-    wait_for("the health report to be without the problem", LIMIT, || match trouble(world) {
+    wait_for("the health report to be without the problem", LIMIT, || match problem(world) {
         Ok(None) => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
     measured(world)
 }
 
-fn trouble(world: &World) -> Result<Option<Value>> {
+fn problem(world: &World) -> Result<Option<Value>> {
     let score = world.node.json(&["health"])?;
-    let lines = score["lines"].as_array().context("no lines")?;
-    let mut troubles = lines.iter().filter_map(|line| line["troubles"].as_array()).flatten();
-    Ok(troubles.find(|trouble| trouble["name"] == UNIT).cloned())
+    let lines = score["groups"].as_array().context("no lines")?;
+    let mut problems = lines.iter().filter_map(|line| line["problems"].as_array()).flatten();
+    Ok(problems.find(|problem| problem["name"] == UNIT).cloned())
 }
 
 /// Measurements are stored and exported as metrics.

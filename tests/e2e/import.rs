@@ -71,9 +71,9 @@ fn machines(world: &World) -> Result<()> {
         || Ok::<_, anyhow::Error>((world.specs()?, world.node.json(&["volume", "list"])?.as_array().map(Vec::len)));
     let before = state()?;
     let refused = |file: &str, options: &[&str], reason: &str| {
-        let said = world
-            .node
-            .acpctl(&[&["system", "import", &path(file), "--network", "default", "--untouched"], options].concat())?;
+        let said = world.node.acpctl(
+            &[&["system", "import", &path(file), "--network", "default", "--keep-guest-unchanged"], options].concat(),
+        )?;
         ensure!(said.status != 0 && said.stderr.contains(reason), "{file}: {said:?}");
         Ok(())
     };
@@ -85,11 +85,11 @@ fn machines(world: &World) -> Result<()> {
     // The cluster rejects this only after the upload.
     refused("disk.raw", &["--memory", "1MiB"], "nothing was imported")?;
     let plan = world.node.json(&["system", "import", &path("box.ova"), "--network", "VM Network=default", "--plan"])?;
-    ensure!(plan["spec"]["disks"]["root"]["bus"] == "sata" && plan["spec"]["firmware"] == "bios", "{plan}");
+    ensure!(plan["spec"]["disks"]["root"]["bus"] == "sata" && plan["spec"]["vm"]["firmware"] == "bios", "{plan}");
     ensure!(state()? == before, "a rejected import or a plan has changed something");
 
-    world.node.run(&["system", "import", &path("box.ova"), "--network", "default", "--untouched"])?;
-    world.node.run(&["system", "import", &path("vzdump.vma.gz"), "--untouched"])?;
+    world.node.run(&["system", "import", &path("box.ova"), "--network", "default", "--keep-guest-unchanged"])?;
+    world.node.run(&["system", "import", &path("vzdump.vma.gz"), "--keep-guest-unchanged"])?;
     refused("box.ova", &["--as", "copy"], "has the MAC address 00:50:56:00:00:01")?;
     // The kernel of the test image has no driver for e1000e. The second interface stays such a card.
     world.node.run(&["system", "set", "from-vmware", "--nic", "default,model=virtio"])?;
@@ -180,7 +180,8 @@ fn uploaded(world: &World) -> Result<()> {
     fs::write(dir.join("box.ovf"), OVF)?;
     shell(&dir, SCRIPT, world.image_text()?)?;
     let mut upload = Upload::new(world, &dir.join("changed.ova"))?;
-    let (options, before) = (json!({ "networks": [{ "to": "default" }], "untouched": true }), world.specs()?);
+    let (options, before) =
+        (json!({ "networks": [{ "to": "default" }], "keep_guest_unchanged": true }), world.specs()?);
     upload.ask("plan", &options, 404)?;
     upload.send(PART, 409)?;
     upload.send(0, 200)?;

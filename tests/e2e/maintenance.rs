@@ -44,16 +44,16 @@ fn reboots_once(cluster: &Cluster) -> Result<()> {
     install_host(cluster)?;
     start_guests(cluster)?;
     // A machine without an operating system ignores its power button.
-    cluster.run(NodeId::N1, &["system", "set", "bound", "--stop-time", "1s"])?;
+    cluster.run(NodeId::N1, &["system", "set", "bound", "--stop-timeout", "1s"])?;
     let said = rebooted(cluster, &["--move-all", "--stop", "--force"], || Ok(()))?;
     ensure!(said.contains("n3 has rebooted"), "unexpected output: {said:?}");
     all_run_on_n3(cluster)
 }
 
 fn reboots(cluster: &Cluster) -> Result<()> {
-    let refused = |words: &[&str], why: &str| {
+    let refused = |words: &[&str], reason: &str| {
         let said = cluster.acpctl(NodeId::N1, words)?.stderr;
-        ensure!(said.contains(why), "{words:?} printed {said:?} instead of {why:?}");
+        ensure!(said.contains(reason), "{words:?} printed {said:?} instead of {reason:?}");
         Ok(())
     };
     refused(&["--yes", "node", "reboot", "n3"], "installed as a package")?;
@@ -70,15 +70,19 @@ fn reboots(cluster: &Cluster) -> Result<()> {
     // The node gives up by itself if nobody has asked for the plan, and takes back the guest that has left.
     cluster.call(NodeId::N1, "cluster", "acp.cluster.RebootNode", json!({ "node": "n3", "move_all": true }))?;
     let failure = wait_for("the reboot to fail", BOOT_LIMIT, || {
-        let spec = shown(cluster, "node", "n3").map_err(|error| format!("{error:#}"))?["spec"].take();
-        if spec["maintenance"].is_null() { Ok(spec["maintenance_failure"].to_string()) } else { Err(spec.to_string()) }
+        let node = shown(cluster, "node", "n3").map_err(|error| format!("{error:#}"))?;
+        if node["spec"]["maintenance"].is_null() {
+            Ok(node["runtime"]["maintenance_failure"].to_string())
+        } else {
+            Err(node.to_string())
+        }
     })?;
     ensure!(failure.contains("system bound stays") && !request(cluster).exists(), "the failure is {failure}");
     all_run_on_n3(cluster)?;
 
     // A machine without an operating system ignores its power button.
-    cluster.run(NodeId::N1, &["system", "set", "bound", "--stop-time", "1s"])?;
-    cluster.run(NodeId::N1, &["system", "set", "mobile", "--stop-time", "2s"])?;
+    cluster.run(NodeId::N1, &["system", "set", "bound", "--stop-timeout", "1s"])?;
+    cluster.run(NodeId::N1, &["system", "set", "mobile", "--stop-timeout", "2s"])?;
     let pid = shown(cluster, "system", "bound")?["status"]["pid"].take();
     refused(&["--yes", "node", "reboot", "n3"], "system bound did not power off within 1 s")?;
     all_run_on_n3(cluster)?;

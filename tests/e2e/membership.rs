@@ -177,7 +177,7 @@ fn wait_votes(cluster: &Cluster, limit: Duration) -> Result<()> {
             asked.flat_map(|quorum| quorum["voters"].as_array().cloned().unwrap_or_default()).collect();
         let votes = voters.iter().any(|voter| {
             let is_voter = voter["name"] == "n3" && voter["role"] != "learner";
-            is_voter && voter["behind"] == 0 && voter["heard_ms"].as_u64().is_some_and(|ms| ms < 1_000)
+            is_voter && voter["lag_entries"] == 0 && voter["contact_age_ms"].as_u64().is_some_and(|ms| ms < 1_000)
                 || voter["name"] == "n3" && voter["role"] == "leader"
         });
         if votes { Ok(()) } else { Err(format!("{voters:?}")) }

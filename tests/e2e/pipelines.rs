@@ -20,9 +20,19 @@ cases! {
 /// A program produces messages and a client with a key sends some. Only a dashboard and a program receive them.
 fn messages_arrive(world: &World) -> Result<()> {
     let run = |arguments: &[&str]| world.node.run(arguments);
-    run(&["pipeline", "create", "blocks", "--run", "echo '{\"height\": 7}'", "--every", "1s", "--gives", "blocks"])?;
-    run(&["pipeline", "create", "board", "--takes", "blocks,heat", "--to", "dashboard"])?;
-    run(&["pipeline", "create", "sink", "--takes", "heat", "--only", "celsius>=40", "--run", "cat >&2"])?;
+    run(&[
+        "pipeline",
+        "create",
+        "blocks",
+        "--run",
+        "echo '{\"height\": 7}'",
+        "--every",
+        "1s",
+        "--output-type",
+        "blocks",
+    ])?;
+    run(&["pipeline", "create", "board", "--inputs", "blocks,heat", "--to", "dashboard"])?;
+    run(&["pipeline", "create", "sink", "--inputs", "heat", "--filter", "celsius>=40", "--run", "cat >&2"])?;
     let failed = world.refused(&["pipeline", "create", "broken", "--run", "/no/such/program"], 4)?;
     ensure!(failed.contains("its program ended with exit status: 127"), "it cannot be started: {failed}");
 
@@ -35,7 +45,7 @@ fn messages_arrive(world: &World) -> Result<()> {
     };
     let heat = |celsius: u32, sequence: u32| json!({"type": "heat", "source": "miner/7", "sequence": sequence, "time": 5, "body": {"celsius": celsius}});
     let taken = ask("POST", "/v1/messages", &json!([heat(30, 1), heat(45, 2)]))?;
-    ensure!(taken.0 == 200 && taken.1.contains("\"taken\":2"), "{taken:?}");
+    ensure!(taken.0 == 200 && taken.1.contains("\"accepted\":2"), "{taken:?}");
     let again = ask("POST", "/v1/messages", &heat(45, 2))?;
     ensure!(again.1.contains("\"repeated\":1"), "it was sent before: {again:?}");
     for (method, path, body, status, fragment) in [

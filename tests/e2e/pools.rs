@@ -145,7 +145,7 @@ fn device(world: &World) -> Result<()> {
     let pool = world.node.json(&["pool", "show", "fast"])?;
     // btrfs needs a part of the space itself.
     let is_whole = pool["stats"]["capacity_bytes"].as_u64().is_some_and(|has| (160 << 20..=256 << 20).contains(&has));
-    ensure!(pool["stats"]["promised_bytes"] == 64 << 20 && is_whole, "{pool}");
+    ensure!(pool["stats"]["provisioned_bytes"] == 64 << 20 && is_whole, "{pool}");
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
     ensure!(!mounts.contains(&empty.path), "the host sees the pool's mount");
 

@@ -137,7 +137,7 @@ pub(crate) fn way(five: &Five, from: usize, to: usize) -> Result<Value> {
 fn wait_way(five: &Five, (from, to): (usize, usize), expected: &str, limit: Duration) -> Result<()> {
     wait_for(&format!("n{from} to send to n{to} by {expected}"), limit, || {
         let way = way(five, from, to).map_err(|error| format!("{error:#}"))?;
-        if way["way"] == expected { Ok(()) } else { Err(way.to_string()) }
+        if way["route"] == expected { Ok(()) } else { Err(way.to_string()) }
     })
 }
 
@@ -156,8 +156,8 @@ fn deaf(five: &Five) -> Result<()> {
     five.lab().deafen("n5>n2,n3")?;
     wait_way(five, (HOST, 2), "unicast", FALL_BACK_MAX + GRACE)?;
     wait_way(five, (HOST, 3), "unicast", FALL_BACK_MAX + GRACE)?;
-    ensure!(way(five, HOST, 4)?["way"] == "multicast", "n4 still uses multicast");
-    ensure!(way(five, 2, HOST)?["way"] == "multicast", "the other way works still");
+    ensure!(way(five, HOST, 4)?["route"] == "multicast", "n4 still uses multicast");
+    ensure!(way(five, 2, HOST)?["route"] == "multicast", "the other way works still");
     let said = five.acpctl(1, &["network", "doctor"])?;
     ensure!(
         said.stdout.contains("one direction") || said.stdout.contains("copies"),

@@ -163,10 +163,10 @@ fn passwords(world: &World) -> Result<()> {
     ensure!(tom.set_up(&link).is_err(), "the link has worked twice");
     ensure!(sign_in(401, json!({}))?.to_string().contains("no grant names"), "a user without a scope has signed in");
     run(&["grant", "create", "all", "--groups", "staff", "--may", "operate"])?;
-    let why = run(&["access", "why", "tom", "pool/default"])?;
+    let reason = run(&["access", "why", "tom", "pool/default"])?;
     ensure!(
-        why.contains("operate on pool default: grant all, through group staff. Changing it needs the scope admin"),
-        "{why}"
+        reason.contains("operate on pool default: grant all, through group staff. Changing it needs the scope admin"),
+        "{reason}"
     );
 
     run(&["provider", "set", "local", "--second-factor", "required"])?;

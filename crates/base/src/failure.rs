@@ -100,13 +100,13 @@ impl Code {
 /// Party that must act so that the operation can succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Blame {
+pub enum Party {
     /// The caller: the call is wrong.
     Caller,
     /// The operator: the host or the cluster lacks something.
     Operator,
     /// Nobody: the problem may be temporary.
-    Circumstances,
+    Transient,
     /// The developers of ACP: it is a bug.
     Acp,
 }
@@ -141,7 +141,7 @@ pub struct Failure {
     /// Message, a sentence or fragment: the problem, its reason and the remedy.
     pub message: String,
     /// Party that must act.
-    pub blame: Blame,
+    pub responsible: Party,
     /// Whether anything was changed.
     pub changed: Change,
     /// Whether a retry can help.
@@ -153,21 +153,21 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Creates an error with this code, and with the usual values of `blame` and `retry`. Nothing was changed.
+    /// Creates an error with this code, and with the usual values of `responsible` and `retry`. Nothing was changed.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        let (blame, retry) = match code {
+        let (responsible, retry) = match code {
             Code::InvalidArgument
             | Code::NotFound
             | Code::AlreadyExists
             | Code::FailedPrecondition
-            | Code::PermissionDenied => (Blame::Caller, Retry::Never),
-            Code::Unimplemented | Code::Cancelled => (Blame::Caller, Retry::Never),
-            Code::ResourceExhausted => (Blame::Operator, Retry::Later),
-            Code::DeadlineExceeded | Code::Unavailable | Code::Conflict => (Blame::Circumstances, Retry::Later),
-            Code::DataLoss => (Blame::Operator, Retry::Never),
-            Code::Internal => (Blame::Acp, Retry::Never),
+            | Code::PermissionDenied => (Party::Caller, Retry::Never),
+            Code::Unimplemented | Code::Cancelled => (Party::Caller, Retry::Never),
+            Code::ResourceExhausted => (Party::Operator, Retry::Later),
+            Code::DeadlineExceeded | Code::Unavailable | Code::Conflict => (Party::Transient, Retry::Later),
+            Code::DataLoss => (Party::Operator, Retry::Never),
+            Code::Internal => (Party::Acp, Retry::Never),
         };
-        Self { code, message: message.into(), blame, changed: Change::None, retry, busy_with: None }
+        Self { code, message: message.into(), responsible, changed: Change::None, retry, busy_with: None }
     }
 
     /// Creates an error for an invalid call.
@@ -211,8 +211,8 @@ impl Failure {
 
     /// Sets the party that must act.
     #[must_use]
-    pub fn blame(mut self, blame: Blame) -> Self {
-        self.blame = blame;
+    pub fn responsible(mut self, blame: Party) -> Self {
+        self.responsible = blame;
         self
     }
 

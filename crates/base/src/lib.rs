@@ -15,7 +15,7 @@ mod size;
 mod text;
 mod time;
 
-pub use failure::{Blame, Change, Code, Failure, Retry};
+pub use failure::{Change, Code, Failure, Party, Retry};
 pub use id::{EpochId, Uid};
 pub use mutex::Mutex;
 pub use name::{Name, NameError};

@@ -10,7 +10,7 @@ use utoipa::{
     },
 };
 
-use crate::{Blame, ByteSize, Change, Code, Name, Retry, Uid};
+use crate::{ByteSize, Change, Code, Name, Party, Retry, Uid};
 
 /// Pattern of a [`Name`]. It matches the same texts as the parser.
 const NAME_PATTERN: &str = "^[A-Za-z0-9][A-Za-z0-9._-]*$";
@@ -49,9 +49,9 @@ impl PartialSchema for Code {
     }
 }
 
-impl PartialSchema for Blame {
+impl PartialSchema for Party {
     fn schema() -> RefOr<Schema> {
-        one_of(["caller", "operator", "circumstances", "acp"])
+        one_of(["caller", "operator", "transient", "acp"])
     }
 }
 
@@ -81,4 +81,4 @@ macro_rules! named {
     };
 }
 
-named! { Name Uid ByteSize Code Blame Change Retry }
+named! { Name Uid ByteSize Code Party Change Retry }

@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn a_reason_is_said_once_and_of_many_the_first_are_named() {
         let reasons = by_reason([("a", "full"), ("b", "off"), ("c", "full"), ("d", "full")]);
-        let said = reasons.iter().map(|(who, why)| format!("{}: {why}", listed(who, 2)));
+        let said = reasons.iter().map(|(who, reason)| format!("{}: {reason}", listed(who, 2)));
         assert_eq!(said.collect::<Vec<_>>(), ["a, c and 1 more: full", "b: off"]);
     }
 

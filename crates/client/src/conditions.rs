@@ -16,15 +16,13 @@ use acp_wire_model::{
     replica::{ReplicaStats, ReplicaStatus},
     repository::BackupStatus,
     resource::KindInfo,
+    runtime::Runtime,
+    section::{FlatField, flat_fields},
     snapshot::SnapshotStatus,
-    unit::UnitStats,
-    unit::UnitStatus,
+    unit::{UnitStats, UnitStatus},
     volume::VolumeStatus,
 };
-use zlink::{
-    idl::{Field, Type},
-    introspect::Type as _,
-};
+use zlink::{idl::Type, introspect::Type as _};
 
 /// Operators. An operator comes before the operators that it contains.
 const OPERATORS: [(&str, SelectorOp); 4] =
@@ -95,7 +93,7 @@ fn choices_below(ty: &Type<'_>, mut keys: std::str::Split<'_, char>) -> Vec<Stri
 
 /// Finds the path of a field: accepts a full path, or the name of the field without its unit.
 pub(crate) fn path(kind: Kind, field: &str) -> Result<String, Failure> {
-    let is_path = ["spec.", "status.", "stats."].iter().any(|head| field.starts_with(head));
+    let is_path = ["spec.", "runtime.", "status.", "stats."].iter().any(|head| field.starts_with(head));
     // The status of a volume has this field itself.
     let is_reporter = field == "node" && kind.is_per_node() && kind != Kind::Volume;
     if is_path || is_reporter || matches!(field, "name" | "uid") {
@@ -139,6 +137,9 @@ fn is_similar(word: &str, name: &str) -> bool {
 
 fn parts(kind: Kind) -> Vec<(&'static str, &'static Type<'static>)> {
     match (KindInfo::of(kind), kind) {
+        (Some(about), Kind::System | Kind::Node) => {
+            vec![("spec", about.spec), ("status", about.status), ("stats", about.stats), ("runtime", Runtime::TYPE)]
+        }
         (Some(about), _) => vec![("spec", about.spec), ("status", about.status), ("stats", about.stats)],
         (None, Kind::Volume) => vec![("status", VolumeStatus::TYPE)],
         (None, Kind::Snapshot) => vec![("status", SnapshotStatus::TYPE)],
@@ -153,17 +154,15 @@ fn parts(kind: Kind) -> Vec<(&'static str, &'static Type<'static>)> {
 
 /// Collects the fields of a type, then the fields of its parts. If two fields have the same name, the first one is
 /// used.
-fn collect(head: &str, ty: &Type<'_>, known: &mut Vec<(String, String)>) {
-    let Some(fields) = ty.as_object() else { return };
-    let path = |field: &Field<'_>| format!("{head}.{}", field.name());
-    for field in fields.iter() {
-        let name = field.name().to_string();
-        let name = ["_bytes", "_percent", "_ms", "_s"].iter().find_map(|unit| name.strip_suffix(unit)).unwrap_or(&name);
-        known.push((name.to_owned(), path(field)));
+fn collect(head: &str, ty: &'static Type<'static>, known: &mut Vec<(String, String)>) {
+    let fields = flat_fields(ty);
+    for FlatField { name, path, .. } in &fields {
+        let name = ["_bytes", "_percent", "_ms", "_s"].iter().find_map(|unit| name.strip_suffix(unit)).unwrap_or(name);
+        known.push((name.to_owned(), format!("{head}.{path}")));
     }
-    for field in fields.iter() {
+    for FlatField { path, field, .. } in &fields {
         if let Type::Map(part) | Type::Array(part) = bare(field.ty()) {
-            collect(&format!("{}.*", path(field)), bare(part.inner()), known);
+            collect(&format!("{head}.{path}.*"), bare(part.inner()), known);
         }
     }
 }

@@ -18,7 +18,7 @@ use acp_wire_model::{
     replica::ReplicaStatus,
     resource::{CONCEALED, Named},
     snapshot::{FrozenVolume, SnapshotStatus},
-    system::{CloudSpec, DiskSpec, NicSpec, SystemSpec},
+    system::{CloudSpec, DiskSpec, NicSpec, SystemSpec, VmSpec},
 };
 
 use crate::{Systems, systems::HYPERVISOR};
@@ -77,7 +77,7 @@ impl Systems<'_> {
         self.check_free(Kind::System, &to).await?;
         let replica = self.connection.objects().get(Kind::Replica, &format!("{node}/{name}")).await?;
         let status = replica.status_as::<ReplicaStatus>().filter(|status| status.system_uid == origin.uid);
-        let state = status.and_then(|status| Some((status.restore_point?, status.places)));
+        let state = status.and_then(|status| Some((status.restore_point?, status.volume_ids)));
         let incomplete = || Failure::precondition(format!("{node} has no complete replica of {name}"));
         let (restore_point, places) = state.ok_or_else(incomplete)?;
         let snapshot = FrozenVolume::of_replica(name.clone(), restore_point).snapshot;
@@ -180,16 +180,15 @@ pub fn without_identity(spec: &SystemSpec) -> SystemSpec {
     // A caller who may not see the password cannot copy it to the new spec. The cloned disk already contains the
     // password.
     let cloud = spec
-        .cloud
+        .vm
+        .cloud_init
         .clone()
         .map(|cloud| CloudSpec { password: cloud.password.filter(|shown| shown != CONCEALED), ..cloud });
     // The copy would take the devices of the original while that is off, including the data on passed-through disks.
     let devices = Named::default();
     SystemSpec {
-        cloud,
+        vm: VmSpec { cloud_init: cloud, ..spec.vm.clone() },
         devices,
-        power: None,
-        previous_image: None,
         nics: spec.nics.0.iter().map(nic).collect(),
         ..spec.clone()
     }

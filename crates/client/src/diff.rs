@@ -1,6 +1,6 @@
 //! Compares two specs field by field.
 
-use acp_wire_model::notes::with_notes;
+use acp_wire_model::{notes::with_notes, section::SECTIONS};
 use serde_json::Value;
 
 /// A field whose value differs.
@@ -30,6 +30,9 @@ pub fn diff(old: &Value, new: &Value) -> Vec<FieldChange> {
 
 fn compare(path: String, old: Option<&Value>, new: Option<&Value>, found: &mut Vec<FieldChange>) {
     let there = |value: Option<&Value>| value.filter(|value| !value.is_null()).cloned();
+    let empty = Value::Object(serde_json::Map::new());
+    let is_section = SECTIONS.contains(&path.as_str());
+    let [old, new] = [old, new].map(|value| if is_section && there(value).is_none() { Some(&empty) } else { value });
     match (old, new) {
         (Some(Value::Object(before)), Some(Value::Object(after))) => {
             let added = after.keys().filter(|key| !before.contains_key(*key));

@@ -16,6 +16,7 @@ use acp_wire_model::{
     entry::{Action, ArmingAct, Entry, LeaseAct, NodeStanding},
     merge,
     resource::CONCEALED,
+    system::PowerIntent,
 };
 use serde_json::Value;
 
@@ -45,13 +46,29 @@ fn is_within(path: &str, field: &str) -> bool {
     path.strip_prefix(field).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
+/// Describes a patch of the runtime state. Returns `None` if the patch of the spec in the same entry says more.
+fn runtime_in_words(runtime: &Value, patch: &Value) -> Option<String> {
+    if let Some(failure) = runtime["maintenance_failure"].as_str() {
+        return Some(failure.to_owned());
+    }
+    let (field, value) = runtime.as_object()?.iter().next().filter(|_| *patch == serde_json::json!({}))?;
+    Some(match field.as_str() {
+        "stale_copies" => format!("ended the move of disk {}", value.as_object()?.keys().next()?),
+        "created_volumes" => "recorded its volumes".to_owned(),
+        "hold" if *value == true => "put on hold".to_owned(),
+        "hold" => "no longer on hold".to_owned(),
+        field if value.is_null() => format!("cleared its {}", field.replace('_', " ")),
+        field => format!("recorded its {}", field.replace('_', " ")),
+    })
+}
+
 /// Describes a change of an account.
 fn account_in_words(change: &AccountChange) -> String {
     match change {
         AccountChange::SignedIn { session, .. } => format!("signed in ({})", session.method),
         AccountChange::Refused => "a sign-in was refused".to_owned(),
         AccountChange::SessionEnded(session) => format!("session {} ended", session.uid.tail(ID_DIGITS)),
-        AccountChange::Credentials { what, .. } => what.clone(),
+        AccountChange::Credentials { description, .. } => description.clone(),
         AccountChange::Confirmed { identity, .. } if identity.groups.is_empty() => {
             "confirmed by the provider, without groups".to_owned()
         }
@@ -101,7 +118,22 @@ impl EventFormatter {
                 }
                 if *kind == Kind::Upgrade { maintenance::of_upgrade(spec) } else { format!("created {kind} {name}") }
             }
-            Action::Update { kind, uid, patch, .. } => self.changed(entry, *kind, *uid, patch, is_done).await,
+            Action::Update { kind, uid, patch, runtime, .. } => {
+                let change = self.changed(entry, *kind, *uid, patch, is_done).await;
+                match runtime.as_ref().and_then(|runtime| runtime_in_words(runtime, patch)) {
+                    Some(words) => format!("{kind} {}: {words}", self.name(*kind, *uid, entry.index).await),
+                    None => change,
+                }
+            }
+            Action::Power { system, intent, report } => {
+                let system = self.name(Kind::System, *system, entry.index).await;
+                match (report, intent) {
+                    (None, PowerIntent::On) => format!("requested the start of system {system}"),
+                    (None, PowerIntent::Off) => format!("requested the stop of system {system}"),
+                    (Some(_), PowerIntent::On) => format!("system {system}: its node keeps it on"),
+                    (Some(_), PowerIntent::Off) => format!("system {system}: its node keeps it off"),
+                }
+            }
             Action::Rename { kind, uid, name } => {
                 let was = self.name(*kind, *uid, entry.index).await;
                 if is_done && let Some(known) = self.known.get_mut(uid) {
@@ -112,14 +144,14 @@ impl EventFormatter {
             Action::Delete { kind, uid } => format!("deleted {kind} {}", self.name(*kind, *uid, entry.index).await),
             Action::Membership { command } => self.membership(entry, command, is_done).await,
             Action::Lease { system, act } => self.lease(entry, *system, act).await,
-            Action::Move { system, from, to, why, .. } => {
+            Action::Move { system, from, to, reason, .. } => {
                 let system = self.name(Kind::System, *system, entry.index).await;
                 let from = self.name(Kind::Node, *from, entry.index).await;
                 let to = self.name(Kind::Node, *to, entry.index).await;
                 if from == to {
-                    format!("kept system {system} on {to}: {why}")
+                    format!("kept system {system} on {to}: {reason}")
                 } else {
-                    format!("moved system {system} from {from} to {to}: {why}")
+                    format!("moved system {system} from {from} to {to}: {reason}")
                 }
             }
             Action::Arming { act: ArmingAct::Disarm { for_ms } } => {
@@ -130,11 +162,11 @@ impl EventFormatter {
             Action::Arming { act: ArmingAct::Vouch { node } } => {
                 format!("confirmed that node {} is switched off", self.name(Kind::Node, *node, entry.index).await)
             }
-            Action::Horizon { epoch, reason } => format!("started epoch {epoch} ({reason})"),
+            Action::EndEpoch { epoch, reason } => format!("started epoch {epoch} ({reason})"),
             Action::FeatureLevel { level } => format!("raised the feature level to {level}"),
-            Action::Verdict { node, standing, evidence, unsaid } => {
+            Action::Verdict { node, state, evidence, omitted } => {
                 let node = self.name(Kind::Node, *node, entry.index).await;
-                verdict_in_words(&node, *standing, evidence, *unsaid)
+                verdict_in_words(&node, *state, evidence, *omitted)
             }
             Action::Account { user, change } => {
                 format!("user {}: {}", self.name(Kind::User, *user, entry.index).await, account_in_words(change))
@@ -153,11 +185,13 @@ impl EventFormatter {
             | Action::Rename { kind, uid, .. }
             | Action::Delete { kind, uid }
             | Action::Note { kind, uid, .. } => (*kind, *uid),
-            Action::Lease { system, .. } | Action::Move { system, .. } => (Kind::System, *system),
+            Action::Lease { system, .. } | Action::Move { system, .. } | Action::Power { system, .. } => {
+                (Kind::System, *system)
+            }
             Action::Verdict { node, .. } | Action::Arming { act: ArmingAct::Vouch { node } } => (Kind::Node, *node),
             Action::Membership { command } => (Kind::Node, membership::node_named(command)?),
             Action::Account { user, .. } => (Kind::User, *user),
-            Action::Genesis { .. } | Action::Arming { .. } | Action::Horizon { .. } | Action::FeatureLevel { .. } => {
+            Action::Genesis { .. } | Action::Arming { .. } | Action::EndEpoch { .. } | Action::FeatureLevel { .. } => {
                 return None;
             }
         };
@@ -175,9 +209,9 @@ impl EventFormatter {
             None => patched_fields(patch),
         };
         // Admins may read secrets, but a list of events is often shown to others.
-        for field in
-            fields.iter_mut().filter(|field| kind.secrets().iter().any(|secret| is_within(&field.path, secret)))
-        {
+        for field in fields.iter_mut().filter(|field| {
+            kind.secrets().iter().any(|secret| is_within(&field.path, secret) || is_within(secret, &field.path))
+        }) {
             field.old.iter_mut().chain(&mut field.new).for_each(|value| *value = Value::from(CONCEALED));
         }
         if is_done && let (Some(known), Some(_)) = (self.known.get_mut(&uid), before) {
@@ -200,13 +234,14 @@ impl EventFormatter {
         let is = |fields: &[&str]| has(disk, fields.len()) && fields.iter().all(|field| disk.get(field).is_some());
         let (verb, pool) = if is(&["moving_to"]) {
             ("started to move", "moving_to")
-        } else if is(&["moving_to", "leftover_in"]) {
-            ("stopped moving", "leftover_in")
-        } else if is(&["moving_to", "leftover_in", "pool"]) {
+        } else if is(&["moving_to", "pool"]) {
             ("moved", "pool")
         } else {
-            return is(&["leftover_in"]).then(|| format!("ended the move of disk {name}"));
+            return None;
         };
+        if disk[pool].is_null() {
+            return Some(format!("stopped moving disk {name}"));
+        }
         let pool = self.name(Kind::Pool, disk[pool].as_str()?.parse().ok()?, index).await;
         Some(format!("{verb} disk {name} to pool {pool}"))
     }
@@ -266,8 +301,8 @@ impl EventFormatter {
 }
 
 /// Describes a change of a member's standing, with the evidence.
-fn verdict_in_words(node: &str, standing: NodeStanding, evidence: &str, unsaid: u32) -> String {
-    let left_out = match unsaid {
+fn verdict_in_words(node: &str, standing: NodeStanding, evidence: &str, omitted: u32) -> String {
+    let left_out = match omitted {
         0 => String::new(),
         1 => ", after 1 unreported change".to_owned(),
         more => format!(", after {more} unreported changes"),
@@ -354,7 +389,7 @@ mod tests {
 
     #[test]
     fn a_verdict_is_read_with_its_evidence() {
-        let told = |unsaid| verdict_in_words("n2", NodeStanding::Down, "no session for 2 s", unsaid);
+        let told = |omitted| verdict_in_words("n2", NodeStanding::Down, "no session for 2 s", omitted);
         assert_eq!(told(0), "node n2 is down: no session for 2 s");
         assert_eq!(told(1), "node n2 is down, after 1 unreported change: no session for 2 s");
         assert_eq!(told(7), "node n2 is down, after 7 unreported changes: no session for 2 s");

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use crate::conditions::path;
 
 /// Fields that [`crate::view`] adds to an object, and the parts of the object as a whole.
-const WHOLE: [&str; 9] = ["kind", "name", "uid", "version", "spec", "status", "stats", "reporter", "age_ms"];
+const WHOLE: [&str; 10] =
+    ["kind", "name", "uid", "version", "spec", "runtime", "status", "stats", "reporter", "age_ms"];
 
 /// The selected fields of objects. An empty list selects all fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -49,7 +49,7 @@ pub async fn of_backups(acp: &Connection, repository: &Name, system: &Name) -> O
     let cluster = acp.service(CLUSTER).ok()?;
     let here = cluster.call::<GetStatus>(Empty {}).await.ok()?.node;
     let get = async |kind, name: String| {
-        let request = GetRequest { here: Some(false), ..GetRequest::named(kind, name) };
+        let request = GetRequest { local: Some(false), ..GetRequest::named(kind, name) };
         cluster.call::<Get>(request).await.ok().map(|reply| reply.object)
     };
     let reporters = |object: &Object| -> Vec<Name> {

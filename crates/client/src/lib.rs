@@ -47,7 +47,7 @@ mod settled;
 mod systems;
 pub mod units;
 
-pub use acp_base::{Blame, ByteSize, Change, Code, Failure, Name, Retry, Uid};
+pub use acp_base::{ByteSize, Change, Code, Failure, Name, Party, Retry, Uid};
 pub use acp_io_rpc::{CallTrace, Replies, ServiceClient, Trace, UpgradedStream, key_file};
 pub use acp_wire_api as api;
 pub use acp_wire_model as model;

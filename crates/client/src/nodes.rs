@@ -106,9 +106,9 @@ impl<'a> Nodes<'a> {
         let Ok(ListNodesReply { nodes, degraded, .. }) = reply else { return Vec::new() };
         let is_known = |node: &NodePresence| {
             let is_judged = node
-                .judged
+                .liveness
                 .as_ref()
-                .is_some_and(|judged| judged.standing == MemberLiveness::Down || judged.for_ms >= NEVER_SEEN_MIN_MS);
+                .is_some_and(|judged| judged.state == MemberLiveness::Down || judged.for_ms >= NEVER_SEEN_MIN_MS);
             node.for_ms.is_some() || is_judged || (node.node.controller && !degraded.is_empty())
         };
         nodes.into_iter().filter(is_known).collect()
@@ -235,7 +235,7 @@ impl NodesWatch {
         }
         for (uid, event) in told {
             match event.change {
-                NodeChange::Went => drop(self.known.remove(&uid)),
+                NodeChange::Removed => drop(self.known.remove(&uid)),
                 _ => drop(self.known.insert(uid, event.node.clone())),
             }
         }

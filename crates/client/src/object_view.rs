@@ -23,13 +23,13 @@ const CURRENT_MS: u64 = 30_000;
 pub fn view(object: &Object) -> Value {
     // Ignore the status from other nodes. It is from the time before the system moved to its current node.
     let home = object.spec["node"].as_str();
-    let is_troubled = |slot: &&Slot| {
+    let has_problem = |slot: &&Slot| {
         let is_at_home = home.is_none_or(|home| slot.node() == Some(home));
         slot.facet == Facet::Status
             && is_at_home
             && slot.data["reason"].as_str().is_some_and(|reason| !reason.is_empty())
     };
-    let troubled = object.slots.iter().find(is_troubled);
+    let troubled = object.slots.iter().find(has_problem);
     let status = troubled.or_else(|| fullest(object)).or_else(|| object.status());
     let place = status.or_else(|| object.stats()).map(Slot::node);
     let mut said = status.map(|slot| slot.data.clone());
@@ -55,6 +55,9 @@ pub fn view(object: &Object) -> Value {
         "reporter": status.or(newest).map(|slot| slot.reporter.clone()),
         "age_ms": age_ms,
     });
+    if matches!(object.kind, Kind::System | Kind::Node) {
+        view["runtime"] = json!(object.runtime);
+    }
     if object.kind.is_per_node() {
         // A volume in a shared pool belongs to no node.
         view["node"] = if object.kind == Kind::Volume { view["status"]["node"].clone() } else { json!(place) };
@@ -115,6 +118,7 @@ mod tests {
             uid: Uid::from_u128(1),
             version: 0,
             spec: Value::Null,
+            runtime: Default::default(),
             slots: vec![
                 slot(Facet::Status, 900, json!({"old": true})),
                 slot(Facet::Status, 800, json!({"old": false})),
@@ -143,6 +147,7 @@ mod tests {
             uid: Uid::from_u128(1),
             version: 1,
             spec: Value::Null,
+            runtime: Default::default(),
             slots: vec![
                 said("n1", Facet::Status, 9),
                 said("n1", Facet::Stats, 900),
@@ -178,6 +183,7 @@ mod tests {
             uid: Uid::from_u128(1),
             version: 1,
             spec: Value::Null,
+            runtime: Default::default(),
             slots: vec![said(5, Value::Null), said(9, json!(70)), said(7, json!(40))],
         };
         assert_eq!(view(&object)["status"]["taken_ms"], 70);
@@ -191,6 +197,7 @@ mod tests {
             uid: Uid::from_u128(1),
             version: 7,
             spec: json!({"cpus": 1}),
+            runtime: Default::default(),
             slots: vec![],
         };
         let seen = view(&object);

@@ -33,7 +33,7 @@ pub struct Objects<'a> {
     pub(crate) connection: &'a Connection,
 }
 
-/// Returns the value of the request field `here`. Snapshots, backups and replicas are looked up by the names of their systems, which can be
+/// Returns the value of the request field `local`. Snapshots, backups and replicas are looked up by the names of their systems, which can be
 /// on any node.
 fn here(kind: Kind) -> Option<bool> {
     matches!(kind, Kind::Snapshot | Kind::Backup | Kind::Replica).then_some(false)
@@ -54,8 +54,8 @@ impl<'a> Objects<'a> {
         self.list_of(kind, selectors, Some(false)).await
     }
 
-    async fn list_of(self, kind: Kind, selectors: Vec<Selector>, here: Option<bool>) -> Result<Vec<Object>, Failure> {
-        let request = ListRequest { kind: Some(kind), selectors, min_index: None, here };
+    async fn list_of(self, kind: Kind, selectors: Vec<Selector>, local: Option<bool>) -> Result<Vec<Object>, Failure> {
+        let request = ListRequest { kind: Some(kind), selectors, min_index: None, local };
         self.connection.service(CLUSTER)?.list(request).await
     }
 
@@ -103,7 +103,7 @@ impl<'a> Objects<'a> {
     }
 
     async fn ask(self, kind: Kind, name: &str, linearizable: bool) -> Result<Object, Failure> {
-        let request = GetRequest { linearizable, here: here(kind), ..GetRequest::named(kind, name) };
+        let request = GetRequest { linearizable, local: here(kind), ..GetRequest::named(kind, name) };
         self.connection.call::<Get>(CLUSTER, request).await.map(|reply| reply.object)
     }
 
@@ -136,7 +136,7 @@ impl<'a> Objects<'a> {
     }
 
     /// Sends a change to a controller. Only controllers may change objects that are on several nodes.
-    async fn order<M: Method>(self, request: M::Request) -> Result<M::Reply, Failure> {
+    pub(crate) async fn order<M: Method>(self, request: M::Request) -> Result<M::Reply, Failure> {
         self.connection.service(CLUSTER)?.of_controller().call::<M>(request).await
     }
 
@@ -151,7 +151,13 @@ impl<'a> Objects<'a> {
         patch: Value,
         if_version: Option<u64>,
     ) -> Result<WriteReply, Failure> {
-        self.order::<Update>(UpdateRequest { kind, uid, patch, if_version }).await
+        self.order::<Update>(UpdateRequest { kind, uid, patch, runtime: None, if_version }).await
+    }
+
+    /// Changes the spec and the runtime state of a system in one entry, each with a merge patch.
+    pub async fn change_with_runtime(self, uid: Uid, patch: Value, runtime: Value) -> Result<WriteReply, Failure> {
+        let (kind, runtime) = (Kind::System, Some(runtime));
+        self.order::<Update>(UpdateRequest { kind, uid, patch, runtime, if_version: None }).await
     }
 
     /// Replaces the spec of a declared object. Omitted fields return to their defaults, unless the cluster has set them.
@@ -265,7 +271,7 @@ impl ObjectsWatch {
             None => {
                 let (kinds, cursor) = (self.kinds.clone(), self.cursor.clone());
                 let request =
-                    WatchRequest { kinds, cursor, without_stats: false, here: None, on_node: false, uids: false };
+                    WatchRequest { kinds, cursor, without_stats: false, local: None, on_node: false, uids: false };
                 let replies = self.connection.service(CLUSTER)?.stream::<Watch>(request).await?;
                 self.replies.insert(replies)
             }

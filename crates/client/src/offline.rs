@@ -100,7 +100,15 @@ mod tests {
 
     fn system(name: &str, floating: bool) -> Object {
         let spec = json!({ "node": "n3", "floating": floating });
-        Object { kind: Kind::System, name: name.into(), uid: Uid::from_u128(1), version: 1, spec, slots: Vec::new() }
+        Object {
+            kind: Kind::System,
+            name: name.into(),
+            uid: Uid::from_u128(1),
+            version: 1,
+            spec,
+            runtime: Default::default(),
+            slots: Vec::new(),
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(7);
 
 /// Describes the worst problem of the path to a node. `needed` is the maximum size of datagram packets.
 pub fn path_problem(peer: &DomainPeer, needed: Option<u32>) -> Option<String> {
-    if peer.way == DatagramRoute::Relay {
+    if peer.route == DatagramRoute::Relay {
         return inter_domain_problem(peer);
     }
     let offset = peer.clock_offset_ms.unwrap_or(0);
@@ -43,11 +43,11 @@ pub fn path_problem(peer: &DomainPeer, needed: Option<u32>) -> Option<String> {
     if let Some((mtu, needed)) = peer.mtu_bytes.zip(needed).filter(|(mtu, needed)| mtu < needed) {
         return Some(format!("the path only transmits packets of up to {mtu} bytes, but datagrams need {needed}"));
     }
-    if peer.is_heard != peer.hears {
-        let ways = if peer.is_heard { "only from that node" } else { "only to that node" };
+    if peer.is_multicast_received != peer.receives_multicast {
+        let ways = if peer.is_multicast_received { "only from that node" } else { "only to that node" };
         return Some(format!("multicast works in one direction: {ways}"));
     }
-    if peer.way == DatagramRoute::Unicast {
+    if peer.route == DatagramRoute::Unicast {
         return Some("multicast does not work; the node receives unicast copies".to_owned());
     }
     if offset.abs() > OFFSET_MAX {
@@ -80,17 +80,17 @@ mod tests {
             domain: None,
             via: None,
             address: String::new(),
-            way: DatagramRoute::Multicast,
-            way_for_ms: 1,
-            hears: true,
-            is_heard: true,
+            route: DatagramRoute::Multicast,
+            route_age_ms: 1,
+            receives_multicast: true,
+            is_multicast_received: true,
             multicast_loss_permille: Some(0),
             unicast_loss_permille: Some(0),
             round_trip_us: Some(300),
             clock_offset_ms: Some(-3),
             mtu_bytes: Some(1_428),
             silent_for_ms: Some(10),
-            is_whole: true,
+            is_synced: true,
             slots: 3,
             ring: Some(RingStateKind::Alive),
         }
@@ -100,7 +100,7 @@ mod tests {
     fn each_trouble_is_named_and_a_good_way_has_none() {
         assert_eq!(path_problem(&peer(), Some(1_428)), None);
         let abroad = |via: Option<&str>, silent_for_ms| DomainPeer {
-            way: DatagramRoute::Relay,
+            route: DatagramRoute::Relay,
             domain: Some("west".to_owned()),
             via: via.map(|via| via.parse().expect("a name")),
             silent_for_ms,
@@ -115,10 +115,18 @@ mod tests {
             (DomainPeer { unicast_loss_permille: None, round_trip_us: None, ..peer() }, "yet"),
             (DomainPeer { unicast_loss_permille: Some(105), ..peer() }, "10.5 %"),
             (DomainPeer { ring: Some(RingStateKind::Down), ..peer() }, "dead"),
-            (DomainPeer { hears: false, ..peer() }, "one direction: only from that node"),
-            (DomainPeer { is_heard: false, ..peer() }, "one direction: only to that node"),
+            (DomainPeer { receives_multicast: false, ..peer() }, "one direction: only from that node"),
+            (DomainPeer { is_multicast_received: false, ..peer() }, "one direction: only to that node"),
             (DomainPeer { mtu_bytes: Some(1_260), ..peer() }, "packets of up to 1260 bytes, but datagrams need 1428"),
-            (DomainPeer { way: DatagramRoute::Unicast, is_heard: false, hears: false, ..peer() }, "copies"),
+            (
+                DomainPeer {
+                    route: DatagramRoute::Unicast,
+                    is_multicast_received: false,
+                    receives_multicast: false,
+                    ..peer()
+                },
+                "copies",
+            ),
             (DomainPeer { clock_offset_ms: Some(-86_400_000), ..peer() }, "behind"),
             (DomainPeer { round_trip_us: Some(90_000), ..peer() }, "90 ms"),
         ];

@@ -59,7 +59,15 @@ mod tests {
         };
         let slots = states.iter().map(slot).collect();
         let (name, uid) = ("mail".to_owned(), acp_base::Uid::from_u128(1));
-        Object { kind: Kind::Pipeline, name, uid, version: 1, spec: json!({ "on": on }), slots }
+        Object {
+            kind: Kind::Pipeline,
+            name,
+            uid,
+            version: 1,
+            spec: json!({ "on": on }),
+            runtime: Default::default(),
+            slots,
+        }
     }
 
     #[test]

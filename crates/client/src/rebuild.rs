@@ -65,7 +65,7 @@ impl Systems<'_> {
             "snapshot": null, "size_bytes": size,
         });
         // The new image determines the firmware again.
-        let patch = json!({ "disks": { part.as_str(): new }, "firmware": null });
+        let patch = json!({ "disks": { part.as_str(): new }, "vm": { "firmware": null } });
         let written = self.connection.objects().change(Kind::System, system.uid, patch, Some(system.version)).await?;
         Ok(RebuildResult { written, image, before: format!("{pool}/{volume}") })
     }

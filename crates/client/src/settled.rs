@@ -178,7 +178,7 @@ fn pending_nodes(
         // The `reason` of a system may describe a crash of its guest, and that of a schedule how many snapshots it can
         // keep, which does not mean that the spec was not applied.
         let reason = said.filter(|_| object.kind != Kind::Schedule);
-        let reason = reason.and_then(|slot| slot.data.get("trouble").or_else(|| slot.data.get("reason"))?.as_str());
+        let reason = reason.and_then(|slot| slot.data.get("problem").or_else(|| slot.data.get("reason"))?.as_str());
         let reason = reason.unwrap_or_default();
         let reason = match (is_there, observed >= version) {
             (false, _) => "it is offline and applies the change when it is back",
@@ -225,6 +225,7 @@ mod tests {
             uid: Uid::from_u128(1),
             version: 7,
             spec: json!({"address": "10.0.0.1/24"}),
+            runtime: Default::default(),
             slots: vec![slot("n1", json!({"observed": 7})), slot("n2", json!({"observed": 5, "reason": "starting"}))],
         };
         let said = |object: &Object| pending_nodes(object, "network", 7, &nodes);

@@ -6,8 +6,8 @@ use acp_base::{Change, Code, Failure, Name};
 use acp_io_rpc::{ServiceClient, UpgradedStream, until};
 use acp_wire_api::{
     Empty, Method,
-    cluster::{Lease, ListLeases},
-    hypervisor::{MoveSystemRequest, PlanMove, PlanMoveReply, StartSystem, StopSystem, SystemRequest},
+    cluster::{Lease, ListLeases, RequestPower, RequestPowerRequest},
+    hypervisor::{MoveSystemRequest, PlanMove, PlanMoveReply, StartSystem, StopSystem},
     jobs::StartedJob,
     vmm::{Execute, ExecuteReply, ExecuteRequest, TakeScreenshot},
 };
@@ -15,7 +15,6 @@ use acp_wire_model::{
     Kind, Object,
     system::{PowerIntent, SystemState, SystemStatus},
 };
-use serde_json::json;
 use tokio::{io::AsyncReadExt as _, time::Instant};
 
 use crate::{Connection, home::CLUSTER};
@@ -84,9 +83,9 @@ impl<'a> Systems<'a> {
     /// Starts, stops, resets, pauses or resumes a system, with the method for it.
     pub async fn act<M>(self, name: &Name) -> Result<StartedJob, Failure>
     where
-        M: Method<Request = SystemRequest, Reply = StartedJob>,
+        M: Method<Request: From<Name>, Reply = StartedJob>,
     {
-        self.connection.call::<M>(HYPERVISOR, SystemRequest { name: name.clone() }).await
+        self.connection.call::<M>(HYPERVISOR, name.clone().into()).await
     }
 
     /// Starts or stops a floating system if its node does not answer: `failure` is the result of calling `method` there.
@@ -96,7 +95,7 @@ impl<'a> Systems<'a> {
     /// # Errors
     /// `failure` if it has another cause, if the system is pinned or its spec is not available, or for any other method;
     /// `DeadlineExceeded` if the system does not run yet.
-    pub async fn act_elsewhere(
+    pub async fn request_power_in_log(
         self,
         name: &Name,
         method: &str,
@@ -114,7 +113,8 @@ impl<'a> Systems<'a> {
             // Return the original error, not the error of this lookup.
             Ok(_) | Err(_) => return Err(failure),
         };
-        self.connection.objects().change(Kind::System, system.uid, json!({ "power": power }), None).await?;
+        let request = RequestPowerRequest { name: system.uid.to_string(), intent: power };
+        self.connection.objects().order::<RequestPower>(request).await?;
         let text = format!("system {name} should be running, but no node runs it yet: acpctl system show {name}");
         let late = Failure::new(Code::DeadlineExceeded, text).changed(Change::Partial);
         let look = || async {
@@ -157,7 +157,7 @@ impl<'a> Systems<'a> {
     ) -> Result<ProgramOutput, Failure> {
         let monitor = self.monitor(name).await?.deadline(within);
         let (reply, io) = monitor.upgrade::<Execute>(ExecuteRequest { program, arguments }).await?;
-        let ExecuteReply { status, output_bytes, errors_bytes, is_cut } = reply;
+        let ExecuteReply { status, output_bytes, errors_bytes, is_truncated: is_cut } = reply;
         let length = output_bytes.saturating_add(errors_bytes).min(OUTPUT_BYTES_MAX);
         let mut output = read(io, length, "the output of the program").await?;
         let errors = output.split_off(usize::try_from(output_bytes).unwrap_or(usize::MAX).min(output.len()));
@@ -183,7 +183,7 @@ impl<'a> Systems<'a> {
 
     /// Lists everything that prevents a migration to another node.
     pub async fn plan_move(self, name: &Name, to: &Name) -> Result<PlanMoveReply, Failure> {
-        let request = MoveSystemRequest { name: name.clone(), to: to.clone(), why: None };
+        let request = MoveSystemRequest { name: name.clone(), to: to.clone(), reason: None };
         self.connection.call::<PlanMove>(HYPERVISOR, request).await
     }
 }

@@ -103,7 +103,7 @@ async fn names(cluster: ServiceClient, text: &str) -> BTreeMap<String, String> {
     for kind in [Kind::System, Kind::Network, Kind::Pipeline, Kind::Pool] {
         let wanted = Selector { path: "uid".to_owned(), op: SelectorOp::Eq, values: values.iter().cloned().collect() };
         let selectors = if values.len() > SELECTED_MAX { Vec::new() } else { vec![wanted] };
-        let request = ListRequest { kind: Some(kind), selectors, min_index: None, here: None };
+        let request = ListRequest { kind: Some(kind), selectors, min_index: None, local: None };
         // Do not wait a second time for a service that has not answered.
         let Ok(objects) = cluster.list(request).await else { return names };
         names.extend(objects.into_iter().map(|object| (object.uid.simple(), object.name)));

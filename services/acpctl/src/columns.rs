@@ -16,7 +16,7 @@ const VOLUME: Columns = &[
     ("NODE", "/status/node"),
     ("SYSTEM", "/status/system"),
     ("UNUSED", "/status/unused_ms"),
-    ("MADE", "/status/made_ms"),
+    ("CREATED", "/status/created_ms"),
     ("FORMAT", "/status/format"),
     ("SIZE", "/status/size_bytes"),
     ("ALLOCATED", "/status/allocated_bytes"),
@@ -109,8 +109,8 @@ const LISTS: [(&str, Columns); 11] = [
         &[
             ("TAKEN", "/state/taken_ms"),
             ("NODE", "/node"),
-            ("READ", "/effort/read_bytes"),
-            ("STORED", "/effort/stored_bytes"),
+            ("READ", "/statistics/read_bytes"),
+            ("STORED", "/statistics/stored_bytes"),
             ("UNTIL", "/state/until_ms"),
             ("ID", "/id"),
             ("WARNING", "/warning"),
@@ -120,7 +120,7 @@ const LISTS: [(&str, Columns); 11] = [
         "backup restore",
         &[("DISK", "/disk"), ("ACTION", "/action"), ("FETCHED", "/fetched_bytes"), ("REASON", "/reason")],
     ),
-    ("image catalogue", &[("NAME", "/name"), ("DESCRIPTION", "/about")]),
+    ("image catalogue", &[("NAME", "/name"), ("DESCRIPTION", "/description")]),
     (
         "key list",
         &[
@@ -141,7 +141,7 @@ const LISTS: [(&str, Columns); 11] = [
             ("ID", "/request"),
             ("NODE", "/name"),
             ("ADDRESS", "/address"),
-            ("ASKED", "/asked_ms"),
+            ("ASKED", "/requested_ms"),
             ("EXPIRES", "/until_ms"),
             ("FINGERPRINT", "/fingerprint"),
         ],
@@ -183,9 +183,9 @@ pub(crate) fn of(kind: Kind) -> Vec<Column> {
     };
     // The reason is the last column, because it can be long.
     let has_why = columns.last().is_some_and(|(heading, path)| Column::of(heading, path).is_reason());
-    let (rest, why) = columns.split_at(columns.len() - usize::from(has_why));
+    let (rest, reason) = columns.split_at(columns.len() - usize::from(has_why));
     let tags: Columns = if kind.is_declared() { &[("TAGS", "/spec/notes/tags")] } else { &[] };
-    let all = [&[(name, "/name")][..], rest, tags, &[("HEARD", "/age_ms")], why].concat();
+    let all = [&[(name, "/name")][..], rest, tags, &[("HEARD", "/age_ms")], reason].concat();
     all.into_iter().map(|(heading, path)| Column::of(heading, path)).collect()
 }
 

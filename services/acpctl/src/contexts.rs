@@ -61,7 +61,7 @@ impl Contexts {
     pub(crate) fn read() -> Result<Self, Failure> {
         let Some(path) = path() else { return Ok(Self::default()) };
         let broken =
-            |why: &dyn std::fmt::Display| Failure::precondition(format!("cannot use {}: {why}", path.display()));
+            |reason: &dyn std::fmt::Display| Failure::precondition(format!("cannot use {}: {reason}", path.display()));
         match fs::metadata(&path) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
                 return Ok(Self::default());

@@ -69,7 +69,7 @@ fn as_json(failure: &Failure) -> String {
     json!({
         "code": failure.code.name(),
         "message": failure.message,
-        "blame": failure.blame,
+        "responsible": failure.responsible,
         "changed": failure.changed,
         "retry": failure.retry,
     })
@@ -90,7 +90,7 @@ mod tests {
     fn an_error_is_one_sentence_or_one_object() {
         let failure = Failure::not_found("there is no system \"x\"");
         assert_eq!(sentence(&failure), "error: there is no system \"x\"");
-        let expected = json!({"code": "NotFound", "message": "there is no system \"x\"", "blame": "caller", "changed": "none",
+        let expected = json!({"code": "NotFound", "message": "there is no system \"x\"", "responsible": "caller", "changed": "none",
             "retry": "never"});
         assert_eq!(serde_json::from_str::<serde_json::Value>(&as_json(&failure)).expect("JSON"), expected);
         let lost = Failure::unavailable("storage did not answer").changed(Change::Unknown);

@@ -81,12 +81,12 @@ impl Server {
     pub(crate) async fn connect(&self, path: &str) -> Result<Socket, Failure> {
         let address = &self.address;
         self.try_connect(path).await?.map_err(|seen| {
-            let why = match self.fingerprint {
+            let reason = match self.fingerprint {
                 Some(_) => "is not the expected one; if the node has a new certificate",
                 None => "is not trusted; if it is the right one, set ACP_FINGERPRINT, or",
             };
             let text = format!(
-                "the certificate of {address}, with the fingerprint {seen}, {why} log in: acpctl login {address}"
+                "the certificate of {address}, with the fingerprint {seen}, {reason} log in: acpctl login {address}"
             );
             Failure::new(Code::PermissionDenied, text)
         })

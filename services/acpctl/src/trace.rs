@@ -16,7 +16,7 @@ pub(crate) fn say(format: Format, trace: &CallTrace) {
 /// Returns the steps as node, service, type and duration in microseconds. The last step is the service that answered.
 fn steps(trace: &CallTrace) -> impl Iterator<Item = (&str, &str, &str, u64)> {
     let way = trace.way.iter().map(|hop| {
-        let how = if trace.is_reused { "open" } else { hop.how.as_str() };
+        let how = if trace.is_reused { "open" } else { hop.transport.as_str() };
         (hop.node.as_str(), hop.service.as_str(), how, if trace.is_reused { 0 } else { hop.took_us })
     });
     let answered = trace.answered.iter().map(|who| (&*who.node, &*who.service, "answered", who.took_us));
@@ -44,7 +44,7 @@ fn millis(us: u64) -> String {
 
 fn as_value(trace: &CallTrace) -> Value {
     let steps = steps(trace).map(
-        |(node, service, how, took_us)| json!({ "node": node, "service": service, "how": how, "took_us": took_us }),
+        |(node, service, how, took_us)| json!({ "node": node, "service": service, "transport": how, "took_us": took_us }),
     );
     json!({
         "method": trace.method,
@@ -62,9 +62,9 @@ mod tests {
     use super::*;
 
     fn trace(is_reused: bool) -> CallTrace {
-        let hop = |node: &str, service: &str, how: &str, took_us| {
-            let (node, service, how) = (node.to_owned(), service.to_owned(), how.to_owned());
-            Hop { node, service, how, took_us }
+        let hop = |node: &str, service: &str, transport: &str, took_us| {
+            let (node, service, transport) = (node.to_owned(), service.to_owned(), transport.to_owned());
+            Hop { node, service, transport, took_us }
         };
         CallTrace {
             method: "acp.hypervisor.StartSystem",
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn steps_of_an_earlier_call_are_not_counted_again() {
         let seen = as_value(&trace(true));
-        assert_eq!((&seen["steps"][0]["how"], &seen["steps"][0]["took_us"]), (&json!("open"), &json!(0)));
+        assert_eq!((&seen["steps"][0]["transport"], &seen["steps"][0]["took_us"]), (&json!("open"), &json!(0)));
         assert_eq!((&seen["steps"][2]["took_us"], &seen["total_us"]), (&json!(1_200), &json!(9_999)));
     }
 }

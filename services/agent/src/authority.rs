@@ -190,7 +190,7 @@ pub(crate) fn of_renewal(directory: &Directory, node: Uid, key: Fingerprint) -> 
 
 /// Returns the principal for a node that has only a token.
 pub(crate) fn of_newcomer(via: Option<Uid>) -> Principal {
-    Principal { via, ..Principal::of_kind(PrincipalKind::Newcomer) }
+    Principal { via, ..Principal::of_kind(PrincipalKind::JoiningNode) }
 }
 
 #[cfg(test)]
@@ -242,8 +242,8 @@ mod tests {
             (known[0].hash.clone(), KeyError::Malformed),
             (String::new(), KeyError::Malformed),
         ];
-        for (other, why) in others {
-            assert_eq!(find(&other), Err(why));
+        for (other, reason) in others {
+            assert_eq!(find(&other), Err(reason));
         }
     }
 

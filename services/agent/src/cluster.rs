@@ -73,7 +73,7 @@ async fn must_be_alone(node: &Node) -> Result<(), Failure> {
 async fn listen(node: &Node) -> Result<(TcpListener, u16), Failure> {
     let failed = |error| {
         let text = format!("cannot listen at {}: {error}; see listen in agent.toml", node.config.listen);
-        Failure::precondition(text).blame(acp_base::Blame::Operator)
+        Failure::precondition(text).responsible(acp_base::Party::Operator)
     };
     let listener = listener::listen(&node.config).await.map_err(failed)?;
     let port = listener.local_addr().map_err(failed)?.port();

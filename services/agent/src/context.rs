@@ -29,7 +29,7 @@ pub(crate) struct Context {
     pub(crate) relayed: bool,
     /// Whether a member forwards the connection for a node that has only a token.
     #[serde(default, skip_serializing_if = "is_false")]
-    pub(crate) newcomer: bool,
+    pub(crate) is_joining: bool,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature that serde asks for")]
@@ -78,5 +78,5 @@ impl AcceptReply {
 /// Returns one step of the route.
 pub(crate) fn hop(node: impl ToString, service: &str, how: &str, since: std::time::Instant) -> Hop {
     let took_us = u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX);
-    Hop { node: node.to_string(), service: service.to_owned(), how: how.to_owned(), took_us }
+    Hop { node: node.to_string(), service: service.to_owned(), transport: how.to_owned(), took_us }
 }

@@ -59,7 +59,7 @@ async fn watch_name_once(node: &Node) {
         kinds: vec![Kind::Node],
         cursor: None,
         without_stats: true,
-        here: Some(true),
+        local: Some(true),
         on_node: false,
         uids: false,
     };
@@ -78,7 +78,7 @@ async fn watch_name_once(node: &Node) {
 pub(crate) async fn systems(node: &Node) -> Result<Vec<Name>, Failure> {
     let here = |name: Name| Selector { path: "spec.node".into(), op: SelectorOp::Eq, values: vec![name.to_string()] };
     let selectors = node.member().map(|_member| here(node.name())).into_iter().collect();
-    let request = ListRequest { kind: Some(Kind::System), selectors, min_index: None, here: Some(true) };
+    let request = ListRequest { kind: Some(Kind::System), selectors, min_index: None, local: Some(true) };
     let mut cluster = socket::connect(node, CLUSTER, None).await?;
     let replies = cluster.all::<List>(&request, CLUSTER_LIMIT).await?;
     let names = replies.into_iter().flat_map(|reply| reply.objects).map(|object| object.name.parse::<Name>());
@@ -138,8 +138,8 @@ fn entering(directory: &Directory, me: Uid) -> Result<JoinLogRequest, Failure> {
 }
 
 fn log(member: &Member, reply: &JoinLogReply) {
-    let JoinLogReply { index, taken, orphans } = reply;
-    tracing::info!(cluster = %member.cluster.name, index, taken, "the cluster service has switched to the cluster's log");
+    let JoinLogReply { index, accepted, orphans } = reply;
+    tracing::info!(cluster = %member.cluster.name, index, accepted, "the cluster service has switched to the cluster's log");
     for orphan in orphans {
         tracing::warn!(orphan, "an object could not be added to the cluster; its guest continues as an orphan");
     }
@@ -151,11 +151,11 @@ pub(crate) async fn retry_join_log(node: Arc<Node>, member: Arc<Member>) {
     while let Err(failure) = enter(&node, &member).await {
         tracing::warn!(reason = %failure, "the cluster service has not switched to the cluster's log yet");
         let text = format!("the database has not switched to the cluster log: {failure}");
-        node.troubles.set("database", Some(text));
+        node.problems.set("database", Some(text));
         dial::pause(pause).await;
         pause = dial::longer(pause);
     }
-    node.troubles.set("database", None);
+    node.problems.set("database", None);
 }
 
 /// After this node has left a cluster, lets the cluster service start a log of its own, unless it has. Then loads the
@@ -169,7 +169,7 @@ pub(crate) async fn part(node: &Node) -> Result<(), Failure> {
     if gone.is_none() || Some(status(node).await?.node_uid) == gone {
         let mut cluster = socket::connect(node, CLUSTER, None).await?;
         let reply = cluster.call::<LeaveLog>(&Empty {}, "part", ENTER_LIMIT).await?;
-        tracing::info!(index = reply.index, taken = reply.taken, "the cluster service has left the cluster's log");
+        tracing::info!(index = reply.index, taken = reply.accepted, "the cluster service has left the cluster's log");
     }
     point("agent.leave.parted")?;
     node.identify(status(node).await?.node_uid);
@@ -191,11 +191,11 @@ pub(crate) async fn retry_leave_log(node: Arc<Node>) {
             let _changing = node.changing.lock().await;
             part(&node).await
         }) else {
-            return node.troubles.set("database", None);
+            return node.problems.set("database", None);
         };
         tracing::warn!(reason = %failure, "the cluster service has not left the cluster's log yet");
         let text = format!("the database has not left the log of the old cluster: {failure}");
-        node.troubles.set("database", Some(text));
+        node.problems.set("database", Some(text));
         dial::pause(pause).await;
         pause = dial::longer(pause);
     }

@@ -7,7 +7,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use acp_base::{Blame, Failure};
+use acp_base::{Failure, Party};
 use acp_io_node_link::Class;
 use tokio::{net::TcpListener, time::timeout};
 
@@ -39,7 +39,7 @@ pub(crate) async fn look(node: &Node, record: &Record) -> Result<Option<Failure>
          separate node, stop ACP, move {state} away and start ACP again. If the other host is gone for good, stop ACP, \
          remove {mark} and start ACP again"
     );
-    Ok(Some(Failure::precondition(text).blame(Blame::Operator)))
+    Ok(Some(Failure::precondition(text).responsible(Party::Operator)))
 }
 
 /// Returns whether this host has the address that the cluster knows. If the node listens on a single address, that one

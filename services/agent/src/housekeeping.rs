@@ -23,10 +23,10 @@ pub(crate) async fn run(node: Arc<Node>, member: Arc<Member>) {
     loop {
         periods.tick().await;
         member.pool.tidy();
-        node.troubles.set("certificate", certificate(&member));
-        node.troubles.set("membership", removal(&member));
+        node.problems.set("certificate", certificate(&member));
+        node.problems.set("membership", removal(&member));
         if begun.elapsed() > HUB_MISSED {
-            node.troubles.set("hub", silence(&member));
+            node.problems.set("hub", silence(&member));
         }
     }
 }

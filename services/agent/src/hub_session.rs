@@ -178,7 +178,7 @@ impl Session {
 /// Adopts the directory of a controller. A directory of another cluster or epoch ends the session.
 async fn take(node: &Node, member: &Arc<Member>, from: &hub::Member, directory: hub::Directory) -> Result<(), Failure> {
     let revision = directory.revision;
-    let trouble = match member.adopt(directory).await {
+    let problem = match member.adopt(directory).await {
         Ok(AdoptOutcome::Older) => {
             tracing::debug!(controller = %from.name, revision, "a controller has sent an older directory");
             return Ok(());
@@ -188,14 +188,14 @@ async fn take(node: &Node, member: &Arc<Member>, from: &hub::Member, directory: 
         Err(error @ (AdoptError::OtherCluster(_) | AdoptError::OtherEpoch { .. })) => {
             let text = format!("rejected the directory from controller {}: {error}", from.name);
             tracing::error!(revision, text, "rejected a directory");
-            node.troubles.set("directory", Some(text.clone()));
+            node.problems.set("directory", Some(text.clone()));
             return Err(Failure::precondition(text));
         }
     };
-    if let Some(trouble) = &trouble {
-        tracing::error!(trouble, "cannot store the directory");
+    if let Some(problem) = &problem {
+        tracing::error!(problem, "cannot store the directory");
     }
-    node.troubles.set("directory", trouble);
+    node.problems.set("directory", problem);
     Ok(())
 }
 

@@ -164,7 +164,7 @@ impl Inbound {
         let directory = self.member.directory();
         let via = self.peer.map(|(uid, _key)| uid);
         let ground = AccessBasis { peer: via, key: None };
-        let is_narrow = matches!(self.class, Class::Control | Class::Join | Class::Renewal) || context.newcomer;
+        let is_narrow = matches!(self.class, Class::Control | Class::Join | Class::Renewal) || context.is_joining;
         if is_narrow && opening.service != "hub" {
             return Err(denied("this kind of connection can only be used for the hub").into());
         }
@@ -175,7 +175,7 @@ impl Inbound {
         if self.class == Class::Renewal {
             return Ok((authority::of_renewal(&directory, uid, fingerprint), ground));
         }
-        if context.newcomer {
+        if context.is_joining {
             return Ok((authority::of_newcomer(via), ground));
         }
         match &context.key {
@@ -216,7 +216,8 @@ impl Inbound {
     async fn pass_newcomer_on(&self, opening: &ConversationHeader, context: &Context) -> Result<RoutedStream, Failure> {
         let mut failure = hub_session::none();
         for to in self.member.controllers() {
-            let context = Context { node: Some(to.uid), newcomer: true, id: context.id.clone(), ..Context::default() };
+            let context =
+                Context { node: Some(to.uid), is_joining: true, id: context.id.clone(), ..Context::default() };
             let opening = context.opening(&opening.service, None);
             let limits = Limits { time: OPEN_LIMIT.min(hub_session::limit(&self.member)), has_other_way: false };
             let opened =

@@ -45,7 +45,7 @@ async fn listen_with_retry(node: &Node) -> TcpListener {
     loop {
         match listen(&node.config).await {
             Ok(listener) => {
-                node.troubles.set("door", None);
+                node.problems.set("door", None);
                 return listener;
             }
             Err(error) => {
@@ -54,7 +54,7 @@ async fn listen_with_retry(node: &Node) -> TcpListener {
                     node.config.listen
                 );
                 tracing::warn!(%error, listen = %node.config.listen, "cannot listen");
-                node.troubles.set("door", Some(text));
+                node.problems.set("door", Some(text));
             }
         }
         dial::pause(pause).await;

@@ -30,7 +30,7 @@ pub(crate) struct Node {
     pub(crate) identity: Identity,
     pub(crate) store: Store,
     pub(crate) refused: RejectionLog,
-    pub(crate) troubles: HealthProblems,
+    pub(crate) problems: HealthProblems,
     /// Held while the membership changes. There is one change at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Set if this node runs on another host. Then all calls are rejected.
@@ -49,7 +49,7 @@ impl Node {
             renamed: watch::Sender::new(None),
             uid: Mutex::new(Uid::from_u128(0)),
             store: Store::new(&context.paths.state),
-            troubles: HealthProblems::new(context.health.clone()),
+            problems: HealthProblems::new(context.health.clone()),
             context,
             config,
             identity,
@@ -62,7 +62,7 @@ impl Node {
     /// Records that this node runs on another host.
     pub(crate) fn mark_duplicate(&self, failure: Failure) {
         tracing::error!(%failure, "this node already runs on another host");
-        self.troubles.set("identity", Some(failure.message.clone()));
+        self.problems.set("identity", Some(failure.message.clone()));
         self.aside.get_or_init(|| failure);
     }
 
@@ -140,7 +140,7 @@ impl Node {
     /// Ends the membership. The node is no longer in a cluster.
     pub(crate) fn end(&self) {
         self.member.send_replace(None);
-        self.troubles.clear();
+        self.problems.clear();
     }
 
     /// Runs a task until it ends, the agent is drained, or the membership ends.
@@ -165,10 +165,10 @@ impl HealthProblems {
     }
 
     /// Sets or clears the problem of a part.
-    pub(crate) fn set(&self, part: &'static str, trouble: Option<String>) {
+    pub(crate) fn set(&self, part: &'static str, problem: Option<String>) {
         let mut known = self.known.lock();
-        match trouble {
-            Some(trouble) => known.insert(part, trouble),
+        match problem {
+            Some(problem) => known.insert(part, problem),
             None => known.remove(part),
         };
         self.health.degrade(known.values().cloned().collect::<Vec<_>>().join("; "));

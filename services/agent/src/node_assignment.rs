@@ -53,7 +53,7 @@ pub(crate) async fn follow(node: Arc<Node>, sink: Sink<WatchNode>) -> Result<Wat
 }
 
 fn alone(node: &Node) -> WatchNodeReply {
-    WatchNodeReply { node: node.uid(), name: node.name(), withheld: Vec::new(), bootstrap: Vec::new() }
+    WatchNodeReply { node: node.uid(), name: node.name(), disabled_units: Vec::new(), bootstrap: Vec::new() }
 }
 
 /// Returns the settings of a member. Returns `None` if the directory does not contain the node, because it was removed.
@@ -66,7 +66,7 @@ fn listed(member: &Member, present: &OnlineRoles) -> Option<WatchNodeReply> {
         is_met: ways.iter().any(|roles| roles.is_subset(&present.0)),
     };
     let bootstrap = awaited(&directory, &own.name).into_iter().map(begins).collect();
-    Some(WatchNodeReply { node: own.uid, name: own.name, withheld, bootstrap })
+    Some(WatchNodeReply { node: own.uid, name: own.name, disabled_units: withheld, bootstrap })
 }
 
 /// Returns the units of a node that wait for others. For each of its roles with a `bootstrap` list, these are the roles

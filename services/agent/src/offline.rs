@@ -2,7 +2,7 @@
 
 use std::{future::Future, pin::pin, sync::Arc};
 
-use acp_base::{Blame, Code, Failure, Retry};
+use acp_base::{Code, Failure, Party, Retry};
 use acp_wire_api::hub::{ListNodes, Member as Peer, MemberLiveness, NodeFilter, NodePresence};
 use tokio::time::timeout;
 
@@ -43,7 +43,7 @@ async fn ask(node: &Node, member: &Arc<Member>, to: &Peer) -> Option<Failure> {
     };
     let offline = timeout(OFFLINE_LIMIT, asked).await.ok()?.ok()?.nodes;
     let text = sentence(offline.iter().find(|presence| presence.node.uid == to.uid)?)?;
-    Some(Failure { retry: Retry::Never, ..Failure::unavailable(text).blame(Blame::Operator) })
+    Some(Failure { retry: Retry::Never, ..Failure::unavailable(text).responsible(Party::Operator) })
 }
 
 /// Describes how long a member has been offline. Returns `None` while its daemons may only be restarting.
@@ -55,7 +55,7 @@ fn sentence(presence: &NodePresence) -> Option<String> {
         ));
     }
     // The verdict follows a moment after the end of the session. Until then, its age is the time that the node was online.
-    let for_ms = presence.judged.as_ref().filter(|judged| judged.standing != MemberLiveness::Online)?.for_ms;
+    let for_ms = presence.liveness.as_ref().filter(|judged| judged.state != MemberLiveness::Online)?.for_ms;
     (for_ms >= crate::millis(OFFLINE_MIN))
         .then(|| format!("node {name} has been offline for {}", format_duration(for_ms)))
 }

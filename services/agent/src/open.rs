@@ -77,7 +77,7 @@ pub(crate) async fn open(
         Some(member) => find(&node, member, &asked).await?,
         None => open_standalone(&node, &asked).await?,
     };
-    let reply = OpenReply { node: way.node, here: matches!(way.end, Destination::Here), hops: way.hops };
+    let reply = OpenReply { node: way.node, local: matches!(way.end, Destination::Here), hops: way.hops };
     let (end, ground) = (way.end, way.ground);
     Ok((reply, move |io: UpgradedStream| -> ProxyFuture {
         Box::pin(forward_connection(node, member, end, ground, io))
@@ -114,7 +114,7 @@ impl OpenAttempt {
             daemon,
             id: self.id.clone(),
             relayed,
-            newcomer: false,
+            is_joining: false,
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::{
 pub(crate) struct Peers {
     inner: Arc<Mutex<Inner>>,
     /// Open streams by peer.
-    conversations: Quota<Option<Uid>>,
+    streams: Quota<Option<Uid>>,
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ struct PeerConnection {
     since: Instant,
     over: CancellationToken,
     /// Reference that each open stream holds.
-    conversations: Arc<()>,
+    streams: Arc<()>,
     /// For a reverse link: the link on which this node opens streams.
     reverse: Option<Link>,
 }
@@ -81,8 +81,8 @@ impl Peers {
         }
         inner.number += 1;
         let (number, over) = (inner.number, CancellationToken::new());
-        let (since, conversations) = (Instant::now(), Arc::default());
-        let visit = PeerConnection { node, class, since, over: over.clone(), conversations, reverse: None };
+        let (since, streams) = (Instant::now(), Arc::default());
+        let visit = PeerConnection { node, class, since, over: over.clone(), streams, reverse: None };
         inner.visits.insert(number, visit);
         Ok(ConnectionGuard { peers: self.clone(), number, over })
     }
@@ -109,8 +109,8 @@ impl Peers {
                 node,
                 name: name(node),
                 class: dial::word(visit.class).to_owned(),
-                dialled: false,
-                conversations: u64::try_from(conversations).unwrap_or(u64::MAX),
+                is_outbound: false,
+                streams: u64::try_from(conversations).unwrap_or(u64::MAX),
                 for_ms: crate::millis(visit.since.elapsed()),
             })
         };
@@ -121,7 +121,7 @@ impl Peers {
 impl PeerConnection {
     /// Returns the number of open streams.
     fn conversations(&self) -> usize {
-        Arc::strong_count(&self.conversations) - 1
+        Arc::strong_count(&self.streams) - 1
     }
 }
 
@@ -156,15 +156,10 @@ impl Inner {
 impl ConnectionGuard {
     /// Registers a stream on this connection.
     pub(crate) fn register_stream(&self) -> Result<StreamGuard, Failure> {
-        let visit = self
-            .peers
-            .inner
-            .lock()
-            .visits
-            .get(&self.number)
-            .map(|visit| (visit.node, Arc::clone(&visit.conversations)));
+        let visit =
+            self.peers.inner.lock().visits.get(&self.number).map(|visit| (visit.node, Arc::clone(&visit.streams)));
         let (node, visit) = visit.unwrap_or_default();
-        let permit = self.peers.conversations.take(node, CONVERSATIONS_PER_PEER_MAX, CONVERSATIONS_MAX);
+        let permit = self.peers.streams.take(node, CONVERSATIONS_PER_PEER_MAX, CONVERSATIONS_MAX);
         let permit = permit.map_err(|reached| {
             full(match reached {
                 Full::Owner(max) => {
@@ -226,6 +221,6 @@ mod tests {
         peers.cut(|node| node == Uid::from_u128(1));
         assert!(calls.iter().all(|place| place.over.is_cancelled()) && !joins[1].over.is_cancelled());
         drop((calls, joins));
-        assert!(peers.inner.lock().visits.is_empty() && peers.conversations.count() == 0);
+        assert!(peers.inner.lock().visits.is_empty() && peers.streams.count() == 0);
     }
 }

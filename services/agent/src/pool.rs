@@ -112,8 +112,8 @@ impl Pool {
                 node: *node,
                 name: name(*node),
                 class: dial::word(*class).to_owned(),
-                dialled: true,
-                conversations: u64::try_from(standing.link.conversations()).unwrap_or(u64::MAX),
+                is_outbound: true,
+                streams: u64::try_from(standing.link.conversations()).unwrap_or(u64::MAX),
                 for_ms: crate::millis(standing.since.elapsed()),
             })
         };

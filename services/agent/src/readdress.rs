@@ -19,15 +19,15 @@ use crate::{
 pub(crate) async fn run(node: &Node, member: &Arc<Member>, controller: &hub::Member) {
     let mut pause = RENEWAL_PAUSE_MIN;
     loop {
-        let trouble = match wanted(node, member) {
+        let problem = match wanted(node, member) {
             None => None,
             Some(Ok(address)) => report_address(node, member, controller, address).await.err(),
             Some(Err(failure)) => Some(failure),
         };
-        let trouble = trouble.map(|failure| format!("the cluster does not use the address in agent.toml: {failure}"));
-        node.troubles.set("address", trouble.clone());
-        let Some(trouble) = trouble else { return pending().await };
-        tracing::warn!(trouble, "cannot change the address of this node");
+        let problem = problem.map(|failure| format!("the cluster does not use the address in agent.toml: {failure}"));
+        node.problems.set("address", problem.clone());
+        let Some(problem) = problem else { return pending().await };
+        tracing::warn!(problem, "cannot change the address of this node");
         dial::pause(pause).await;
         pause = dial::longer(pause);
     }

@@ -27,7 +27,7 @@ pub(crate) fn status(node: &Node) -> AgentStatus {
             .map(|member| member.of(member.me).map_or_else(|| member.address.clone(), |own| own.address)),
         certificate_until_ms: member.as_ref().map(|member| member.held.certificate().not_after.as_secs() * 1_000),
         revision: member.as_ref().map_or(0, |member| member.directory().revision),
-        hub_heard_ms: member.as_ref().and_then(|member| age(member)),
+        hub_contact_age_ms: member.as_ref().and_then(|member| age(member)),
         root_key_path: node.context.paths.state_root.join("root.key").display().to_string(),
         links: member.as_deref().map(links).unwrap_or_default(),
     }

@@ -135,7 +135,7 @@ impl Authenticator {
     fn log(&self, reason: Reason) {
         let now = Instant::now();
         let mut refusals = self.refusals.lock();
-        let unsaid = match refusals.get_mut(reason.name) {
+        let omitted = match refusals.get_mut(reason.name) {
             Some(refused) if now.duration_since(refused.logged) < REFUSAL_PERIOD => {
                 refused.since += 1;
                 return;
@@ -147,7 +147,7 @@ impl Authenticator {
             }
         };
         drop(refusals);
-        tracing::warn!(reason = reason.name, unsaid, "a request without a valid API key was refused");
+        tracing::warn!(reason = reason.name, omitted, "a request without a valid API key was refused");
     }
 }
 

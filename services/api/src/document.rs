@@ -25,7 +25,7 @@ use crate::{
     limits::{EVENT_ID_MAX, IDEMPOTENCY_KEY_MAX, TIMEOUT_MS_MAX},
     operation::{Operation, OperationPath, Verb},
     parameter,
-    problem::{self, Problem},
+    problem::{self, ErrorBody},
     response::{JSON, ResponseSpec, Schemas, collect, reference},
 };
 
@@ -49,7 +49,7 @@ fn of(operations: &[Operation]) -> OpenApi {
         collect(&mut added);
         schemas.extend(added);
     };
-    add(&collect::<Problem>);
+    add(&collect::<ErrorBody>);
     add(&collect::<Notes>);
     for operation in operations {
         add(&operation.response_schemas);
@@ -179,7 +179,7 @@ fn responses(possible: &[ResponseSpec]) -> utoipa::openapi::Responses {
         }
         responses = responses.response(answer.status.as_str(), response);
     }
-    let problem = Content::new(Some(reference::<Problem>()));
+    let problem = Content::new(Some(reference::<ErrorBody>()));
     let response = ResponseBuilder::new().description("Why the request failed.");
     responses.response("default", response.content(problem::MEDIA_TYPE, problem)).build()
 }

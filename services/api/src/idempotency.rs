@@ -11,7 +11,7 @@ mod file;
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
-use acp_base::{Blame, Code, Failure, Mutex, Uid, from_hex, to_hex};
+use acp_base::{Code, Failure, Mutex, Party, Uid, from_hex, to_hex};
 use acp_io_daemon::wall_now;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -57,11 +57,11 @@ pub struct StoredResponse {
     pub status: u16,
     pub media_type: String,
     pub location: Option<String>,
-    /// Body of the response. `None` if it was not stored, for the reason in `why`.
+    /// Body of the response. `None` if it was not stored, for the reason in `reason`.
     pub body: Option<String>,
     /// Reason why the body was not stored.
     #[serde(default)]
-    pub why: String,
+    pub reason: String,
 }
 
 /// A record on disk.
@@ -70,7 +70,7 @@ struct Record {
     owner: Uid,
     digest: String,
     fingerprint: String,
-    begun_ms: u64,
+    started_ms: u64,
     answer: Option<StoredResponse>,
 }
 
@@ -78,7 +78,7 @@ struct Record {
 #[derive(Clone, Copy, Debug)]
 pub struct IndexEntry {
     fingerprint: Fingerprint,
-    begun_ms: u64,
+    started_ms: u64,
     pub stage: Stage,
 }
 
@@ -135,12 +135,12 @@ impl IdempotencyStore {
 
     /// Records a new request, or returns the stored response of a repeated one.
     pub async fn begin(&self, ticket: Ticket, fingerprint: Fingerprint) -> Result<BeginOutcome, Refusal> {
-        let begun_ms = wall_now().0;
-        match self.admit(ticket, fingerprint, begun_ms)? {
+        let started_ms = wall_now().0;
+        match self.admit(ticket, fingerprint, started_ms)? {
             Stage::Answered => self.kept(ticket).await.map(BeginOutcome::Answered),
             Stage::Unknown => Err(Refusal::outcome_unknown()),
             Stage::Running => {
-                let written = self.write(ticket, fingerprint, begun_ms, None).await;
+                let written = self.write(ticket, fingerprint, started_ms, None).await;
                 written.map(|()| BeginOutcome::Fresh).map_err(|failure| {
                     self.index.lock().requests.remove(&ticket);
                     Refusal::from(failure)
@@ -152,7 +152,7 @@ impl IdempotencyStore {
     /// Stores the response of a request. It is on disk when this function returns.
     pub async fn end(&self, ticket: Ticket, answer: StoredResponse) {
         let Some(remembered) = self.index.lock().requests.get(&ticket).copied() else { return };
-        let written = self.write(ticket, remembered.fingerprint, remembered.begun_ms, Some(answer)).await;
+        let written = self.write(ticket, remembered.fingerprint, remembered.started_ms, Some(answer)).await;
         let stage = match written {
             Ok(()) => Stage::Answered,
             Err(failure) => {
@@ -194,7 +194,7 @@ impl IdempotencyStore {
         if own >= ANSWERS_PER_KEY_MAX || index.requests.len() >= ANSWERS_MAX {
             return Err(full().into());
         }
-        index.requests.insert(ticket, IndexEntry { fingerprint, begun_ms: now, stage: Stage::Running });
+        index.requests.insert(ticket, IndexEntry { fingerprint, started_ms: now, stage: Stage::Running });
         Ok(Stage::Running)
     }
 
@@ -214,18 +214,18 @@ impl IdempotencyStore {
         let directory = self.directory.clone();
         let record = blocking(move || file::read(&directory, &ticket)).await?;
         let answer = record.and_then(|record| record.answer).ok_or_else(Refusal::outcome_unknown)?;
-        if answer.body.is_none() { Err(Refusal::answer_not_kept(&answer.why)) } else { Ok(answer) }
+        if answer.body.is_none() { Err(Refusal::answer_not_kept(&answer.reason)) } else { Ok(answer) }
     }
 
     async fn write(
         &self,
         ticket: Ticket,
         print: Fingerprint,
-        begun_ms: u64,
+        started_ms: u64,
         answer: Option<StoredResponse>,
     ) -> Result<(), Failure> {
         let (owner, digest, fingerprint) = (ticket.owner, ticket.file_name(), to_hex(&print.0));
-        let record = Record { owner, digest, fingerprint, begun_ms, answer };
+        let record = Record { owner, digest, fingerprint, started_ms, answer };
         let directory = self.directory.clone();
         blocking(move || file::write(&directory, &ticket, &record)).await
     }
@@ -237,12 +237,14 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let done = tokio::task::spawn_blocking(work).await;
     let done = done.map_err(|error| Failure::unavailable(format!("the API is ending: {error}")))?;
-    done.map_err(|error| Failure::unavailable(format!("responses cannot be stored: {error}")).blame(Blame::Operator))
+    done.map_err(|error| {
+        Failure::unavailable(format!("responses cannot be stored: {error}")).responsible(Party::Operator)
+    })
 }
 
 const fn is_over(remembered: &IndexEntry, now: u64) -> bool {
     let is_running = matches!(remembered.stage, Stage::Running);
-    !is_running && now.saturating_sub(remembered.begun_ms) >= ANSWER_KEPT_MS
+    !is_running && now.saturating_sub(remembered.started_ms) >= ANSWER_KEPT_MS
 }
 
 pub fn full() -> Failure {
@@ -250,14 +252,14 @@ pub fn full() -> Failure {
         "the limit of stored responses is reached ({ANSWERS_PER_KEY_MAX} per API key, {ANSWERS_MAX} in total, kept \
             for 24 hours): send requests without Idempotency-Key, or wait"
     );
-    Failure::new(Code::ResourceExhausted, text).blame(Blame::Caller)
+    Failure::new(Code::ResourceExhausted, text).responsible(Party::Caller)
 }
 
 fn remember(record: &Record) -> Option<(Ticket, IndexEntry)> {
     let stage = if record.answer.is_some() { Stage::Answered } else { Stage::Unknown };
     let ticket = Ticket { owner: record.owner, digest: digest(&record.digest)? };
     let fingerprint = Fingerprint(digest(&record.fingerprint)?);
-    Some((ticket, IndexEntry { fingerprint, begun_ms: record.begun_ms, stage }))
+    Some((ticket, IndexEntry { fingerprint, started_ms: record.started_ms, stage }))
 }
 
 fn digest(text: &str) -> Option<[u8; 32]> {

@@ -296,7 +296,7 @@ impl Operation {
 
     /// Adds the parameters for filtering and paging objects.
     pub(crate) fn selected(self) -> Self {
-        self.takes(&[&parameter::WHERE, &parameter::HERE]).paged()
+        self.takes(&[&parameter::WHERE, &parameter::LOCAL]).paged()
     }
 
     /// Marks the response as a stream of events.

@@ -1,6 +1,6 @@
 //! Error responses in the format `application/problem+json` (RFC 9457).
 
-use acp_base::{Blame, Change, Code, Failure, Retry};
+use acp_base::{Change, Code, Failure, Party, Retry};
 use axum::{
     body::Body,
     http::{HeaderValue, Response, StatusCode, header},
@@ -13,7 +13,7 @@ pub(crate) const MEDIA_TYPE: &str = "application/problem+json";
 
 /// Problem details (RFC 9457) of a failed request.
 #[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
-pub(crate) struct Problem {
+pub(crate) struct ErrorBody {
     /// Type of the problem as a URI: `urn:acp:error:<type>`.
     #[serde(rename = "type")]
     kind: String,
@@ -26,7 +26,7 @@ pub(crate) struct Problem {
     /// Error code, as in `acp.error`.
     code: Code,
     /// Party that has to act.
-    blame: Blame,
+    responsible: Party,
     /// Whether anything was changed.
     changed: Change,
     /// Whether repeating the request can help.
@@ -88,7 +88,7 @@ impl Refusal {
     /// Response if too many responses to invalid keys are already delayed.
     pub(crate) fn too_many_failures() -> Self {
         let text = "too many requests without a valid API key: try again in a second";
-        Failure::new(Code::ResourceExhausted, text).blame(Blame::Caller).into()
+        Failure::new(Code::ResourceExhausted, text).responsible(Party::Caller).into()
     }
 
     /// Response if the version in If-Match is outdated.
@@ -131,13 +131,14 @@ impl Refusal {
     /// Response if the body exceeds the size limit.
     pub(crate) fn too_large(max: usize) -> Self {
         let text = format!("the body is larger than the limit of {max} bytes");
-        let failure = Failure::new(Code::ResourceExhausted, text).blame(Blame::Caller);
+        let failure = Failure::new(Code::ResourceExhausted, text).responsible(Party::Caller);
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "TooLarge", "The body is too large", failure)
     }
 
     /// Response if the body does not arrive in time.
     pub(crate) fn too_slow() -> Self {
-        let failure = Failure::new(Code::DeadlineExceeded, "the body did not arrive in time").blame(Blame::Caller);
+        let failure =
+            Failure::new(Code::DeadlineExceeded, "the body did not arrive in time").responsible(Party::Caller);
         Self::new(StatusCode::REQUEST_TIMEOUT, "TooSlow", "The request took too long", failure)
     }
 
@@ -156,8 +157,8 @@ impl Refusal {
     }
 
     /// Response if the request with this idempotency key was executed, but its response was not stored.
-    pub fn answer_not_kept(why: &str) -> Self {
-        let failure = Failure::precondition(format!("the request with this Idempotency-Key was executed; {why}"));
+    pub fn answer_not_kept(reason: &str) -> Self {
+        let failure = Failure::precondition(format!("the request with this Idempotency-Key was executed; {reason}"));
         Self::new(StatusCode::CONFLICT, "IdempotencyAnswerNotKept", "It was executed already", failure)
     }
 
@@ -187,14 +188,14 @@ impl Refusal {
         response
     }
 
-    pub(crate) fn to_problem(&self, request_id: &str) -> Problem {
-        Problem {
+    pub(crate) fn to_problem(&self, request_id: &str) -> ErrorBody {
+        ErrorBody {
             kind: format!("urn:acp:error:{}", self.kind),
             title: self.title,
             status: self.status.as_u16(),
             detail: self.failure.message.clone(),
             code: self.failure.code,
-            blame: self.failure.blame,
+            responsible: self.failure.responsible,
             changed: self.failure.changed,
             retry: self.failure.retry,
             busy_with: self.failure.busy_with.clone(),

@@ -304,20 +304,20 @@ fn kept(operation: &Operation, result: &Result<Reply, Refusal>, request_id: &str
             (refusal.status, crate::problem::MEDIA_TYPE, None, problem)
         }
     };
-    let why = if operation.is_secret && status.is_success() {
+    let reason = if operation.is_secret && status.is_success() {
         "its response contained a secret, which is not stored: revoke the key or token and create a new one"
     } else if bytes.len() > ANSWER_BYTES_MAX {
         "its response was too large to be stored"
     } else {
         ""
     };
-    let body = why.is_empty().then(|| without_secrets(&bytes));
+    let body = reason.is_empty().then(|| without_secrets(&bytes));
     Some(StoredResponse {
         status: status.as_u16(),
         media_type: media_type.to_owned(),
         location,
         body,
-        why: why.to_owned(),
+        reason: reason.to_owned(),
     })
 }
 

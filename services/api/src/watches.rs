@@ -1,6 +1,6 @@
 //! Limits for the number of open watches, in total and for each key.
 
-use acp_base::{Blame, Code, Failure, Uid};
+use acp_base::{Code, Failure, Party, Uid};
 use acp_io_daemon::{Full, Quota};
 
 use crate::{
@@ -31,7 +31,7 @@ impl Watches {
                 Full::Total(max) => ("all keys", max),
             };
             let text = format!("{whose} has {max} open watches, which is the limit: close some");
-            Failure::new(Code::ResourceExhausted, text).blame(Blame::Caller)
+            Failure::new(Code::ResourceExhausted, text).responsible(Party::Caller)
         })
     }
 }

@@ -77,7 +77,7 @@ impl App {
 
     /// Lists the objects of a kind.
     pub(crate) async fn declared<K: Resource>(&self) -> Result<Vec<DeclaredObject<K>>, Failure> {
-        let request = ListRequest { kind: Some(K::KIND), selectors: Vec::new(), min_index: None, here: Some(true) };
+        let request = ListRequest { kind: Some(K::KIND), selectors: Vec::new(), min_index: None, local: Some(true) };
         let objects = self.context.client.own("cluster").list(request).await?;
         objects.iter().map(|object| DeclaredObject::read(object).map_err(Failure::internal)).collect()
     }

@@ -185,7 +185,7 @@ impl<'a> Provider<'a> {
 
     /// Verifies an ID token. The keys are fetched each time, so a rotated key is always known.
     async fn verify(&self, token: &str, nonce: Option<&str>) -> Result<Value, Failure> {
-        let invalid = |why: &dyn std::fmt::Display| denied(format!("its ID token is invalid: {why}"));
+        let invalid = |reason: &dyn std::fmt::Display| denied(format!("its ID token is invalid: {reason}"));
         crate::signatures::install();
         let header = decode_header(token).map_err(|error| invalid(&error))?;
         if matches!(header.alg, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) {

@@ -120,7 +120,8 @@ pub(crate) async fn link(app: Arc<App>, call: Call<LinkUser>) -> Result<Empty, F
         if let Some(other) = app.users().await?.into_iter().find(has_it) {
             return Err(Failure::precondition(format!("user {} already has the login {login}", other.access.name)));
         }
-        let request = UpdateRequest { kind: Kind::User, uid, patch: json!({ "login": login }), if_version: None };
+        let request =
+            UpdateRequest { kind: Kind::User, uid, patch: json!({ "login": login }), runtime: None, if_version: None };
         app.context.client.own("cluster").by(&by).call::<Update>(request).await?;
     }
     app.change(uid, &by, &AccountChange::Linked { keeps_subject: same_subjects }).await.map(|()| Empty {})
@@ -188,14 +189,14 @@ fn unlinked(provider: &Name, claims: &Claims) -> Failure {
 }
 
 fn no_grant(provider: &Name, claims: &Claims, groups: &[String]) -> Failure {
-    let why = match &claims.groups {
+    let reason = match &claims.groups {
         None => format!(
             "{provider} names no groups; an admin can select another claim: acpctl provider set {provider} --groups-claim roles"
         ),
         Some(_) if groups.is_empty() => "you are in no group; ask an admin for access".to_owned(),
         Some(_) => format!("no grant names your groups ({}); ask an admin for access", listed(groups, GROUPS_SHOWN)),
     };
-    denied(format!("you are signed in to {provider} as {}, but {why}", called(claims)))
+    denied(format!("you are signed in to {provider} as {}, but {reason}", called(claims)))
 }
 
 /// Creates a user with a free name. A user who has the name already is somebody else.

@@ -37,7 +37,7 @@ pub(crate) struct NewSession<'a> {
 
 /// Refuses a user who would have no scope.
 pub(crate) fn check_access(user: &UserAccount) -> Result<(), Failure> {
-    let refused = |why| denied(format!("cannot sign in as {}: {why}; ask an admin for access", user.access.name));
+    let refused = |reason| denied(format!("cannot sign in as {}: {reason}; ask an admin for access", user.access.name));
     user_scope(&user.access, wall_now().0).map(drop).map_err(refused)
 }
 

@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use acp_base::{Blame, Code, Failure, Name};
+use acp_base::{Code, Failure, Name, Party};
 use acp_io_nbd::NbdError;
 use rustic_core::RusticError;
 
@@ -111,7 +111,7 @@ impl From<WorkerError> for Failure {
         let failure = Self::new(error.code(), error.to_string());
         match error.code() {
             // The service calls, but an operator chose the location and the key.
-            Code::FailedPrecondition => failure.blame(Blame::Operator),
+            Code::FailedPrecondition => failure.responsible(Party::Operator),
             _ => failure,
         }
     }

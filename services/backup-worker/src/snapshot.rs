@@ -91,13 +91,14 @@ pub(crate) fn read(snapshot: &SnapshotFile) -> Option<StoredBackup> {
         until_ms: tag(snapshot, UNTIL).and_then(|until| until.parse().ok()),
         schedule: uid(SCHEDULE),
     };
-    let effort = snapshot.description.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let statistics =
+        snapshot.description.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     Some(StoredBackup {
         id: snapshot.id.to_hex().as_str().to_owned(),
         state,
         disks,
         node: snapshot.hostname.clone(),
-        effort,
+        statistics,
         warning: String::new(),
     })
 }
@@ -125,7 +126,7 @@ mod tests {
         let done = complete(&new, effort);
         assert!(!is_incomplete(&done));
         let read = read(&done).expect("ACP has created it");
-        assert_eq!((read.state, read.effort), (state, effort));
+        assert_eq!((read.state, read.statistics), (state, effort));
         assert_eq!(read.disks.0.len(), 2);
         assert_eq!(read.disks.0.values().next(), Some(&ByteSize(512)));
     }

@@ -105,7 +105,7 @@ impl Plan {
             let name = &disk.name;
             let parent = parents.get(name).unwrap_or(&none);
             let chunks = chunks::plan(connected.client.size_bytes(), parent, &connected.changes);
-            let chunks = chunks.map_err(|why| WorkerError::Invalid(format!("changes of disk {name}: {why}")))?;
+            let chunks = chunks.map_err(|reason| WorkerError::Invalid(format!("changes of disk {name}: {reason}")))?;
             let is_taken = files.contains_key(name) || name.as_str() == MANUAL;
             if is_taken || planned.insert(name.clone(), (connected, chunks)).is_some() {
                 return Err(WorkerError::Invalid(format!("disks: the name {name} is used twice")));

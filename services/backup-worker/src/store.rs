@@ -89,8 +89,8 @@ impl Store {
     /// Prepares the access to a location. `state` is the worker's own directory. Blocks while an NFS server does not
     /// respond.
     pub(crate) fn new(name: &str, login: Option<&str>, state: &Path) -> Result<Self, WorkerError> {
-        let location: Location = name.parse().map_err(|why| WorkerError::Invalid(format!("location: {why}")))?;
-        location.check_login(login).map_err(|why| WorkerError::Invalid(format!("login: {why}")))?;
+        let location: Location = name.parse().map_err(|reason| WorkerError::Invalid(format!("location: {reason}")))?;
+        location.check_login(login).map_err(|reason| WorkerError::Invalid(format!("login: {reason}")))?;
         let (accesses, secret) = (Arc::<Accesses>::default(), login.unwrap_or_default());
         let directory = |path| Place::Directory(Directory::new(path, Arc::clone(&accesses)));
         let through = |rclone| Place::Server(Box::new(Server::through(rclone, Arc::clone(&accesses))));

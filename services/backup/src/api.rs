@@ -89,7 +89,7 @@ impl Api {
 
     /// Returns a system by its name or id.
     pub(crate) async fn system(&self, name: &str) -> Result<Object, Failure> {
-        let request = GetRequest { here: Some(true), ..GetRequest::named(Kind::System, name) };
+        let request = GetRequest { local: Some(true), ..GetRequest::named(Kind::System, name) };
         self.service("cluster").call::<Get>(request).await.map(|reply| reply.object)
     }
 
@@ -101,7 +101,7 @@ impl Api {
     /// Finds an object by its name or id. Systems can be on any node, and all others must be on this one.
     pub(crate) async fn find(&self, kind: Kind, name: &str) -> Result<Option<Object>, Failure> {
         let node = (kind != Kind::System).then(|| self.context.node());
-        let request = GetRequest { here: Some(true), node, ..GetRequest::named(kind, name) };
+        let request = GetRequest { local: Some(true), node, ..GetRequest::named(kind, name) };
         match self.service("cluster").call::<Get>(request).await {
             Ok(reply) => Ok(Some(reply.object)),
             Err(failure) if failure.code == Code::NotFound => Ok(None),
@@ -111,7 +111,7 @@ impl Api {
 
     /// Returns a system of this node with its disks. Its spec refers to other objects by their ids.
     pub(crate) async fn disks(&self, system: Uid) -> Result<(Object, Vec<Disk>), Failure> {
-        let request = GetRequest { here: Some(true), uids: true, ..GetRequest::of(Kind::System, system) };
+        let request = GetRequest { local: Some(true), uids: true, ..GetRequest::of(Kind::System, system) };
         let reply = self.service("cluster").call::<Get>(request).await?;
         let (object, here) = (reply.object, self.context.node_uid());
         if reply.node.is_some_and(|node| here.is_some_and(|here| here != node)) {
@@ -148,7 +148,7 @@ impl Api {
     /// Groups backups by their clusters and systems. Also returns the names of all systems of this cluster.
     pub(crate) async fn series(&self, all: Vec<StoredBackup>) -> Result<(Vec<Series>, BTreeMap<Uid, Name>), Failure> {
         let request =
-            ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index: None, here: Some(true) };
+            ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index: None, local: Some(true) };
         let systems = self.service("cluster").list(request).await?.into_iter();
         let systems: BTreeMap<Uid, Name> =
             systems.filter_map(|system| Some((system.uid, system.name.parse().ok()?))).collect();
@@ -164,7 +164,7 @@ impl Api {
     pub(crate) async fn systems(&self, mut selectors: Vec<Selector>) -> Result<Vec<Object>, Failure> {
         let here = vec![self.context.node().to_string()];
         selectors.push(Selector { path: "spec.node".to_owned(), op: SelectorOp::Eq, values: here });
-        let request = ListRequest { kind: Some(Kind::System), selectors, min_index: None, here: Some(true) };
+        let request = ListRequest { kind: Some(Kind::System), selectors, min_index: None, local: Some(true) };
         self.service("cluster").list(request).await
     }
 }

@@ -15,7 +15,7 @@ use acp_wire_api::{
         BackedUpState,
         worker::{Backup, BackupDisk, BackupRequest, StoredBackup},
     },
-    hypervisor::{NoteReplica, NoteReplicaRequest, TakeRestorePointRequest},
+    hypervisor::{RecordReplica, RecordReplicaRequest, TakeRestorePointRequest},
     jobs::StartedJob,
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, OPEN_LAYER_MAX, OpenLayer, OpenLayerRequest, SetBase,
@@ -99,8 +99,8 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
     let sequence = next_sequence(&stored, api.cluster().await?, order.system);
     stored.retain(|backup| backup.state.system == order.system);
     // As soon as there is a backup, another node can take the system over while this one is off.
-    let note = NoteReplicaRequest { system: order.system, node: None, exists: true };
-    api.service("hypervisor").call::<NoteReplica>(note).await?;
+    let note = RecordReplicaRequest { system: order.system, node: None, exists: true };
+    api.service("hypervisor").call::<RecordReplica>(note).await?;
     let layers = api.service("storage").call::<ListLayers>(ListLayersRequest { system: order.system }).await?.layers;
     let attempt = Attempt {
         api,

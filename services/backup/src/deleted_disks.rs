@@ -71,8 +71,13 @@ impl DeletedDisks {
         if disks.is_empty() {
             return Ok(());
         }
-        let request =
-            UpdateRequest { kind: Kind::System, uid: system, patch: json!({ "disks": disks }), if_version: None };
+        let request = UpdateRequest {
+            kind: Kind::System,
+            uid: system,
+            patch: json!({ "disks": disks }),
+            runtime: None,
+            if_version: None,
+        };
         let version = api.service("cluster").by(by).call::<Update>(request).await?.index;
         let connection = Connection::over(api.client().clone(), api.context.node(), DISKS_LIMIT);
         connection.objects().settled(Kind::System, system, version, DISKS_LIMIT).await.map(drop)

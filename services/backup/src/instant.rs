@@ -49,7 +49,7 @@ pub(crate) async fn prepare(
 ) -> Result<(), Failure> {
     // Without its image, the system would lose its disk for cloud-init.
     if spec.is_seeded() {
-        spec.cloud.get_or_insert_default();
+        spec.vm.cloud_init.get_or_insert_default();
     }
     for disk in disks {
         let (stored, _changes) = read(repository, backup, &disk.name, None).await?;
@@ -205,8 +205,13 @@ impl Restore<'_> {
         point("backup.instant.fetched")?;
         let disks: Map<_, _> =
             self.disks.iter().map(|(name, _slot)| (name.to_string(), json!({ "restoring": null }))).collect();
-        let request =
-            UpdateRequest { kind: Kind::System, uid: self.system, patch: json!({ "disks": disks }), if_version: None };
+        let request = UpdateRequest {
+            kind: Kind::System,
+            uid: self.system,
+            patch: json!({ "disks": disks }),
+            runtime: None,
+            if_version: None,
+        };
         let version = self.api.service("cluster").by(by).call::<Update>(request).await?.index;
         let connection = Connection::over(self.api.client().clone(), self.api.context.node(), DISKS_LIMIT);
         if let Err(failure) = connection.objects().settled(Kind::System, self.system, version, DISKS_LIMIT).await {

@@ -110,7 +110,7 @@ async fn look(api: &Api, repository: &Arc<Repository>) -> Result<OpenReply, Fail
     for ReportedSeries { name, system, series } in listings(api, repository, &series, &systems).await? {
         let own = series.map(|series| series.backups.as_slice()).unwrap_or_default();
         let (newest, from) = (own.last(), series.and_then(|series| series.from));
-        let effort = newest.map(|newest| newest.effort).unwrap_or_default();
+        let effort = newest.map(|newest| newest.statistics).unwrap_or_default();
         let status = BackupStatus {
             repository: repository.name.clone(),
             system: name.clone(),
@@ -149,7 +149,7 @@ async fn listings<'a>(
     systems: &BTreeMap<Uid, Name>,
 ) -> Result<Vec<ReportedSeries<'a>>, Failure> {
     let list = async |kind| {
-        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, here: Some(true) };
+        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, local: Some(true) };
         api.service("cluster").list(request).await
     };
     let (here, mut found) = (api.context.node(), Vec::new());

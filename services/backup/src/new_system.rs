@@ -99,18 +99,18 @@ async fn declare(
     } else {
         give_up_taken(api, &mut spec).await?;
     }
-    (spec.node, spec.power, spec.made, spec.previous_image) = (api.context.node(), None, None, None);
+    spec.node = api.context.node();
     // The new pool may be unable to allocate space in advance.
     spec.disks.0.values_mut().for_each(|disk| disk.reserve = false);
     // A backup must also be restorable on older hardware. The system then gets its CPU model like a new one.
     let node = api.find(Kind::Node, spec.node.as_str()).await?;
     if let Some(NodeStatus { cpu_model: Some(best), cpu_features, .. }) = node.and_then(|node| node.status_as()) {
-        spec.cpu_features.retain(|feature| cpu_features.iter().any(|name| name == feature.name()));
-        spec.cpu_model = spec.cpu_model.filter(|model| *model <= best);
+        spec.vm.cpu_features.retain(|feature| cpu_features.iter().any(|name| name == feature.name()));
+        spec.vm.cpu_model = spec.vm.cpu_model.filter(|model| *model <= best);
     }
     give_up_missing_devices(api, &mut spec).await?;
     if new.is_isolated {
-        (spec.nics, spec.shares, spec.devices, spec.depends_on) = Default::default();
+        (spec.nics, spec.shares, spec.devices, spec.container.depends_on) = Default::default();
         (spec.floating, spec.autostart) = (false, false);
     }
     // The image of a container is a disk without a volume.
@@ -217,7 +217,7 @@ async fn give_up_missing_devices(api: &Api, spec: &mut SystemSpec) -> Result<(),
 /// Removes the addresses and forwarded ports that other systems have got by now. The system gets new addresses when it is
 /// declared.
 async fn give_up_taken(api: &Api, spec: &mut SystemSpec) -> Result<(), Failure> {
-    let request = ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index: None, here: Some(true) };
+    let request = ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index: None, local: Some(true) };
     let mut taken = BTreeSet::new();
     for other in api.service("cluster").list(request).await? {
         let (Ok(spec), Ok(name)) = (other.spec_as::<SystemSpec>(), other.name.parse()) else { continue };
@@ -254,7 +254,7 @@ async fn check_references(api: &Api, new: &NewSystem, spec: &mut SystemSpec) -> 
     }
     let is_missing = |image: &mut Name| images.contains(image);
     spec.disks.0.values_mut().for_each(|disk| drop(disk.image.take_if(is_missing)));
-    drop(spec.cd.take_if(is_missing));
+    drop(spec.vm.cd.take_if(is_missing));
     if missing.is_empty() {
         return Ok(());
     }

@@ -72,8 +72,8 @@ pub(crate) mod tests {
             schedule: None,
         };
         let disks: Named<ByteSize> = disks.iter().map(|disk| (name(disk), ByteSize(1024))).collect();
-        let (node, effort, warning) = Default::default();
-        StoredBackup { id: restore_point.to_string(), state, disks, node, effort, warning }
+        let (node, statistics, warning) = Default::default();
+        StoredBackup { id: restore_point.to_string(), state, disks, node, statistics, warning }
     }
 
     #[test]

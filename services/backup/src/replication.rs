@@ -13,7 +13,7 @@ use acp_wire_api::{
     Empty,
     backup::ReplicaRequest,
     cluster::{Get, GetRequest},
-    hypervisor::{NoteReplica, NoteReplicaRequest},
+    hypervisor::{RecordReplica, RecordReplicaRequest},
     jobs::StartedJob,
     storage::{SetBase, SetBaseRequest, TrimReplica, TrimReplicaRequest},
 };
@@ -120,7 +120,7 @@ fn withdraw(api: &Api, pair: Pair) {
 /// Deletes a replica. Only the node of its system may do that, or the node that stores it if the system no longer exists.
 pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<Empty, Failure> {
     let ReplicaRequest { target, system: name } = request;
-    let found = GetRequest { here: Some(false), ..GetRequest::named(Kind::Replica, format!("{target}/{name}")) };
+    let found = GetRequest { local: Some(false), ..GetRequest::named(Kind::Replica, format!("{target}/{name}")) };
     let found = api.service("cluster").call::<Get>(found).await?.object;
     let system = match found.status_as::<ReplicaStatus>() {
         Some(status) => status.system_uid,
@@ -150,14 +150,14 @@ pub(crate) async fn delete(api: Api, request: ReplicaRequest) -> Result<Empty, F
 /// Tells the hypervisor whether a replica exists.
 async fn note(api: &Api, Pair { system, node }: Pair, exists: bool) -> Result<(), Failure> {
     api.service("hypervisor")
-        .call::<NoteReplica>(NoteReplicaRequest { system, node: Some(node), exists })
+        .call::<RecordReplica>(RecordReplicaRequest { system, node: Some(node), exists })
         .await
         .map(drop)
 }
 
 /// Returns the id and the name of a node.
 async fn node(api: &Api, node: &str) -> Result<(Uid, Name), Failure> {
-    let request = GetRequest { here: Some(true), ..GetRequest::named(Kind::Node, node) };
+    let request = GetRequest { local: Some(true), ..GetRequest::named(Kind::Node, node) };
     let found = api.service("cluster").call::<Get>(request).await?.object;
     let name = found.name.parse().map_err(|error| Failure::internal(format!("{}: {error}", found.name)))?;
     Ok((found.uid, name))

@@ -90,7 +90,7 @@ impl Shared {
 impl Repository {
     /// `shared` comes from the previous version of the spec, if there is one.
     pub(crate) fn new(context: &Context, declared: DeclaredObject<RepositorySpec>, shared: Arc<Shared>) -> Self {
-        let DeclaredObject { uid, name, version, spec } = declared;
+        let DeclaredObject { uid, name, version, spec, .. } = declared;
         Self { uid, name, version, spec, context: context.clone(), shared }
     }
 

@@ -11,7 +11,7 @@ use acp_io_rpc::{Backoff, UpgradedStream, while_passing};
 use acp_io_sparse_transfer::{deliver, pass_changes};
 use acp_wire_api::{
     backup::worker::{Read, ReadReply, ReadRequest, StoredBackup},
-    hypervisor::{RevertSystem, RevertSystemRequest, StartSystem, SystemRequest},
+    hypervisor::{RevertSystem, RevertSystemRequest, StartSystem},
     jobs::{JobRequest, StartedJob, Watch},
     storage::{
         FrozenLayer, ListLayers, ListLayersRequest, NameSnapshot, NameSnapshotRequest, WriteLayer, WriteLayerRequest,
@@ -163,8 +163,8 @@ async fn perform(api: &Api, job: &JobHandle, order: &JobDetail) -> Result<(), Fa
 /// Starts a system unless it runs, and waits for that.
 pub(crate) async fn start_system(api: &Api, system: Uid, by: &str) -> Result<(), Failure> {
     let name = api.disks(system).await?.0.name;
-    let name = name.parse().map_err(|error| Failure::internal(format!("{name}: {error}")))?;
-    match api.service("hypervisor").by(by).call::<StartSystem>(SystemRequest { name }).await?.job {
+    let name: Name = name.parse().map_err(|error| Failure::internal(format!("{name}: {error}")))?;
+    match api.service("hypervisor").by(by).call::<StartSystem>(name.into()).await?.job {
         Some(job) => follow(api, job).await,
         None => Ok(()),
     }
@@ -319,7 +319,7 @@ async fn fetch(
         until_ms: None,
         consistency: Consistency::Crash,
         schedule: None,
-        begun_ms: None,
+        started_ms: None,
         replica: None,
     };
     let request = WriteLayerRequest {

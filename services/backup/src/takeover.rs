@@ -55,7 +55,7 @@ pub(crate) async fn failed_node(api: &Api, repository: &Repository, system: Uid)
 pub(crate) async fn check(api: &Api, backup: &StoredBackup) -> Result<(Name, Vec<Disk>), Failure> {
     let (system, mut spec) = declared(api, backup.state.system).await?;
     let here = api.context.node();
-    let refuse = |why: String| Failure::precondition(format!("{here} cannot take over system {system}: {why}"));
+    let refuse = |reason: String| Failure::precondition(format!("{here} cannot take over system {system}: {reason}"));
     let mut names = Vec::new();
     spec.names(&mut |kind, name| names.push((kind, name.clone())));
     for (kind, name) in names.into_iter().filter(|(kind, _name)| !matches!(kind, Kind::Image | Kind::Mapping)) {
@@ -68,7 +68,7 @@ pub(crate) async fn check(api: &Api, backup: &StoredBackup) -> Result<(Name, Vec
         }
     }
     if let Some(name) = spec.image().filter(|_image| spec.is_container()) {
-        let request = GetRequest { here: Some(true), ..GetRequest::named(Kind::Image, name) };
+        let request = GetRequest { local: Some(true), ..GetRequest::named(Kind::Image, name) };
         let image = api.service("cluster").call::<Get>(request).await?.object.spec;
         let is_lost =
             image["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(|node| node == spec.node.as_str()));

@@ -157,7 +157,7 @@ impl ClusterSwitch {
             }
         };
         if moved {
-            around.following.trouble(String::new());
+            around.following.problem(String::new());
             around.following.lost(String::new());
         }
         if let Some(answer) = answer {
@@ -177,9 +177,9 @@ impl ClusterSwitch {
             Some(Intent::LeaveLog { cluster, epoch }) => self.move_out(cluster, epoch, replica, around).await,
             Some(Intent::Retire { epoch }) => {
                 self.retire(&epoch, around).await?;
-                Ok((JoinLogReply { index: 0, taken: 0, orphans: Vec::new() }, false))
+                Ok((JoinLogReply { index: 0, accepted: 0, orphans: Vec::new() }, false))
             }
-            None => Ok((JoinLogReply { index: 0, taken: 0, orphans: Vec::new() }, false)),
+            None => Ok((JoinLogReply { index: 0, accepted: 0, orphans: Vec::new() }, false)),
         }
     }
 
@@ -197,7 +197,7 @@ impl ClusterSwitch {
             (Some(at), Some(Intent::Retire { epoch: left })) => {
                 self.keep(Identity { controllers, ..self.identity.clone() })?;
                 self.retire(&left, around).await?;
-                Ok((JoinLogReply { index: at.index, taken: 0, orphans: Vec::new() }, false))
+                Ok((JoinLogReply { index: at.index, accepted: 0, orphans: Vec::new() }, false))
             }
             // This also applies to a node that is already a member: it may have been removed with its objects and added
             // again since.
@@ -265,7 +265,7 @@ impl ClusterSwitch {
         }
         let DeclareOutcome { taken, orphans } = declared;
         tracing::info!(%cluster, taken, orphans = orphans.len(), "joined the cluster");
-        Ok((JoinLogReply { index, taken, orphans }, true))
+        Ok((JoinLogReply { index, accepted: taken, orphans }, true))
     }
 
     async fn part(
@@ -281,7 +281,7 @@ impl ClusterSwitch {
             Some(Intent::LeaveLog { cluster, epoch }) => (cluster, epoch),
             _ if is_alone => {
                 self.keep(Identity { cluster: None, controllers: Vec::new(), intent: None, ..self.identity.clone() })?;
-                return Ok((JoinLogReply { index, taken: 0, orphans: Vec::new() }, false));
+                return Ok((JoinLogReply { index, accepted: 0, orphans: Vec::new() }, false));
             }
             _ => (new_uid(), new_uid()),
         };
@@ -306,7 +306,7 @@ impl ClusterSwitch {
         // If a backup of the cluster is restored here, its epoch is higher than this one, and so higher than that of
         // all other nodes.
         let epoch = EpochId { number: known.epoch().map_or(1, |left| left.number), id: epoch };
-        let taken = known.on_node(&name).count();
+        let accepted = known.on_node(&name).count();
         let running = running(&around.client, &known, &name).await?;
         let image = alone_image(&known, node, &name, epoch, cluster, &running).await?;
         own_hub::begin(&around.client, node, &name, image, &Epoch::from(epoch)).await?;
@@ -314,9 +314,9 @@ impl ClusterSwitch {
         let candidate = Candidate::follow(&around.client, &[Source::Own], start, &[], None).await?;
         let index = self.change_over(candidate.into_state(), replica).await?;
         self.keep(Identity { cluster: None, controllers: Vec::new(), intent: None, ..self.identity.clone() })?;
-        tracing::info!(%cluster, taken, "this node has left its cluster and runs alone");
-        let taken = u64::try_from(taken).unwrap_or(u64::MAX);
-        Ok((JoinLogReply { index, taken, orphans: Vec::new() }, true))
+        tracing::info!(%cluster, accepted, "this node has left its cluster and runs alone");
+        let accepted = u64::try_from(accepted).unwrap_or(u64::MAX);
+        Ok((JoinLogReply { index, accepted, orphans: Vec::new() }, true))
     }
 
     /// Replaces the replica's state. Returns the index of the new state.
@@ -356,8 +356,7 @@ async fn running(client: &Client, known: &State, name: &acp_base::Name) -> Resul
     let guests = units.iter().filter(|unit| runs(unit.status.state)).filter_map(|unit| unit.name.split_once('@'));
     let guests = guests.filter(|(template, _system)| ["qemu", "container"].contains(template));
     let running: BTreeSet<Uid> = guests.filter_map(|(_template, system)| system.parse().ok()).collect();
-    let is_to_run = |spec: &Spec| matches!(spec, Spec::System(system) if system.is_to_run_anywhere());
-    for record in known.on_node(name).filter(|record| is_to_run(&record.spec) && !running.contains(&record.uid)) {
+    for record in known.on_node(name).filter(|record| record.runtime.is_on() && !running.contains(&record.uid)) {
         let system = &record.name;
         tracing::warn!(%system, "the system may run on another node now, so it stays off here; start it if it does not run elsewhere");
     }

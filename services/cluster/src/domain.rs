@@ -342,14 +342,14 @@ impl Domain {
                     self.sockets.whole(Channel::SelfTest, &bytes, peer.address);
                 }
             }
-            selftest::Output::Changed { peer, mode, why } => {
+            selftest::Output::Changed { peer, mode, reason } => {
                 let mode = match mode {
                     selftest::Mode::Multicast => Mode::Multicast,
                     selftest::Mode::Unicast => Mode::Unicast,
                 };
                 self.sync.set_mode(peer, mode);
                 let node = self.roster.name(peer).map(ToString::to_string);
-                tracing::info!(node, ?mode, ?why, "the transport to a node has changed");
+                tracing::info!(node, ?mode, ?reason, "the transport to a node has changed");
             }
         }
     }
@@ -388,7 +388,7 @@ impl Domain {
             RingOutput::Down { node, evidence } => (node, evidence, "down"),
         };
         metrics::ring(held);
-        tracing::info!(node = self.roster.name(node).map(ToString::to_string), held, why = %evidence, "the view of a ring member has changed");
+        tracing::info!(node = self.roster.name(node).map(ToString::to_string), held, reason = %evidence, "the view of a ring member has changed");
         true
     }
 

@@ -79,7 +79,7 @@ impl Position {
             (Some(epoch), _) if *epoch != of => {
                 Err(VerifyError::Epoch { expected: epoch.to_string(), found: of.to_string() })
             }
-            (_, Action::Horizon { epoch: next, .. }) if next.number > of.number => Ok(Epoch::from(*next)),
+            (_, Action::EndEpoch { epoch: next, .. }) if next.number > of.number => Ok(Epoch::from(*next)),
             _ => Ok(of),
         }
     }

@@ -174,9 +174,17 @@ impl FailoverTask {
         able.sort_by_key(|(_to, node, _share)| failover.recently_failed_on(one.system, *node));
         for (to, node, share) in able {
             let term = (one.term > 0).then_some(one.term);
-            let why = format!("{cause}; node {to} {fit}: {share}");
-            let action =
-                Action::Move { system: one.system, from: one.node, to: node, version, term, replica: None, why };
+            let reason = format!("{cause}; node {to} {fit}: {share}");
+            let action = Action::Move {
+                system: one.system,
+                from: one.node,
+                to: node,
+                version,
+                term,
+                replica: None,
+                is_migration: false,
+                reason,
+            };
             match self.order(&action).await? {
                 None => {
                     tracing::info!(system = %name, %from, %to, "restarting a floating system on another node");
@@ -189,8 +197,8 @@ impl FailoverTask {
                 Some(refusal) => tracing::info!(system = %name, %to, %refusal, "a node cannot run the system"),
             }
         }
-        let why = refusals(&ranked).join("; ");
-        Err(Failure::precondition(format!("{cause}, and no other node can run system {name}: {why}")))
+        let reason = refusals(&ranked).join("; ");
+        Err(Failure::precondition(format!("{cause}, and no other node can run system {name}: {reason}")))
     }
 
     /// Switches failover on again when the time is over for which an operator switched it off.
@@ -227,7 +235,7 @@ pub(crate) async fn order(
 fn idle(state: &State) -> Vec<UnleasedSystem> {
     let idle = |record: &Arc<Record>| {
         // Most systems are pinned and end here.
-        let spec = system(record).filter(|spec| spec.is_to_run_anywhere())?;
+        let spec = system(record).filter(|_| record.runtime.is_on())?;
         let lease = state.lease(record.uid);
         if lease.is_some_and(|lease| lease.holder.is_some()) {
             return None;
@@ -255,7 +263,7 @@ fn starts(state: &State, system: Uid, now: WallTime, window: Duration) -> usize 
 
 /// Returns the explanation and the remedy if a system that should run has used up its failovers.
 pub(crate) fn describe_limit(state: &State, record: &Record, now: WallTime) -> Option<String> {
-    system(record).filter(|spec| spec.is_to_run_anywhere())?;
+    system(record).filter(|_| record.runtime.is_on())?;
     let lease = state.lease(record.uid)?;
     let age = Duration::from_millis(now.0.saturating_sub(lease.elsewhere[STARTS_MAX - 1]?.0));
     let (left, window) = (STARTS_WINDOW.checked_sub(age)?.as_secs() / 60 + 1, STARTS_WINDOW.as_secs() / 60);
@@ -301,6 +309,7 @@ mod tests {
     use acp_base::EpochId;
     use acp_core_cdb::{Outcome, encode};
     use acp_wire_model::entry::Entry;
+    use acp_wire_model::system::PowerIntent;
     use serde_json::json;
 
     use super::*;
@@ -345,8 +354,9 @@ mod tests {
         }
         let spec = json!({"driver": "nfs", "source": "nas:/vms"});
         apply(&mut state, Action::Create { kind: Kind::Pool, name: name("nas"), uid: uid(99), spec });
-        let spec = json!({"node": "n1", "floating": true, "power": "on", "disks": {"root": {"pool": "nas", "size_bytes": 1 << 30}}});
+        let spec = json!({"node": "n1", "floating": true, "disks": {"root": {"pool": "nas", "size_bytes": 1 << 30}}});
         apply(&mut state, Action::Create { kind: Kind::System, name: name("db"), uid: system, spec });
+        apply(&mut state, Action::Power { system, intent: PowerIntent::On, report: None });
         for act in [LeaseAct::Grant { node: NODE }, LeaseAct::Revoke { node: NODE, term: 1 }] {
             apply(&mut state, Action::Lease { system, act });
         }
@@ -357,7 +367,16 @@ mod tests {
         let version = state.get(system).expect("declared").version;
         apply(
             &mut state,
-            Action::Move { system, from: NODE, to: uid(2), version, term: Some(1), replica: None, why: String::new() },
+            Action::Move {
+                system,
+                from: NODE,
+                to: uid(2),
+                version,
+                term: Some(1),
+                replica: None,
+                is_migration: false,
+                reason: String::new(),
+            },
         );
         assert_eq!(
             [waits(&state, false, 100), waits(&state, true, 100), waits(&state, false, 121)],
@@ -369,7 +388,16 @@ mod tests {
             let version = state.get(system).expect("declared").version;
             apply(
                 &mut state,
-                Action::Move { system, from, to, version, term: Some(1), replica: None, why: String::new() },
+                Action::Move {
+                    system,
+                    from,
+                    to,
+                    version,
+                    term: Some(1),
+                    replica: None,
+                    is_migration: false,
+                    reason: String::new(),
+                },
             );
         }
         assert!(limit(&state, 130).is_some_and(|text| text.contains("in 8 min; to start it")));
@@ -377,7 +405,13 @@ mod tests {
         // The log accepts the remedy.
         apply(
             &mut state,
-            Action::Update { kind: Kind::System, uid: system, patch: json!({"node": "n1"}), if_version: None },
+            Action::Update {
+                kind: Kind::System,
+                uid: system,
+                patch: json!({"node": "n1"}),
+                runtime: None,
+                if_version: None,
+            },
         );
     }
 
@@ -386,14 +420,17 @@ mod tests {
         let name = |text: &str| text.parse::<Name>().expect("a name");
         let mut state = State::default();
         apply(&mut state, Action::Genesis { cluster: Uid::from_u128(8), node: NODE, node_name: name("n1") });
+        apply(&mut state, Action::FeatureLevel { level: 1 });
         let systems = [("a", None, 1_u64), ("b", None, 2), ("c", Some(10), 1)];
         for ((called, start_order, gib), uid) in systems.into_iter().zip(100..) {
             let memory = gib << 30;
-            let spec = json!({"node": "n1", "cpus": 1, "memory_bytes": memory, "floating": true, "power": "on", "start_order": start_order});
+            let spec =
+                json!({"node": "n1", "cpus": 1, "memory_bytes": memory, "floating": true, "start_order": start_order});
             apply(
                 &mut state,
                 Action::Create { kind: Kind::System, name: name(called), uid: Uid::from_u128(uid), spec },
             );
+            apply(&mut state, Action::Power { system: Uid::from_u128(uid), intent: PowerIntent::On, report: None });
         }
         let order: Vec<u128> = idle(&state).into_iter().map(|one| one.system.as_u128()).collect();
         assert_eq!(order, [102, 101, 100]);

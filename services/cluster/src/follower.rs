@@ -208,7 +208,7 @@ impl Follower {
         tracing::error!(reason, "this version cannot apply the next log entry; upgrade this node");
         let closed = format!("this replica has stopped applying the log: {reason}");
         self.around.following.close(Some(Failure::unavailable(closed)));
-        self.around.following.trouble(reason);
+        self.around.following.problem(reason);
         let switch = self.around.switches.recv().await;
         self.switch.take(switch);
     }

@@ -14,7 +14,7 @@ pub(crate) struct FollowerHandle {
     shared: Arc<Mutex<FollowerStatus>>,
     /// Reason why this replica does not apply new entries, for callers that wait for them. Empty if there is no
     /// problem.
-    trouble: watch::Sender<String>,
+    problem: watch::Sender<String>,
     /// Whether this replica has once had all entries of this node's own hub.
     is_level: watch::Sender<bool>,
     health: Health,
@@ -38,7 +38,7 @@ pub(crate) struct FollowerStatus {
 impl FollowerHandle {
     /// Creates the status of a follower without a source.
     pub(crate) fn new(health: Health) -> Self {
-        Self { shared: Arc::default(), trouble: watch::Sender::default(), is_level: watch::Sender::default(), health }
+        Self { shared: Arc::default(), problem: watch::Sender::default(), is_level: watch::Sender::default(), health }
     }
 
     /// Returns the current status.
@@ -96,10 +96,10 @@ impl FollowerHandle {
     }
 
     /// Records why new entries cannot be applied. An empty text means that the problem is over.
-    pub(crate) fn trouble(&self, reason: String) {
-        let is_news = self.trouble.send_if_modified(|trouble| {
-            let is_news = *trouble != reason;
-            *trouble = reason;
+    pub(crate) fn problem(&self, reason: String) {
+        let is_news = self.problem.send_if_modified(|problem| {
+            let is_news = *problem != reason;
+            *problem = reason;
             is_news
         });
         if is_news {
@@ -109,16 +109,16 @@ impl FollowerHandle {
 
     /// Waits until a problem prevents this replica from applying entries, and returns the reason.
     pub(crate) async fn troubled(&self) -> String {
-        let mut trouble = self.trouble.subscribe();
-        let troubled = trouble.wait_for(|trouble| !trouble.is_empty()).await;
-        troubled.map(|trouble| trouble.clone()).unwrap_or_default()
+        let mut problem = self.problem.subscribe();
+        let troubled = problem.wait_for(|problem| !problem.is_empty()).await;
+        troubled.map(|problem| problem.clone()).unwrap_or_default()
     }
 
     /// Updates the health of the daemon. Problems of this replica come before those of the control plane.
     fn review(&self) {
-        let trouble = self.trouble.borrow().clone();
+        let problem = self.problem.borrow().clone();
         let told = self.status();
-        let reason = [trouble, told.degraded, told.filling].into_iter().find(|reason| !reason.is_empty());
+        let reason = [problem, told.degraded, told.filling].into_iter().find(|reason| !reason.is_empty());
         let reason = reason.unwrap_or_default();
         if reason != self.health.reason() {
             self.health.degrade(reason);

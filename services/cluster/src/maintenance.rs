@@ -131,12 +131,12 @@ impl Maintainer {
         self.boot_id().await?;
         let reboot = Maintenance { move_all, ..Maintenance::new(MaintenanceAction::Reboot, String::new(), 0) };
         let (view, here) = (self.placer.view().await?, self.here());
-        let Drain { goes, mut stays, .. } = self.plan(&reboot).await?;
+        let Drain { migrations, unmovable: mut stays, .. } = self.plan(&reboot).await?;
         stays.retain(|stay| stay.is_on);
         let leaving = self.leaving(&reboot, &view);
-        let stops = view.systems_on(&here).filter(|system| system.is_on && !leaving.contains(system));
-        let stops = stops.map(|system| system.name.clone()).collect();
-        Ok(RebootPlan { goes, stops, stays, no_quorum: quorum_obstacle(&view, &here) })
+        let shutdowns = view.systems_on(&here).filter(|system| system.is_on && !leaving.contains(system));
+        let shutdowns = shutdowns.map(|system| system.name.clone()).collect();
+        Ok(RebootPlan { migrations, shutdowns, unmovable: stays, no_quorum: quorum_obstacle(&view, &here) })
     }
 
     /// Performs the next action. Returns how long to wait afterwards, unless the spec of the node changes.
@@ -155,8 +155,8 @@ impl Maintainer {
         let Some(maintenance) = &own.spec.maintenance else { return Ok(Duration::MAX) };
         match self.decide(maintenance, current).await? {
             Next::Write(spec) => {
-                if let Some(why) = &spec.maintenance_failure {
-                    tracing::warn!("{why}");
+                if let Some(reason) = &spec.maintenance_failure {
+                    tracing::warn!("{reason}");
                 }
                 self.specs.write(&own, &spec, self.actor()).await?;
             }

@@ -89,8 +89,8 @@ impl Placer {
             }
             let is_anybody_silent = ranked.iter().any(|(_node, share)| *share == Err(RejectReason::Silent));
             if !is_anybody_silent || Instant::now() >= until {
-                let why = refusals(&ranked).join("\n  ");
-                return Err(Failure::precondition(format!("no node can run system {name}:\n  {why}")));
+                let reason = refusals(&ranked).join("\n  ");
+                return Err(Failure::precondition(format!("no node can run system {name}:\n  {reason}")));
             }
             sleep(LOOK_EVERY).await;
         }
@@ -105,7 +105,7 @@ impl Placer {
         let Some(spec) = drafted.ok().filter(|spec| !spec.is_container()) else { return Ok(None) };
         let view = self.view_of(KINDS.into_iter().filter(|kind| *kind != Kind::System).collect()).await?;
         let system = System { name: name.clone(), spec: Arc::new(spec), is_on: true };
-        Ok(system.spec.cpu_model.or_else(|| common_cpu_model(&view, &system)))
+        Ok(system.spec.vm.cpu_model.or_else(|| common_cpu_model(&view, &system)))
     }
 
     /// Ranks the nodes for an existing system.
@@ -173,9 +173,9 @@ impl Volume {
         let others: Vec<Name> =
             view.nodes().map(|(name, _node)| name).filter(|name| !nodes.contains(name)).cloned().collect();
         if !nodes.is_empty() {
-            let why =
+            let reason =
                 format!("volume {volume} is on {}", nodes.iter().map(Name::as_str).collect::<Vec<_>>().join(", "));
-            others.into_iter().for_each(|node| view.set_broken(Kind::Pool, pool, node, why.clone()));
+            others.into_iter().for_each(|node| view.set_broken(Kind::Pool, pool, node, reason.clone()));
         }
     }
 }
@@ -294,7 +294,11 @@ struct Power {
 /// Returns whether a system runs or should run. For a pinned system, its node decides.
 fn is_on(object: &Object, spec: &SystemSpec) -> bool {
     let power = || serde_json::from_str(object.status()?.data.text()).ok().map(|Power { intent }| intent);
-    if spec.floating { spec.is_to_run_anywhere() } else { power() == Some(PowerIntent::On) }
+    if spec.floating {
+        object.record.as_ref().is_some_and(|record| record.runtime.is_on())
+    } else {
+        power() == Some(PowerIntent::On)
+    }
 }
 
 /// Returns where an object exists, and the state of a pool or a mapping on each node.

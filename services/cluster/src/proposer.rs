@@ -11,7 +11,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use acp_base::{Blame, Change, Code, Failure};
+use acp_base::{Change, Code, Failure, Party};
 use acp_io_daemon::Tasks;
 use acp_io_failpoint::point;
 use acp_io_rpc::{Client, Conversation};
@@ -145,7 +145,8 @@ impl Hubs {
                 let reach = if hopeless.is_none() { REACH_MAX } else { REACH_HOPELESS_MAX };
                 match self.propose_to(hub, request, kept, reach, deadline).await {
                     Err(refusal) if may_be_asked_elsewhere(&refusal) => {
-                        hopeless = hopeless.or_else(|| (refusal.blame == Blame::Operator).then(|| refusal.clone()));
+                        hopeless =
+                            hopeless.or_else(|| (refusal.responsible == Party::Operator).then(|| refusal.clone()));
                         failure = refusal;
                     }
                     settled => return settled,

@@ -125,7 +125,7 @@ impl Upgrader {
             Some(old) if old.spec == *spec => return Ok(old.version),
             Some(old) => {
                 let patch = difference(&json!(old.spec), json!(spec));
-                Action::Update { kind, uid: old.uid, patch, if_version: Some(old.version) }
+                Action::Update { kind, uid: old.uid, patch, runtime: None, if_version: Some(old.version) }
             }
             None => {
                 let name = UPGRADE.parse().map_err(|_no_name| Failure::internal("the upgrade has no name"))?;
@@ -152,7 +152,7 @@ impl Upgrader {
             self.node.specs.find(name).await?;
         }
         let reboot = reboot.unwrap_or_default();
-        let mut work = UpgradeWork { version, sha256, back: false, host, reboot, move_all, stop };
+        let mut work = UpgradeWork { version, sha256, rollback: false, host, reboot, move_all, stop };
         if !keep_version && work.version.is_none() {
             // All nodes must get the same version, also if their package sources differ.
             let own = PrepareUpgradeRequest { work: UpgradeWork { host: false, ..work.clone() }, newest: true };
@@ -197,13 +197,13 @@ impl Upgrader {
     /// Returns the current errors of the cluster, or `None` if no monitor answers.
     pub(crate) async fn errors(&self) -> Option<Vec<HealthError>> {
         let monitor = self.node.client.service("monitor").deadline(ANSWER_LIMIT);
-        let lines = monitor.call::<GetScore>(ScoreRequest::default()).await.ok()?.lines;
+        let lines = monitor.call::<GetScore>(ScoreRequest::default()).await.ok()?.groups;
         let lines = lines.iter().filter(|line| line.severity == Severity::Error && line.kind != Kind::Upgrade);
         let errors = lines.flat_map(|line| {
-            line.troubles.iter().map(|trouble| HealthError {
-                key: format!("{} {} {}", line.rule, line.kind, trouble.name),
-                node: trouble.node.clone(),
-                text: format!("{} {}: {}", line.kind, trouble.name, trouble.text),
+            line.problems.iter().map(|problem| HealthError {
+                key: format!("{} {} {}", line.rule, line.kind, problem.name),
+                node: problem.node.clone(),
+                text: format!("{} {}: {}", line.kind, problem.name, problem.text),
             })
         });
         Some(errors.collect())

@@ -133,9 +133,9 @@ impl WindowRunner {
         let plan = node.client.own("cluster").deadline(PLAN_LIMIT).call::<PlanBalance>(request).await?;
         let Some(first) = plan.moves.into_iter().next() else { return Ok(LONG_PAUSE) };
         let (system, from, to) = (first.system, first.from, first.to);
-        tracing::info!(%system, %from, %to, why = first.why, "migrating a system in a maintenance window");
+        tracing::info!(%system, %from, %to, reason = first.reason, "migrating a system in a maintenance window");
         let source = node.client.on(Some(&from).filter(|from| **from != node.here())).service("cluster");
-        let request = MoveSystemRequest { name: system.clone(), to, why: Some(first.why) };
+        let request = MoveSystemRequest { name: system.clone(), to, reason: Some(first.reason) };
         if let Err(failure) = source.deadline(MIGRATION_LIMIT).call::<BalanceSystem>(request).await {
             tracing::warn!(%system, %failure, "cannot migrate a system in a maintenance window");
             self.failed.insert(system, Instant::now());

@@ -114,34 +114,36 @@ impl Bundle {
         scratch::hide_others()?;
         disks.add_volumes(&settings, spec).trying("keep the volumes of its image")?;
         let mut config = describe(description, &settings, container, &disks).trying("parse its command")?;
-        if spec.hold {
+        if container.is_held {
             config["process"]["args"] = json!([]);
         }
-        if spec.hold || spec.init.unwrap_or_else(|| !is_init(&config["process"]["args"][0])) {
-            start_by_init(&mut config, &find_init().trying("start its program")?, spec.hold);
+        if container.is_held || spec.container.init.unwrap_or_else(|| !is_init(&config["process"]["args"][0])) {
+            start_by_init(&mut config, &find_init().trying("start its program")?, container.is_held);
         }
-        if let Some(user) = &spec.user {
+        if let Some(user) = &spec.container.user {
             let User { uid, gid, groups } = User::find(ROOT, user).trying("run its program as that user")?;
             config["process"]["user"] = json!({ "uid": uid, "gid": gid, "additionalGids": groups });
         }
         let id = |key: &str| config["process"]["user"][key].as_u64().and_then(|id| u32::try_from(id).ok()).unwrap_or(0);
         let owner = (id("uid"), id("gid"));
         disks.fill(ROOT, owner)?;
-        for (name, file) in &spec.files.0 {
+        for (name, file) in &spec.container.files.0 {
             write_file(name.as_str(), file, owner).trying(format!("create its file {name}"))?;
         }
         let written = fs::write(format!("{DIRECTORY}/config.json"), config.to_string());
         written.trying("write its runtime configuration")?;
         let own = format!("127.0.0.1 localhost\n::1 localhost\n127.0.1.1 {}\n", host_name(container));
-        let hosts = spec.hosts.0.iter().fold(own, |hosts, (name, address)| format!("{hosts}{address} {name}\n"));
+        let hosts =
+            spec.container.hosts.0.iter().fold(own, |hosts, (name, address)| format!("{hosts}{address} {name}\n"));
         fs::write(format!("{DIRECTORY}/hosts"), hosts).trying("write its hosts file")?;
-        let signal = spec.stop_signal.as_deref().or(settings["StopSignal"].as_str()).filter(|_| !spec.hold);
+        let signal =
+            spec.container.stop_signal.as_deref().or(settings["StopSignal"].as_str()).filter(|_| !container.is_held);
         Ok(Self {
             stop_signal: signal.and_then(stop_signal).and_then(Signal::from_named_raw).unwrap_or(Signal::TERM),
             stop_time: spec.stop_time(),
-            restart: spec.restart.unwrap_or_default(),
+            restart: spec.container.restart.unwrap_or_default(),
             check: spec.health_check(),
-            is_held: spec.hold,
+            is_held: container.is_held,
             owner,
             _image: image,
         })
@@ -149,7 +151,7 @@ impl Bundle {
 }
 
 fn host_name(container: &Container) -> String {
-    container.spec.hostname.as_ref().map_or_else(|| container.name.host_name(), ToString::to_string)
+    container.spec.container.hostname.as_ref().map_or_else(|| container.name.host_name(), ToString::to_string)
 }
 
 /// Returns where a file of the spec is kept. This is in memory, so secrets reach no disk.
@@ -202,11 +204,11 @@ fn start_by_init(config: &mut Value, init: &str, is_held: bool) {
 /// Returns the program and its arguments. `settings` are those of the image.
 fn command_line(spec: &SystemSpec, settings: &Value) -> Result<Vec<String>, OpenQuote> {
     let of_image = |key: &str| serde_json::from_value(settings[key].clone()).unwrap_or_default();
-    let (mut line, usual) = match &spec.command {
+    let (mut line, usual) = match &spec.container.command {
         Some(command) => (words(command)?, Vec::new()),
         None => (of_image("Entrypoint"), of_image("Cmd")),
     };
-    line.extend(spec.arguments.as_deref().map_or(Ok(usual), words)?);
+    line.extend(spec.container.arguments.as_deref().map_or(Ok(usual), words)?);
     Ok(line)
 }
 
@@ -218,9 +220,14 @@ fn mounts_of(spec: &SystemSpec, disks: &Disks) -> Vec<Value> {
     };
     let mut mounts: Vec<Value> = disks.others.iter().map(|(inside, source)| bind(inside, source, false)).collect();
     mounts.extend(disks.shares.iter().map(|(inside, source, is_read_only)| bind(inside, source, *is_read_only)));
-    mounts
-        .extend(spec.files.0.iter().map(|(name, file)| bind(&file.absolute_path(), &file_source(name.as_str()), true)));
-    mounts.extend(spec.tmpfs.0.values().map(|tmpfs| {
+    mounts.extend(
+        spec.container
+            .files
+            .0
+            .iter()
+            .map(|(name, file)| bind(&file.absolute_path(), &file_source(name.as_str()), true)),
+    );
+    mounts.extend(spec.container.tmpfs.0.values().map(|tmpfs| {
         let size = tmpfs.size_bytes.map(|size| format!("size={}", size.bytes()));
         let options: Vec<String> =
             ["nosuid", "nodev", "mode=1777"].map(str::to_owned).into_iter().chain(size).collect();
@@ -239,15 +246,15 @@ fn describe(mut said: Value, settings: &Value, container: &Container, disks: &Di
         let is_of_image = |entry: &Value| settings["Env"].as_array().is_some_and(|all| all.contains(entry));
         env.retain(|entry| {
             let name = entry.as_str().and_then(|entry| entry.split('=').next()).unwrap_or_default();
-            !spec.env.contains_key(name) && (name != "HOME" || is_of_image(entry))
+            !spec.container.env.contains_key(name) && (name != "HOME" || is_of_image(entry))
         });
         env.insert(0, json!(format!("HOSTNAME={}", host_name(container))));
-        env.extend(spec.env.iter().map(|(name, value)| json!(format!("{name}={value}"))));
+        env.extend(spec.container.env.iter().map(|(name, value)| json!(format!("{name}={value}"))));
     }
-    if let Some(workdir) = &spec.workdir {
+    if let Some(workdir) = &spec.container.workdir {
         process["cwd"] = json!(workdir);
     }
-    if spec.burst_memory {
+    if spec.container.burst_memory {
         process["oomScoreAdj"] = json!(KILLED_FIRST);
     }
     process["terminal"] = json!(true);
@@ -257,7 +264,7 @@ fn describe(mut said: Value, settings: &Value, container: &Container, disks: &Di
     process["capabilities"] = json!({
         "bounding": CAPABILITIES, "effective": CAPABILITIES, "permitted": CAPABILITIES, "inheritable": [], "ambient": [],
     });
-    said["root"] = json!({ "path": ROOT, "readonly": spec.read_only });
+    said["root"] = json!({ "path": ROOT, "readonly": spec.container.read_only });
     said["hostname"] = json!(host_name(container));
     if let Some(mounts) = said["mounts"].as_array_mut() {
         // `umoci` mounts a file system in memory with the source "none" for each volume of an image. Data written there
@@ -318,7 +325,7 @@ mod tests {
     fn described(mut spec: Value) -> Value {
         spec["node"] = json!("n1");
         let spec = serde_json::from_value(spec).expect("a spec");
-        let container = Container { name: "Web.1".parse().expect("a name"), spec, mounts: Vec::new() };
+        let container = Container { name: "Web.1".parse().expect("a name"), spec, mounts: Vec::new(), is_held: false };
         let settings = json!({ "Entrypoint": ["start"], "Cmd": ["nginx"] });
         describe(said(), &settings, &container, &Disks::default()).expect("understood")
     }
@@ -327,14 +334,14 @@ mod tests {
     fn the_spec_overrides_the_image() {
         for (spec, line) in [
             (json!({}), json!(["start", "nginx"])),
-            (json!({ "arguments": "-t" }), json!(["start", "-t"])),
-            (json!({ "arguments": "" }), json!(["start"])),
-            (json!({ "command": "sh -c 'a b'" }), json!(["sh", "-c", "a b"])),
-            (json!({ "command": "sh", "arguments": "a" }), json!(["sh", "a"])),
+            (json!({ "container": { "arguments": "-t" } }), json!(["start", "-t"])),
+            (json!({ "container": { "arguments": "" } }), json!(["start"])),
+            (json!({ "container": { "command": "sh -c 'a b'" } }), json!(["sh", "-c", "a b"])),
+            (json!({ "container": { "command": "sh", "arguments": "a" } }), json!(["sh", "a"])),
         ] {
             assert_eq!(described(spec)["process"]["args"], line);
         }
-        let mut config = described(json!({ "env": { "PATH": "/x", "_A": "b=c" } }));
+        let mut config = described(json!({ "container": { "env": { "PATH": "/x", "_A": "b=c" } } }));
         assert_eq!(config["process"]["env"], json!(["HOSTNAME=web-1", "PATH=/x", "_A=b=c"]));
         start_by_init(&mut config, "/usr/bin/catatonit", false);
         assert_eq!(config["process"]["args"], json!(["/dev/init", "--", "start", "nginx"]));

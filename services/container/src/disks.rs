@@ -96,8 +96,8 @@ impl Disks {
         }
         let mounted: Vec<String> = (self.others.iter().map(|(place, _files)| place.clone()))
             .chain(self.shares.iter().map(|(place, ..)| place.clone()))
-            .chain(spec.tmpfs.0.values().map(|tmpfs| tmpfs.mount.clone()))
-            .chain(spec.files.0.values().map(FileSpec::absolute_path))
+            .chain(spec.container.tmpfs.0.values().map(|tmpfs| tmpfs.mount.clone()))
+            .chain(spec.container.files.0.values().map(FileSpec::absolute_path))
             .collect();
         let all = format!("{}/{VOLUMES_DIRECTORY}", self.own);
         for path in paths {

@@ -40,7 +40,7 @@ const NOT_STARTED: u8 = 127;
 
 /// Reason why no program can be run.
 const NOT_UP: &str = "the container's main program is not running; to see its output: acpctl system log NAME; to start \
-     the container without it: acpctl system set NAME --hold";
+     the container without it: acpctl system start NAME --hold";
 
 /// A container whose program runs.
 #[derive(Clone, Copy, Debug)]

@@ -104,7 +104,7 @@ fn name(archive: &OwnedFd) -> io::Result<String> {
 fn unpack(archive: &OwnedFd, half: &Path, directory: &Path) -> Result<(), ContainerError> {
     let unpacked = unpack_into(half, archive);
     let placed = unpacked.and_then(|()| fs::rename(half, directory).trying("rename its unpacked image"));
-    placed.inspect_err(|_trouble| drop(fs::remove_dir_all(half)))
+    placed.inspect_err(|_problem| drop(fs::remove_dir_all(half)))
 }
 
 fn unpack_into(half: &Path, archive: &OwnedFd) -> Result<(), ContainerError> {
@@ -214,8 +214,8 @@ mod tests {
         tar.arg("--create").arg("--file").arg(&archive).arg("--directory").arg(directory.path()).arg("oci-layout");
         run(tar).expect("packed");
         let archive = OwnedFd::from(File::open(archive).expect("there"));
-        let trouble = unpack(&archive, &half, &directory.path().join("image")).expect_err("there is no image in it");
-        assert!(trouble.to_string().starts_with("cannot find the image in its archive"), "{trouble}");
+        let problem = unpack(&archive, &half, &directory.path().join("image")).expect_err("there is no image in it");
+        assert!(problem.to_string().starts_with("cannot find the image in its archive"), "{problem}");
         assert!(!half.exists(), "what was unpacked is still there");
     }
 }

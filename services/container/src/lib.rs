@@ -58,8 +58,8 @@ pub fn main() -> ExitCode {
     };
     match run(Path::new(directory), instance, fds) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(trouble) => {
-            eprintln!("{trouble}");
+        Err(problem) => {
+            eprintln!("{problem}");
             ExitCode::FAILURE
         }
     }
@@ -80,7 +80,7 @@ fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Container
     scratch::make()?;
     let disks = Disks::attach(&mounts, &container, instance)?;
     links::give_rights();
-    links::set_parameters(&container.spec.sysctls)?;
+    links::set_parameters(&container.spec.container.sysctls)?;
     links::set_loopback_up()?;
     let (machine, terminal) = (Arc::new(Machine::default()), Arc::new(Console::new(log.into())));
     let (own, listener) = (Arc::clone(&terminal), UnixListener::from(console));
@@ -89,9 +89,9 @@ fn run(directory: &Path, instance: &str, fds: &[String]) -> Result<(), Container
     thread::spawn(move || qmp::serve(&own, &listener));
     machine.wait_to_be_let_run();
     let prepared = Bundle::prepare(&image, &container, disks, &terminal);
-    let bundle = prepared.inspect_err(|trouble| terminal.say(&trouble.to_string()))?;
+    let bundle = prepared.inspect_err(|problem| terminal.say(&problem.to_string()))?;
     machine.keep(&bundle, &terminal);
-    if container.spec.layered_disks {
+    if container.spec.container.layered_disks {
         // Their server ends next, even if somebody on the host still has a directory open and so delays the unmount.
         disks::sync().trying("write its files to its disks")?;
     }

@@ -172,8 +172,8 @@ impl Machine {
 
     /// Returns the container if it runs, so that programs can be run in it. Waits for its first start.
     pub(crate) fn running(&self) -> Option<RunningContainer> {
-        let is_coming = |state: &mut State| !state.was_started && state.wish == PowerRequest::Run;
-        self.wait_while(FIRST_START_MAX, is_coming).running
+        let is_incoming = |state: &mut State| !state.was_started && state.wish == PowerRequest::Run;
+        self.wait_while(FIRST_START_MAX, is_incoming).running
     }
 
     pub(crate) fn wait_to_be_let_run(&self) {
@@ -188,13 +188,13 @@ impl Machine {
             let ended = self.run(bundle, console);
             let wish = std::mem::take(&mut self.state().wish);
             let is_well = ended.is_ok();
-            let why = ended.err().unwrap_or_else(|| FINISHED.to_owned());
+            let reason = ended.err().unwrap_or_else(|| FINISHED.to_owned());
             match wish {
                 PowerRequest::Reset => continue,
                 PowerRequest::PowerOff => return self.end(true),
                 PowerRequest::Quit => return self.end(false),
                 PowerRequest::Run if !is_started_again(bundle.restart, is_well) => {
-                    self.explain(&why);
+                    self.explain(&reason);
                     return self.end(true);
                 }
                 PowerRequest::Run => {}
@@ -202,9 +202,9 @@ impl Machine {
             if began.elapsed() >= STEADY {
                 pause = PAUSE_MIN;
             }
-            let why = format!("{why}; restarting in {} s", pause.as_secs());
-            console.say(&why);
-            self.explain(&why);
+            let reason = format!("{reason}; restarting in {} s", pause.as_secs());
+            console.say(&reason);
+            self.explain(&reason);
             self.rest(pause);
             pause = (pause * 2).min(PAUSE_MAX);
             // QEMU reports a reset by the guest in the same way. Clients count these events.
@@ -299,11 +299,11 @@ impl Machine {
             match (std::mem::replace(&mut before, verdict) != verdict, verdict, result) {
                 (true, Verdict::Healthy, _) => self.set_healthy(true, ""),
                 (true, Verdict::Unhealthy, Err(error)) => {
-                    let why = format!("{UNHEALTHY} ({error})");
-                    console.say(&why);
-                    self.set_healthy(false, &why);
+                    let reason = format!("{UNHEALTHY} ({error})");
+                    console.say(&reason);
+                    self.set_healthy(false, &reason);
                     if history.may_restart(check) {
-                        self.state().failed_check = Some(why);
+                        self.state().failed_check = Some(reason);
                         return self.changed.notify_all();
                     }
                 }

@@ -20,7 +20,7 @@ const LIST_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Returns each host with the nodes that forward its requests for all paths.
 pub(crate) async fn list(client: &Client) -> Result<BTreeMap<HostName, Vec<Name>>, Failure> {
-    let request = ListRequest { kind: Some(Kind::Ingress), selectors: Vec::new(), min_index: None, here: None };
+    let request = ListRequest { kind: Some(Kind::Ingress), selectors: Vec::new(), min_index: None, local: None };
     let mut hosts: BTreeMap<HostName, Vec<Vec<Name>>> = BTreeMap::new();
     for object in client.service("cluster").deadline(LIST_TIME_MAX).list(request).await? {
         let Ok(IngressSpec { host, .. }) = object.spec_as() else { continue };
@@ -42,7 +42,7 @@ fn nodes(object: &Object) -> impl Iterator<Item = Name> {
     said.filter_map(|slot| {
         let status: IngressStatus = serde_json::from_value(slot.data.clone()).ok()?;
         let node = slot.reporter.strip_prefix("ingress@")?.parse().ok()?;
-        (!status.reached.is_empty()).then_some(node)
+        (!status.backends.is_empty()).then_some(node)
     })
 }
 

@@ -209,7 +209,8 @@ mod tests {
         let subnets = BTreeMap::from([(name("new"), "fd00:77::1/64".parse().expect("a subnet"))]);
         let read = |(uid, (kind, name, spec)): (u128, &(Kind, &str, Value))| {
             let (uid, name, spec) = (Uid::from_u128(uid), (*name).to_owned(), spec.clone());
-            let object = Object { kind: *kind, name, uid, version: 1, spec, slots: Vec::new() };
+            let object =
+                Object { kind: *kind, name, uid, version: 1, spec, runtime: Default::default(), slots: Vec::new() };
             (uid, (1, NamedObject::read(&object, &subnets).expect("it is readable")))
         };
         (1..).zip(objects).map(read).collect()

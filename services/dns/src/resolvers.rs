@@ -135,7 +135,13 @@ mod tests {
     fn whoever_is_on_a_wire_of_the_site_is_no_guest() {
         let network = |uid, spec| {
             let spec = serde_json::from_value(spec).expect("a spec");
-            DeclaredObject { uid: Uid::from_u128(uid), name: "lan".parse().expect("a name"), version: 1, spec }
+            DeclaredObject {
+                uid: Uid::from_u128(uid),
+                name: "lan".parse().expect("a name"),
+                version: 1,
+                runtime: Default::default(),
+                spec,
+            }
         };
         let networks = [
             network(1, json!({"address": "10.77.0.1/24"})),

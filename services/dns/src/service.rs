@@ -125,7 +125,7 @@ impl Service {
             let outside = outside.iter().filter(|_| names.public.domains.contains_key(&uid)).cloned();
             let (reason, observed) = match &result {
                 Ok(()) => (reasons.into_iter().chain(outside).collect::<Vec<_>>().join("; "), version),
-                Err(trouble) => (trouble.clone(), done),
+                Err(problem) => (problem.clone(), done),
             };
             self.reporter.put(Kind::Zone, uid, None, Facet::Status, &ZoneStatus { reason, observed, names: count });
             self.said.insert(uid, observed);

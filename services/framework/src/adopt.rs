@@ -71,7 +71,7 @@ impl Service {
         }
         if let Some(unit) = self.units.get_mut(&name) {
             unit.parameters = record.parameters.clone();
-            unit.is_withheld = record.withheld;
+            unit.is_withheld = record.is_disabled;
             unit.resume(record.since_ms);
         }
         let was_started = record.exit.is_some() || record.failed.is_some();

@@ -95,7 +95,7 @@ impl Catalog {
         let mut templates = Config::shipped()?.template;
         templates.extend(config.template.clone());
         for (name, template) in &templates {
-            check(name, template).map_err(|why| format!("template.{name}.{why}"))?;
+            check(name, template).map_err(|reason| format!("template.{name}.{reason}"))?;
         }
         let edges = templates.iter().map(|(name, template)| {
             let owners = template.owners.iter().filter(|owner| templates.contains_key(*owner));
@@ -204,11 +204,11 @@ fn check(name: &str, template: &Template) -> Result<(), String> {
     for socket in &template.sockets {
         account("sockets.owner", &socket.owner, &["root", "self"])?;
         account("sockets.group", &socket.group, &["root", "self", "acp"])?;
-        template::mode(&socket.mode).map_err(|why| format!("sockets.mode: {why}"))?;
+        template::mode(&socket.mode).map_err(|reason| format!("sockets.mode: {reason}"))?;
     }
     for directory in &template.directories {
         account("directories.owner", &directory.owner, &["root", "self", CONTAINER])?;
-        template::mode(&directory.mode).map_err(|why| format!("directories.mode: {why}"))?;
+        template::mode(&directory.mode).map_err(|reason| format!("directories.mode: {reason}"))?;
     }
     let names: Vec<&String> =
         template.sockets.iter().map(|socket| &socket.name).chain(template.logs.iter().map(|log| &log.name)).collect();
@@ -234,7 +234,7 @@ fn check_placeholders(template: &Template) -> Result<(), String> {
     let arguments = template.arguments.iter().map(|argument| ("arguments", argument, false));
     for (field, text, is_path) in paths.map(|(field, path)| (field, path, true)).chain(arguments) {
         for name in placeholders::names(text) {
-            let why = match (name, name.strip_prefix("fd:")) {
+            let reason = match (name, name.strip_prefix("fd:")) {
                 ("instance", _) if template.boot => "a unit that starts with the framework has no instance",
                 ("instance", _) => continue,
                 (_, Some(_)) if is_path => "a path cannot contain a file descriptor",
@@ -244,7 +244,7 @@ fn check_placeholders(template: &Template) -> Result<(), String> {
                 }
                 _ => continue,
             };
-            return Err(format!("{field}: {{{name}}}: {why}"));
+            return Err(format!("{field}: {{{name}}}: {reason}"));
         }
     }
     Ok(())
@@ -352,7 +352,7 @@ mod tests {
         assert!(circle.starts_with("stops_before is circular: "), "{circle}");
         let nobody = refused("[template.x]\nprogram = \"x\"\nuser = \"root\"\nstops_before = [\"y\"]");
         assert_eq!(nobody, "template.x.stops_before: there is no template y");
-        for (template, why) in [
+        for (template, reason) in [
             ("program = \"{bim}/x\"", "program: {bim}: there is no such placeholder"),
             ("program = \"x\"\narguments = [\"{fd:tap}\"]", "arguments: {fd:tap}: the template has no socket"),
             ("program = \"x\"\nboot = true\narguments = [\"{instance}\"]", "arguments: {instance}: a unit that starts"),
@@ -362,7 +362,7 @@ mod tests {
             ),
         ] {
             let refused = refused(&format!("[template.x]\nuser = \"root\"\n{template}"));
-            assert!(refused.starts_with(&format!("template.x.{why}")), "{refused}");
+            assert!(refused.starts_with(&format!("template.x.{reason}")), "{refused}");
         }
         let json = "[template.x]\nuser = \"root\"\nprogram = \"x\"\narguments = ['{\"a\":{\"b\":1}}', '{name}']";
         assert!(catalog(json).is_ok(), "braces that are no placeholders");
@@ -377,12 +377,12 @@ mod tests {
     fn any_configuration_is_taken_or_refused_by_name() {
         acp_dev_fuzz::check(env!("CARGO_MANIFEST_DIR"), "config", |bytes| {
             let Ok(config) = toml::from_str::<Config>(&String::from_utf8_lossy(bytes)) else { return };
-            if let Err(why) = config.check() {
-                assert!(why.contains(": "), "{why} names no key");
+            if let Err(reason) = config.check() {
+                assert!(reason.contains(": "), "{reason} names no key");
             }
             match Catalog::new(&config) {
                 Ok(catalog) => assert!(catalog.boot().all(|(name, _)| catalog.get(name).is_some())),
-                Err(why) => assert!(!why.is_empty()),
+                Err(reason) => assert!(!reason.is_empty()),
             }
         });
     }

@@ -233,7 +233,8 @@ impl Service {
         may(caller, &unit.template, &name)?;
         let limit = &mut unit.parameters.limits.memory_bytes;
         *limit = limit.map(|bytes| bytes.max(asked.memory_bytes));
-        let failed = |why: String| Failure::unavailable(format!("cannot raise the memory limit of {name}: {why}"));
+        let failed =
+            |reason: String| Failure::unavailable(format!("cannot raise the memory limit of {name}: {reason}"));
         // The record comes first, because the next framework process applies the limit in it.
         self.record(&name).map_err(|error| failed(error.to_string()))?;
         let unit = self.units.get(&name).ok_or_else(|| unknown(&name))?;

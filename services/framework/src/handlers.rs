@@ -150,12 +150,12 @@ impl Handle {
             let present: Vec<Unit> = snapshot.borrow_and_update().to_vec();
             let wanted =
                 present.into_iter().filter(|unit| templates.is_empty() || templates.contains(&unit.status.template));
-            let ending = self.ending.is_cancelled();
-            let reply = WatchUnitsReply { ending, ..difference(&mut known, wanted.collect()) };
-            if is_first || ending != is_told || !reply.units.is_empty() || !reply.gone.is_empty() {
+            let is_stopping = self.ending.is_cancelled();
+            let reply = WatchUnitsReply { is_stopping, ..difference(&mut known, wanted.collect()) };
+            if is_first || is_stopping != is_told || !reply.units.is_empty() || !reply.removed.is_empty() {
                 sink.send(reply).await?;
             }
-            (is_first, is_told) = (false, ending);
+            (is_first, is_told) = (false, is_stopping);
             tokio::select! {
                 changed = snapshot.changed() => changed.map_err(|_closed| Failure::unavailable("the framework is stopping"))?,
                 () = self.ending.cancelled(), if !is_told => {}
@@ -226,7 +226,7 @@ fn restart_framework() -> Result<Empty, Failure> {
 /// Returns the changes since the watcher's last reply, and updates its state. Changed measurements alone do not count.
 fn difference(known: &mut BTreeMap<String, Unit>, present: Vec<Unit>) -> WatchUnitsReply {
     let mut before = std::mem::take(known);
-    let mut reply = WatchUnitsReply { units: Vec::new(), gone: Vec::new(), ending: false };
+    let mut reply = WatchUnitsReply { units: Vec::new(), removed: Vec::new(), is_stopping: false };
     for unit in present {
         let is_known = before.remove(&unit.name).is_some_and(|old| old.uid == unit.uid && old.status == unit.status);
         known.insert(unit.name.clone(), unit.clone());
@@ -234,7 +234,7 @@ fn difference(known: &mut BTreeMap<String, Unit>, present: Vec<Unit>) -> WatchUn
             reply.units.push(unit);
         }
     }
-    reply.gone = before.into_keys().collect();
+    reply.removed = before.into_keys().collect();
     reply
 }
 

@@ -50,7 +50,7 @@ const NAME_LIMIT: Duration = Duration::from_secs(5);
 pub(crate) struct NodeAssignment {
     pub(crate) node: Uid,
     pub(crate) name: Name,
-    pub(crate) withheld: BTreeSet<Name>,
+    pub(crate) disabled_units: BTreeSet<Name>,
     /// Units that wait for nodes with other roles, and whether they may start.
     pub(crate) bootstrap: BTreeMap<Name, bool>,
 }
@@ -62,7 +62,7 @@ struct Record {
     /// ID of the node. `None` until the agent has sent it for the first time.
     uid: Option<Uid>,
     name: Name,
-    withheld: BTreeSet<Name>,
+    disabled_units: BTreeSet<Name>,
     /// Units that wait for nodes with other roles. Whether they may start is determined again after each start.
     #[serde(default)]
     bootstrap: BTreeSet<Name>,
@@ -98,7 +98,7 @@ impl AssignmentFile {
             configured: configured.clone(),
             uid: None,
             name: configured.clone(),
-            withheld: BTreeSet::new(),
+            disabled_units: BTreeSet::new(),
             bootstrap: BTreeSet::new(),
         });
         let (waiting, begun) = (record.bootstrap.clone(), BTreeSet::new());
@@ -122,7 +122,7 @@ impl AssignmentFile {
     }
 
     pub(crate) fn withheld(&self) -> &BTreeSet<Name> {
-        &self.record.withheld
+        &self.record.disabled_units
     }
 
     /// Returns whether a unit may not start yet.
@@ -132,7 +132,7 @@ impl AssignmentFile {
 
     /// Returns whether any unit is excluded or has to wait.
     pub(crate) fn keeps_any(&self) -> bool {
-        !(self.record.withheld.is_empty() && self.waiting.is_subset(&self.begun))
+        !(self.record.disabled_units.is_empty() && self.waiting.is_subset(&self.begun))
     }
 
     /// Records that a process of this unit runs.
@@ -146,14 +146,14 @@ impl AssignmentFile {
         let waiting = told.bootstrap.iter().filter(|(_, is_met)| !**is_met).map(|(unit, _)| unit.clone()).collect();
         let is_let_begin = std::mem::replace(&mut self.waiting, waiting) != self.waiting;
         let is_same = (self.record.uid, &self.record.name) == (Some(told.node), &told.name);
-        if is_same && self.record.withheld == told.withheld && self.record.bootstrap == bootstrap {
+        if is_same && self.record.disabled_units == told.disabled_units && self.record.bootstrap == bootstrap {
             return is_let_begin;
         }
         (self.record.uid, self.record.bootstrap) = (Some(told.node), bootstrap);
         if self.record.name != told.name {
             self.record.configured = self.configured.clone();
         }
-        (self.record.name, self.record.withheld) = (told.name.clone(), told.withheld.clone());
+        (self.record.name, self.record.disabled_units) = (told.name.clone(), told.disabled_units.clone());
         self.is_saved = false;
         true
     }
@@ -188,7 +188,7 @@ async fn listen(
         tell.send_replace(Some(NodeAssignment {
             node: latest.node,
             name,
-            withheld: latest.withheld.iter().cloned().collect(),
+            disabled_units: latest.disabled_units.iter().cloned().collect(),
             bootstrap,
         }));
         tokio::select! {
@@ -204,7 +204,7 @@ async fn next(replies: &mut Replies<WatchNode>) -> Result<WatchNodeReply, Failur
 
 /// Returns whether this node's database has this name.
 async fn has_name(client: &Client, told: &WatchNodeReply) -> bool {
-    let request = GetRequest { here: Some(true), ..GetRequest::of(Kind::Node, told.node) };
+    let request = GetRequest { local: Some(true), ..GetRequest::of(Kind::Node, told.node) };
     let found = client.own("cluster").deadline(NAME_LIMIT).call::<Get>(request).await;
     found.is_ok_and(|reply| reply.object.name == told.name.as_str())
 }

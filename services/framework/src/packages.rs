@@ -51,12 +51,12 @@ impl Packages {
         let _changing = self.changing.lock().await;
         let installed = self.host(&["version"]).await?;
         let upload = fds.into_iter().next();
-        let is_from_sources = upload.is_none() && !work.back && asked.map_or(newest, |asked| asked != installed);
+        let is_from_sources = upload.is_none() && !work.rollback && asked.map_or(newest, |asked| asked != installed);
         if work.host || is_from_sources {
             self.host(&["refresh"]).await?;
         }
         let version = match (upload, asked) {
-            (_, Some(asked)) if work.back => self.host(&["check-previous", asked, &level]).await?,
+            (_, Some(asked)) if work.rollback => self.host(&["check-previous", asked, &level]).await?,
             (Some(upload), _) => {
                 let site = Arc::clone(&self.site);
                 let verified = spawn_blocking(move || verify(&site, upload)).await;
@@ -66,7 +66,7 @@ impl Packages {
             (None, _) if is_from_sources => self.host(&["download", &level, asked.unwrap_or_default()]).await?,
             (None, _) => installed.clone(),
         };
-        if let Some(asked) = asked.filter(|asked| *asked != version && !work.back) {
+        if let Some(asked) = asked.filter(|asked| *asked != version && !work.rollback) {
             return Err(Failure::precondition(format!("the package has version {version}, not {asked}")));
         }
         let updates = if work.host { self.host(&["updates"]).await?.lines().count() } else { 0 };
@@ -77,7 +77,7 @@ impl Packages {
     pub(crate) async fn begin(self, turn: UpgradeTurn) -> Result<(), Failure> {
         let version = version(&turn.work)?;
         let which = match version {
-            Some(_version) if turn.work.back => "previous",
+            Some(_version) if turn.work.rollback => "previous",
             Some(_version) => "new",
             None => "none",
         };

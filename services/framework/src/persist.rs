@@ -54,7 +54,7 @@ pub(crate) struct UnitRecord {
     pub(crate) failed: Option<String>,
     /// Whether it should not run because the node's roles exclude it.
     #[serde(default)]
-    pub(crate) withheld: bool,
+    pub(crate) is_disabled: bool,
 }
 
 /// The records of all units.
@@ -219,7 +219,7 @@ mod tests {
             since_ms: 5,
             exit: None,
             failed: None,
-            withheld: false,
+            is_disabled: false,
         };
         records.save(&record).expect("saved");
         fs::write(state.path().join("units/bad.json"), "{").expect("written");

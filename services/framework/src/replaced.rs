@@ -29,7 +29,7 @@ fn of_unit(handle: &Handle, unit: &Unit) -> Vec<OutdatedProcess> {
     main.into_iter().chain(shim).collect()
 }
 
-fn look(unit: &str, role: Role, pid: u32, is_kept: bool) -> Option<OutdatedProcess> {
+fn look(unit: &str, role: Role, pid: u32, keeps_program: bool) -> Option<OutdatedProcess> {
     let program = procfs::replaced_program(pid)?.display().to_string();
-    Some(OutdatedProcess { unit: unit.to_owned(), role, pid, program, is_kept })
+    Some(OutdatedProcess { unit: unit.to_owned(), role, pid, program, keeps_program })
 }

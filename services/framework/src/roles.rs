@@ -31,8 +31,8 @@ impl Service {
             self.assignment.has_begun(&unit.name.template);
         }
         let (withheld, kept) = self.judge();
-        let say = |(daemon, why): (String, String)| {
-            format!("{daemon} keeps running although no role of this node includes it: {why}")
+        let say = |(daemon, reason): (String, String)| {
+            format!("{daemon} keeps running although no role of this node includes it: {reason}")
         };
         self.report_kept(kept.into_iter().map(say).collect());
         self.mark(&withheld);

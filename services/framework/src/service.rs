@@ -291,7 +291,7 @@ impl Service {
                 }
                 self.replay_early_notifications(pid);
             }
-            EventKind::SpawnFailed(why) => self.feed(&name, Input::SpawnFailed(why)),
+            EventKind::SpawnFailed(reason) => self.feed(&name, Input::SpawnFailed(reason)),
             EventKind::ShimLost => self.feed(&name, Input::ShimLost),
             EventKind::Ended { exit, pid } => {
                 metrics::ended(&name.template);
@@ -390,7 +390,7 @@ impl Service {
     fn learn(&mut self) {
         let told = self.told.borrow_and_update().clone();
         let Some(told) = told.filter(|told| self.assignment.take(told)) else { return };
-        tracing::info!(name = %told.name, withheld = ?told.withheld, "the cluster settings of this node have changed");
+        tracing::info!(name = %told.name, withheld = ?told.disabled_units, "the cluster settings of this node have changed");
         self.site.identify(self.assignment.identity());
         self.keep_part();
         // The node may now have the same name as its host.

@@ -36,8 +36,8 @@ impl Service {
             let needed = UnitName { template: needed.clone(), instance: None };
             self.units.get(&needed).map(|unit| unit.machine.state())
         };
-        let is_coming = |needed: &&String| matches!(state(needed), Some(UnitState::Waiting | UnitState::Starting));
-        if let Some(earlier) = unit.template.after.iter().find(is_coming) {
+        let is_incoming = |needed: &&String| matches!(state(needed), Some(UnitState::Waiting | UnitState::Starting));
+        if let Some(earlier) = unit.template.after.iter().find(is_incoming) {
             return Some(Wait { text: format!("waits for {earlier}"), is_vain: false });
         }
         let needed = unit.template.requires.iter().find(|needed| state(needed) != Some(UnitState::Ready))?;

@@ -190,7 +190,7 @@ impl Unit {
             since_ms: self.since_ms,
             exit: self.machine.exit().cloned(),
             failed: failed.then(|| self.reason()),
-            withheld: self.is_withheld,
+            is_disabled: self.is_withheld,
         }
     }
 

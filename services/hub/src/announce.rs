@@ -43,7 +43,7 @@ pub(crate) struct DueAnnouncement {
     pub(crate) node: Uid,
     pub(crate) standing: NodeStanding,
     /// Number of omitted changes before it.
-    pub(crate) unsaid: u32,
+    pub(crate) omitted: u32,
 }
 
 /// Changes during the current leadership.
@@ -116,7 +116,7 @@ impl Announcements {
             match seen.entries.front().filter(|_| seen.entries.len() >= ENTRIES_MAX) {
                 Some(first) => self.later = [self.later, Some(*first + WINDOW)].into_iter().flatten().min(),
                 None if due.len() < most => {
-                    due.push(DueAnnouncement { node, standing, unsaid: seen.changes.saturating_sub(1) });
+                    due.push(DueAnnouncement { node, standing, omitted: seen.changes.saturating_sub(1) });
                 }
                 None => self.later = Some(now),
             }
@@ -133,9 +133,9 @@ impl Announcements {
             self.pause = Some(now + RETRY);
             return;
         }
-        for DueAnnouncement { node, unsaid, .. } in due {
+        for DueAnnouncement { node, omitted, .. } in due {
             let seen = self.nodes.entry(*node).or_default();
-            seen.changes = seen.changes.saturating_sub(unsaid + 1);
+            seen.changes = seen.changes.saturating_sub(omitted + 1);
             seen.entries.push_back(now);
         }
     }
@@ -180,8 +180,8 @@ mod tests {
         fn settle(&mut self, ms: u64, is_done: bool) {
             let (is, logged) = (self.is, self.logged);
             let due = self.announcements.due(at(ms), 8, |_node| Some((is, logged)));
-            for DueAnnouncement { standing, unsaid, .. } in due.iter().filter(|_| is_done) {
-                self.entries.push((ms, *standing, *unsaid));
+            for DueAnnouncement { standing, omitted, .. } in due.iter().filter(|_| is_done) {
+                self.entries.push((ms, *standing, *omitted));
                 self.logged = *standing;
             }
             if !due.is_empty() {
@@ -220,7 +220,7 @@ mod tests {
             assert!(within.count() <= ENTRIES_MAX, "{:?}", world.entries);
         }
         assert_eq!(world.entries.len(), 5 * ENTRIES_MAX);
-        let told: u32 = world.entries.iter().map(|(_, _, unsaid)| unsaid + 1).sum();
+        let told: u32 = world.entries.iter().map(|(_, _, omitted)| omitted + 1).sum();
         assert!(300 - told <= 60, "but those of the last minute: {told}");
         assert_eq!(world.entries[ENTRIES_MAX], (60_000, Down, 52));
         // When the flapping ends, the log shows the current verdict.

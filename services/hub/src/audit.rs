@@ -42,7 +42,7 @@ pub(crate) fn changed(actor: &str, command: &Command, before: &State) {
         Command::SetLearner { node, is_learner } => {
             tracing::info!(actor, node = name_of(before, *node), uid = %node, is_learner, "learner set");
         }
-        Command::SetVoters { wanted } => tracing::info!(actor, wanted, "number of voters set"),
+        Command::SetVoters { max_voters } => tracing::info!(actor, max_voters, "number of voters set"),
         Command::SetRole { name, units, nodes, requires, bootstrap } => {
             tracing::info!(actor, role = %name, ?units, ?nodes, ?requires, ?bootstrap, "role set");
         }

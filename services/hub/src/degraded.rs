@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use acp_base::{Blame, Failure, Uid};
+use acp_base::{Failure, Party, Uid};
 use acp_io_daemon::{Health, wall_now};
 use acp_io_raft::{Role, Status};
 use tokio::{
@@ -66,7 +66,7 @@ impl DegradationMonitor {
             }
         }
         let text = format!("{}: nothing was changed; see: acpctl cluster status", self.reason());
-        Failure::unavailable(text).blame(Blame::Operator)
+        Failure::unavailable(text).responsible(Party::Operator)
     }
 
     /// Runs until the daemon is drained.

@@ -17,7 +17,7 @@ use acp_wire_api::{
     Empty,
     agent::{GetStatus, Introduce, IntroduceRequest, ListMembers, ListMembersReply},
     cluster::ControllerKey,
-    hub::{BackupReply, Cluster, FoundReply, FoundRequest, Newcomer, PrepareReply, PrepareRequest},
+    hub::{BackupReply, BootstrapReply, BootstrapRequest, Cluster, Newcomer, PrepareReply, PrepareRequest},
 };
 use acp_wire_model::entry::{Action, FEATURE_LEVEL};
 use tokio::time::Instant;
@@ -55,7 +55,7 @@ pub(crate) struct LogLifecycle {
 
 impl LogLifecycle {
     /// Creates a log with this node as the only voter, or returns the existing one.
-    pub(crate) async fn found(&self, request: FoundRequest) -> Result<FoundReply, Failure> {
+    pub(crate) async fn found(&self, request: BootstrapRequest) -> Result<BootstrapReply, Failure> {
         let mut record = self.local_voter.take().await;
         is_ours(&record, request.node)?;
         if let Some(PreparedLog { cluster, .. }) = record.prepared.as_ref().filter(|_| !self.local_voter.is_founded()) {
@@ -332,7 +332,7 @@ impl LogLifecycle {
         self.local_voter.leader(deadline).await?;
         let before = self.replica.position().borrow().epoch.map_or(0, |epoch| epoch.number);
         let epoch = EpochId { number: before.max(record.above) + 1, id: new_uid() };
-        self.orders.order_one(Draft::new("hub", "", Action::Horizon { epoch, reason }), deadline).await?;
+        self.orders.order_one(Draft::new("hub", "", Action::EndEpoch { epoch, reason }), deadline).await?;
         let commands = self.sole_controller(&self.replica.snapshot().state);
         if !commands.is_empty() {
             let drafts = commands.iter().map(|command| membership("hub", "", command));
@@ -355,11 +355,11 @@ impl LogLifecycle {
         std::iter::once(key(here, Some(self.key.public()))).chain(others.map(|uid| key(uid, None))).collect()
     }
 
-    fn founded(&self, node: Uid, name: Name) -> Result<FoundReply, Failure> {
+    fn founded(&self, node: Uid, name: Name) -> Result<BootstrapReply, Failure> {
         let at = *self.replica.position().borrow();
         let cluster = at.cluster.ok_or_else(no_log)?;
         let controllers = vec![ControllerKey { uid: node, name, key: self.key.public() }];
-        Ok(FoundReply { cluster, epoch: at.epoch_text(), controllers })
+        Ok(BootstrapReply { cluster, epoch: at.epoch_text(), controllers })
     }
 }
 

@@ -180,8 +180,8 @@ impl App {
 
     /// Logs a rejected request. If there are many in a row, only some are logged.
     fn log_refusal(&self, caller: &Caller, what: &'static str, node: &str, reason: &Failure) {
-        if let Some(unsaid) = self.refusals.admit() {
-            tracing::info!(caller = caller.actor(), what, node, %reason, unsaid, "refused");
+        if let Some(omitted) = self.refusals.admit() {
+            tracing::info!(caller = caller.actor(), what, node, %reason, omitted, "refused");
         }
     }
 }
@@ -198,7 +198,7 @@ pub(crate) fn router(app: &Arc<App>) -> Router {
 
 fn log_methods(router: &mut Router, app: &Arc<App>) {
     let mut routes = router.with(app);
-    routes.once::<api::Found, _>(local_voter::found);
+    routes.once::<api::Bootstrap, _>(local_voter::found);
     routes.once::<api::Retire, _>(local_voter::retire);
     routes.once::<api::Prepare, _>(local_voter::prepare);
     routes.once::<api::Propose, _>(log::propose);

@@ -176,12 +176,12 @@ impl Keys {
         // A member that was removed, returned and is removed again knows the keys that were created in between.
         self.removed.retain(|node| view.removed.contains(node));
         self.installed.retain(|member, _number| view.members.contains(member));
-        if let Some(why) = self.due(now, view) {
+        if let Some(reason) = self.due(now, view) {
             let was_removed = view.removed.iter().any(|node| !self.removed.contains(node));
             let number = self.make(view.index)?;
             self.retires = self.keys.len() > 1 && (self.retires || was_removed);
             (self.made, self.removed) = (now, view.removed.clone());
-            return Ok(Some(Step::Made(number, why)));
+            return Ok(Some(Step::Made(number, reason)));
         }
         Ok(self.activate(now, view).map(Step::Sealed))
     }

@@ -15,7 +15,7 @@ use std::{
 use acp_base::{Code, Failure, Uid, sentence};
 use acp_io_daemon::Tasks;
 use acp_io_pki::Authority;
-use acp_io_raft::{FoundError, OpenError, Options, Raft, Role, Status};
+use acp_io_raft::{BootstrapError, OpenError, Options, Raft, Role, Status};
 use tokio::{
     sync::{Mutex, MutexGuard, watch},
     time::{Instant, sleep, timeout_at},
@@ -117,9 +117,9 @@ impl LocalVoter {
         let raft = self.raft.get().ok_or_else(no_log)?;
         let image = state.map(Replica::founding_image);
         raft.found(image).await.map_err(|error| match &error {
-            FoundError::Founded(_) => Failure::precondition(sentence(&error)),
-            FoundError::Image(_) => Failure::invalid(sentence(&error)),
-            FoundError::Failed(_) | FoundError::Ended => Failure::unavailable(sentence(&error)),
+            BootstrapError::Founded(_) => Failure::precondition(sentence(&error)),
+            BootstrapError::Image(_) => Failure::invalid(sentence(&error)),
+            BootstrapError::Failed(_) | BootstrapError::Ended => Failure::unavailable(sentence(&error)),
         })
     }
 

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use acp_base::{Failure, Uid};
 use acp_core_membership::Filter;
-use acp_wire_api::hub::{Directory, Judgement, ListNodesReply, NodeEvent, NodePresence, Verdict, WatchNodesReply};
+use acp_wire_api::hub::{Directory, ListNodesReply, Liveness, NodeEvent, NodePresence, Verdict, WatchNodesReply};
 use tokio::{sync::Mutex, time::Instant};
 
 /// Time for which the leader's view is shared by all watchers of this hub. It is shorter than the interval of one
@@ -70,7 +70,7 @@ struct SentStatus {
     /// Time since which the node has no contact although it is shown as online.
     doubted: Option<Instant>,
     /// Last verdict of the leader.
-    judged: Option<Judgement>,
+    liveness: Option<Liveness>,
 }
 
 impl NodeSnapshot {
@@ -104,9 +104,9 @@ impl NodeSnapshot {
         is_leaders: bool,
         now: Instant,
     ) -> NodePresence {
-        let mut held = held.unwrap_or(SentStatus { online: node.online, doubted: None, judged: None });
+        let mut held = held.unwrap_or(SentStatus { online: node.online, doubted: None, liveness: None });
         if is_leaders {
-            held.judged.clone_from(&node.judged);
+            held.liveness.clone_from(&node.liveness);
         }
         if node.online {
             (held.online, held.doubted) = (true, None);
@@ -115,9 +115,9 @@ impl NodeSnapshot {
             held.online = now.duration_since(doubted) < DOUBT;
         }
         let (online, for_ms) = (held.online, node.for_ms.filter(|_| node.online == held.online));
-        let judged = held.judged.clone();
+        let liveness = held.liveness.clone();
         self.held.insert(node.node.uid, held);
-        NodePresence { node: node.node.clone(), online, verdict: verdict(node.node.parked, online), judged, for_ms }
+        NodePresence { node: node.node.clone(), online, verdict: verdict(node.node.parked, online), liveness, for_ms }
     }
 }
 
@@ -143,7 +143,7 @@ mod tests {
             },
             online: *online,
             verdict: verdict(false, *online),
-            judged: None,
+            liveness: None,
             for_ms: Some(5),
         });
         ListNodesReply { revision: 7, nodes: nodes.collect(), age_ms, degraded: String::new() }
@@ -175,16 +175,19 @@ mod tests {
     fn a_watch_starts_with_all_nodes_and_continues_with_changes() {
         let (mut told, now) = (told(NodeFilter::default()), Instant::now());
         let first = told.next(&seen(&[true, false], 0), &directory(), now);
-        assert_eq!((first.current, changes(&first)), (true, vec![("n1", NodeChange::Came), ("n2", NodeChange::Came)]));
+        assert_eq!(
+            (first.current, changes(&first)),
+            (true, vec![("n1", NodeChange::Added), ("n2", NodeChange::Added)])
+        );
         assert_eq!(told.next(&seen(&[true, false], 0), &directory(), now).events, []);
         let reply = told.next(&seen(&[true, true, true], 0), &directory(), now);
         assert_eq!(
             (reply.current, changes(&reply)),
-            (false, vec![("n2", NodeChange::Online), ("n3", NodeChange::Came)])
+            (false, vec![("n2", NodeChange::Online), ("n3", NodeChange::Added)])
         );
         assert_eq!(
             changes(&told.next(&seen(&[true], 0), &directory(), now)),
-            [("n2", NodeChange::Went), ("n3", NodeChange::Went)]
+            [("n2", NodeChange::Removed), ("n3", NodeChange::Removed)]
         );
     }
 
@@ -211,11 +214,11 @@ mod tests {
     fn a_filtered_watch_adds_and_removes_changed_nodes() {
         let (mut told, now) = (told(NodeFilter { online: Some(true), ..NodeFilter::default() }), Instant::now());
         let first = told.next(&seen(&[true, false], 0), &directory(), now);
-        assert_eq!(changes(&first), [("n1", NodeChange::Came)]);
-        assert_eq!(changes(&told.next(&seen(&[true, true], 0), &directory(), now)), [("n2", NodeChange::Came)]);
+        assert_eq!(changes(&first), [("n1", NodeChange::Added)]);
+        assert_eq!(changes(&told.next(&seen(&[true, true], 0), &directory(), now)), [("n2", NodeChange::Added)]);
         told.next(&seen(&[false, true], 0), &directory(), now);
         let reply = told.next(&seen(&[false, true], 0), &directory(), now + DOUBT);
-        assert_eq!(changes(&reply), [("n1", NodeChange::Went)]);
+        assert_eq!(changes(&reply), [("n1", NodeChange::Removed)]);
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use acp_base::{Blame, Change, Code, Failure, Uid};
+use acp_base::{Change, Code, Failure, Party, Uid};
 use acp_io_failpoint::point;
 use acp_io_state_file::{Draft, RecordError};
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ impl Records {
             _ => Code::Unavailable,
         };
         let text = format!("cannot write {}: {error}", self.path.display());
-        Failure::new(code, text).blame(Blame::Operator).changed(changed)
+        Failure::new(code, text).responsible(Party::Operator).changed(changed)
     }
 }
 

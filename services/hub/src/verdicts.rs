@@ -188,18 +188,14 @@ impl Table {
         now: BootInstant,
         node: Uid,
         called: impl Fn(Uid) -> String,
-    ) -> Option<api::Judgement> {
+    ) -> Option<api::Liveness> {
         if self.is_learning(now) {
             return None;
         }
         let (verdict, facts) = self.verdicts.verdict(now, node)?;
         let since = self.since.get(&node).copied().unwrap_or(self.began);
         let for_ms = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX);
-        Some(api::Judgement {
-            standing: standing(verdict),
-            for_ms,
-            evidence: evidence(&verdict, &facts.sentence(called)),
-        })
+        Some(api::Liveness { state: standing(verdict), for_ms, evidence: evidence(&verdict, &facts.sentence(called)) })
     }
 
     /// Records the times of changed verdicts.

@@ -21,7 +21,7 @@ pub struct Config {
     pub probe_timeout_ms: u64,
     /// Interval between two measurements in milliseconds, at least 500. Default 5,000.
     pub stats_interval_ms: u64,
-    /// Stop time of systems without their own `--stop-time`, in milliseconds, when the host shuts down by itself or by
+    /// Stop time of systems without their own `--stop-timeout`, in milliseconds, when the host shuts down by itself or by
     /// force. After it, their power is cut. At most one day. Default: the usual stop time of each system.
     pub shutdown_ms: Option<u64>,
     /// QEMU program that is probed. It must be the one in the framework's template. Default `qemu-system-x86_64`.

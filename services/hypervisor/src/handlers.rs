@@ -4,26 +4,23 @@ use std::time::{Duration, Instant};
 
 use acp_base::{Change, Code, Failure, Name};
 use acp_core_system::{Task, policy};
-use acp_io_daemon::{Context, Router, Sink};
+use acp_io_daemon::{Caller, Context, Router, Sink};
 use acp_io_rpc::find_declared;
 use acp_wire_api::{
     Empty, Method,
     cluster::{Get, GetRequest, Update, UpdateRequest},
     hypervisor::{
-        AdaptSystem, AdaptSystemReply, CarryFirmware, CarryPart, DeleteSystem, DeleteSystemRequest, FetchDisks,
-        FreezePart, GetNode, GetNodeReply, KeepSystem, MoveDisk, MoveSystem, MoveSystemRequest, NoteReplica,
-        NoteReplicaRequest, PauseSystem, PlanMove, PlanMoveReply, ReceiveSystem, ResetSystem, RestartGuests,
-        RestartSystem, ResumeSystem, RevertSystem, RevertSystemRequest, ShutdownGuests, ShutdownSystem,
-        ShutdownSystemRequest, StartSystem, StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot,
-        TakeSnapshotRequest,
+        AdaptSystem, AdaptSystemReply, CommitMigration, DeleteSystem, DeleteSystemRequest, FetchDisks, FreezePart,
+        GetNode, GetNodeReply, MoveDisk, MoveSystem, MoveSystemRequest, PauseSystem, PlanMove, PlanMoveReply,
+        ReceiveSystem, RecordReplica, RecordReplicaRequest, ResetSystem, RestartGuests, RestartSystem, ResumeSystem,
+        RevertSystem, RevertSystemRequest, ShutdownGuests, ShutdownSystem, ShutdownSystemRequest, StartSystem,
+        StopSystem, TakeRestorePoint, TakeRestorePointRequest, TakeSnapshot, TakeSnapshotRequest, TransferFirmware,
+        TransferPart,
     },
     jobs::{JobRequest, StartedJob, Watch},
     vmm,
 };
-use acp_wire_model::{
-    Kind,
-    system::{PowerIntent, SystemSpec},
-};
+use acp_wire_model::{Kind, system::SystemSpec};
 use serde_json::json;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -33,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     audit::AuditQueue,
-    effects::VMM,
-    migration_target::IncomingMigrations,
-    service::{Change as RecordChange, Message, persist_change},
-    snapshots,
+    names::VMM,
+    operations::{migration_target::IncomingMigrations, snapshots},
+    port::{Change as RecordChange, OwnerHandle},
+    service::Message,
 };
 
 /// Time to wait for a system that is declared on this node but not known to the owner task yet, and the pause between
@@ -52,6 +49,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(120);
 pub(crate) struct Handlers {
     context: Context,
     owner: mpsc::Sender<Message>,
+    port: OwnerHandle,
     notes: AuditQueue,
     arrivals: IncomingMigrations,
 }
@@ -60,10 +58,11 @@ impl Handlers {
     pub(crate) fn new(
         context: &Context,
         owner: mpsc::Sender<Message>,
+        port: OwnerHandle,
         notes: AuditQueue,
         arrivals: IncomingMigrations,
     ) -> Self {
-        Self { context: context.clone(), owner, notes, arrivals }
+        Self { context: context.clone(), owner, port, notes, arrivals }
     }
 
     /// Registers the methods of `acp.hypervisor`.
@@ -81,13 +80,13 @@ impl Handlers {
             }
         });
         routes.stream::<TakeRestorePoint, _>(|this, call, sink| this.take_restore_point(call.request, sink));
-        routes.once::<NoteReplica, _>(|this, call| async move {
-            let NoteReplicaRequest { system, node, exists } = call.request;
-            let node = node.unwrap_or(crate::replicas::BACKUPS);
-            persist_change(&this.owner, system, RecordChange::Replica(node, exists)).await.map(|()| Empty {})
+        routes.once::<RecordReplica, _>(|this, call| async move {
+            let RecordReplicaRequest { system, node, exists } = call.request;
+            let node = node.unwrap_or(crate::guest::replicas::BACKUPS);
+            this.port.persist(system, RecordChange::Replica(node, exists)).await.map(|()| Empty {})
         });
         routes.stream::<FetchDisks, _>(|this, call, sink| {
-            crate::fetching::fetch(this.context.client.clone(), call.request, sink)
+            crate::operations::fetching::fetch(this.context.client.clone(), call.request, sink)
         });
         routes.once::<RevertSystem, _>(|this, call| this.revert(call.request, call.caller.actor()));
         routes.once::<GetNode, _>(|this, _call| this.node());
@@ -100,9 +99,9 @@ impl Handlers {
         routes.once::<PlanMove, _>(|this, call| this.plan_move(call.request));
         let mut routes = router.with(&self.arrivals);
         routes.stream::<ReceiveSystem, _>(|arrivals, call, sink| arrivals.receive(call, sink));
-        routes.upgrade::<CarryPart, _, _, _>(|arrivals, call| arrivals.connect_stream(call));
-        routes.once::<KeepSystem, _>(|arrivals, call| arrivals.keep(call));
-        routes.once::<CarryFirmware, _>(|arrivals, call| arrivals.store_firmware(call));
+        routes.upgrade::<TransferPart, _, _, _>(|arrivals, call| arrivals.connect_stream(call));
+        routes.once::<CommitMigration, _>(|arrivals, call| arrivals.keep(call));
+        routes.once::<TransferFirmware, _>(|arrivals, call| arrivals.store_firmware(call));
         routes.once::<FreezePart, _>(|arrivals, call| arrivals.freeze(call));
     }
 
@@ -125,13 +124,16 @@ impl Handlers {
 
     fn power_routes(&self, router: &mut Router) {
         let mut routes = router.with(self);
-        routes.once::<StartSystem, _>(|this, call| {
-            this.ask_for_power(call.request.name, Task::Start, call.caller.actor())
+        routes.once::<StartSystem, _>(|this, call| async move {
+            this.set_hold(&call.request.name, call.request.hold, false, &call.caller).await?;
+            this.ask(call.request.name, Task::Start, call.caller.actor()).await
         });
-        routes
-            .once::<StopSystem, _>(|this, call| this.ask_for_power(call.request.name, Task::Stop, call.caller.actor()));
+        routes.once::<StopSystem, _>(|this, call| this.ask(call.request.name, Task::Stop, call.caller.actor()));
         routes.once::<ShutdownSystem, _>(|this, call| this.shutdown(call.request, false, call.caller.actor()));
-        routes.once::<RestartSystem, _>(|this, call| this.shutdown(call.request, true, call.caller.actor()));
+        routes.once::<RestartSystem, _>(|this, call| async move {
+            this.set_hold(&call.request.name, false, true, &call.caller).await?;
+            this.shutdown(call.request, true, call.caller.actor()).await
+        });
         routes.once::<ShutdownGuests, _>(|this, call| async move {
             let (reply, answer) = oneshot::channel();
             this.tell(Message::ShutdownGuests { force: call.request.force, reply }).await?;
@@ -186,12 +188,12 @@ impl Handlers {
             self.ask_owner(&request.name, |reply| Message::PlanRevert { name: request.name.clone(), reply }).await?;
         disks.plan_revert(&request.snapshot, request.disk.as_ref(), request.no_memory).await?;
         let uid = disks.uid;
-        persist_change(&self.owner, uid, RecordChange::StopsToRevert(true)).await?;
+        self.port.persist(uid, RecordChange::StopsToRevert(true)).await?;
         let reverted = match self.clone().stop(&request.name, &by).await {
             Ok(ran) => self.clone().revert_disks(request, ran, by).await,
             Err(failure) => Err(failure),
         };
-        if let Err(failure) = persist_change(&self.owner, uid, RecordChange::StopsToRevert(false)).await {
+        if let Err(failure) = self.port.persist(uid, RecordChange::StopsToRevert(false)).await {
             tracing::warn!(%failure, "cannot record the end of a revert yet");
         }
         reverted
@@ -208,7 +210,7 @@ impl Handlers {
         if !ran && !reverted.as_ref().is_ok_and(|outcome| outcome.has_memory) {
             return reverted.map(|snapshots::LayerOutcome { notes, .. }| StartedJob { job: None, notes });
         }
-        let started = self.ask_for_power(name.clone(), Task::Start, by).await;
+        let started = self.ask(name.clone(), Task::Start, by).await;
         match reverted {
             Ok(snapshots::LayerOutcome { notes, .. }) => {
                 let failed = |failure: Failure| {
@@ -216,7 +218,7 @@ impl Handlers {
                         .context(format!("the disks of {name} were reverted, but the system did not start"))
                         .changed(Change::Partial)
                 };
-                started.map(|started| StartedJob { notes, ..started }).map_err(failed)
+                started.map(|started| StartedJob { notes: [notes, started.notes].concat(), ..started }).map_err(failed)
             }
             Err(failure) => Err(failure.context(match started {
                 Ok(_started) => format!("the disks of {name} were not reverted, and the system is running again"),
@@ -242,7 +244,7 @@ impl Handlers {
 
     /// Stops a system and waits until it is off. Returns whether it was running.
     async fn stop(self, name: &Name, by: &str) -> Result<bool, Failure> {
-        let Some(id) = self.clone().ask_for_power(name.clone(), Task::Stop, by.to_owned()).await?.job else {
+        let Some(id) = self.clone().ask(name.clone(), Task::Stop, by.to_owned()).await?.job else {
             return Ok(false);
         };
         let own = self.context.client.service("hypervisor").deadline(STOP_LIMIT);
@@ -258,10 +260,10 @@ impl Handlers {
     }
 
     async fn move_system(self, request: MoveSystemRequest, by: String) -> Result<StartedJob, Failure> {
-        let MoveSystemRequest { name, to, why } = request;
-        let why = why.unwrap_or_else(|| format!("requested by {by}"));
+        let MoveSystemRequest { name, to, reason } = request;
+        let reason = reason.unwrap_or_else(|| format!("requested by {by}"));
         let message =
-            |reply| Message::Move { name: name.clone(), to: to.clone(), by: by.clone(), why: why.clone(), reply };
+            |reply| Message::Move { name: name.clone(), to: to.clone(), by: by.clone(), reason: reason.clone(), reply };
         self.ask_owner(&name, message).await
     }
 
@@ -278,7 +280,9 @@ impl Handlers {
         self.ask_owner(&name, |reply| Message::ProbeVirtio { name: name.clone(), reply }).await?;
         let disks: serde_json::Value = on_sata.iter().map(|disk| (disk.as_str(), json!({ "bus": "virtio" }))).collect();
         let (kind, uid, patch) = (Kind::System, object.uid, json!({ "disks": disks }));
-        cluster.call::<Update>(UpdateRequest { kind, uid, patch, if_version: Some(object.version) }).await?;
+        cluster
+            .call::<Update>(UpdateRequest { kind, uid, patch, runtime: None, if_version: Some(object.version) })
+            .await?;
         let list = on_sata.iter().map(|disk| disk.as_str()).collect::<Vec<_>>().join(",bus=sata --disk ");
         let advice = if object.spec_as::<SystemSpec>().is_ok_and(|spec| spec.is_windows()) {
             "Windows Server may leave data disks offline then: set them online in Disk Management"
@@ -314,30 +318,39 @@ impl Handlers {
             return Err(Failure::invalid(format!("within_ms: {given} is above the limit of {most}")));
         }
         let task = Task::Shutdown { timeout, force: request.force, again };
-        self.ask_for_power(request.name, task, by).await
+        self.ask(request.name, task, by).await
     }
 
-    /// Performs a power operation. For a floating system, also writes the power intent to the cluster log before the
-    /// reply, so that it holds even if this node fails.
-    async fn ask_for_power(self, name: Name, task: Task, by: String) -> Result<StartedJob, Failure> {
-        let started = self.clone().ask(name.clone(), task, by.clone()).await?;
-        let (reply, answer) = oneshot::channel();
-        self.tell(Message::AskFloating { name: name.clone(), reply }).await?;
-        if !answer.await.map_err(|_dropped| ending())? {
-            // A pinned system needs no entry in the cluster log.
-            return Ok(started);
+    /// Puts a container on hold for its next start, or ends its hold. Services start a system as it is. The log is only
+    /// needed for a change.
+    async fn set_hold(&self, name: &Name, hold: bool, is_restart: bool, caller: &Caller) -> Result<(), Failure> {
+        if caller.daemon().is_some() {
+            return Ok(());
         }
-        let power = match task {
-            Task::Start | Task::Shutdown { again: true, .. } => PowerIntent::On,
-            Task::Stop | Task::Shutdown { .. } | Task::Delete => PowerIntent::Off,
+        let ask = async || self.ask_owner(name, |reply| Message::AskHold { name: name.clone(), reply }).await;
+        let (uid, is_held, has_guest) = ask().await?;
+        if is_held == hold {
+            return Ok(());
+        }
+        if has_guest && !is_restart {
+            return Err(Failure::precondition(match hold {
+                true => {
+                    format!("cannot put system {name} on hold: it is running; first: acpctl system shutdown {name}")
+                }
+                false => {
+                    format!("system {name} is running on hold; to start its program: acpctl system restart {name}")
+                }
+            }));
+        }
+        let runtime = Some(json!({ "hold": hold }));
+        let request = UpdateRequest { kind: Kind::System, uid, patch: json!({}), runtime, if_version: None };
+        self.context.client.service("cluster").by(&caller.actor()).call::<Update>(request).await?;
+        let has_arrived = || async {
+            let late = || Failure::unavailable(format!("this node has not received the hold of {name} yet: try again"));
+            if ask().await?.1 == hold { Ok(()) } else { Err(late()) }
         };
-        let cluster = self.context.client.service("cluster").by(&by);
-        let object = cluster.call::<Get>(declared(&name)).await?.object;
-        if object.spec["floating"] == true && object.spec["power"] != json!(power) {
-            let (kind, uid, patch) = (Kind::System, object.uid, json!({ "power": power }));
-            cluster.call::<Update>(UpdateRequest { kind, uid, patch, if_version: None }).await?;
-        }
-        Ok(started)
+        let (limit, pause) = (tokio::time::Instant::now() + KNOWN_MAX, KNOWN_PAUSE);
+        acp_io_rpc::until(limit, pause, "the hold of a container", has_arrived).await
     }
 
     async fn ask(self, name: Name, task: Task, by: String) -> Result<StartedJob, Failure> {
@@ -379,7 +392,8 @@ impl Handlers {
                 Err(failure) if failure.code == Code::NotFound => {}
                 answer => return answer.map_err(|failure| about(name, failure)),
             }
-            let unsure = |why: &str| Err(Failure::unavailable(format!("system {:?} {why}; try again", name.as_str())));
+            let unsure =
+                |reason: &str| Err(Failure::unavailable(format!("system {:?} {reason}; try again", name.as_str())));
             match find_declared(&self.context.client.service("cluster"), declared(name)).await {
                 Ok(reply) if self.context.node_uid().is_some_and(|here| reply.node != Some(here)) => {
                     let (node, here) = (reply.object.spec["node"].as_str().unwrap_or_default(), self.context.node());
@@ -426,7 +440,7 @@ fn about(name: &Name, failure: Failure) -> Failure {
 
 /// Builds the request for a system's declaration.
 fn declared(name: &Name) -> GetRequest {
-    GetRequest { here: Some(true), ..GetRequest::named(Kind::System, name) }
+    GetRequest { local: Some(true), ..GetRequest::named(Kind::System, name) }
 }
 
 fn ending() -> Failure {

@@ -1,5 +1,9 @@
 //! Measurements of the host, read from `/proc`, and its time zones.
 
+pub(crate) mod accelerator;
+pub(crate) mod cpu_models;
+pub(crate) mod passthrough;
+
 use std::{io, sync::LazyLock};
 
 use acp_base::{ByteSize, Failure, fnv1a};

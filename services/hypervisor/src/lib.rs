@@ -1,39 +1,17 @@
 #![doc = include_str!("../README.md")]
 
-mod accelerator;
 mod audit;
 mod config;
-mod container;
-mod cpu_models;
-mod disk_move;
-mod disk_server;
-mod disks;
-mod effects;
-mod entry;
-mod fetching;
-mod firmware;
+mod guest;
 mod handlers;
 mod host;
-mod hotplug;
-mod images;
-mod lease;
-mod memory;
-mod merging;
 mod metrics;
-mod migration_source;
-mod migration_stream;
-mod migration_target;
 mod names;
-mod observe;
-mod opening;
-mod passthrough;
+mod operations;
 mod persist;
-mod replicas;
+mod port;
 mod schedules;
-mod seed;
 mod service;
-mod shares;
-mod snapshots;
 mod start;
 mod task;
 
@@ -41,7 +19,8 @@ use acp_io_daemon::{Context, Daemon, Fatal};
 use acp_wire_api::Interface;
 
 pub use config::{AcceleratorChoice, Config};
-pub use passthrough::{bind_device, serve_usb};
+pub use host::passthrough::bind_device;
+pub use operations::hotplug::usb_server::main as serve_usb;
 
 /// The hypervisor daemon.
 #[derive(Clone, Copy, Debug)]

@@ -36,7 +36,7 @@ use tokio::{
     time::MissedTickBehavior,
 };
 
-use crate::{service::Message, snapshots::LayerOperation};
+use crate::{operations::snapshots::LayerOperation, service::Message};
 
 /// Interval between two checks. Failed snapshots are tried again at the next check.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -153,8 +153,8 @@ impl Schedules {
         for (schedule, systems) in found {
             let reason = match systems {
                 Ok(systems) => match self.keep(schedule, &systems, &disks, &wanted).await {
-                    trouble if trouble.is_empty() => self.obstacle(schedule, &systems).await?,
-                    trouble => trouble,
+                    problem if problem.is_empty() => self.obstacle(schedule, &systems).await?,
+                    problem => problem,
                 },
                 Err(failure) => failure.message,
             };
@@ -176,7 +176,7 @@ impl Schedules {
         disks: &Disks,
         wanted: &BTreeMap<Uid, u32>,
     ) -> String {
-        let (mut troubles, mut short) = (Vec::new(), Vec::new());
+        let (mut problems, mut short) = (Vec::new(), Vec::new());
         let all: Vec<ScheduledSystem> =
             systems.iter().filter_map(|system| self.look(schedule, disks, system)).collect();
         for mut kept in all {
@@ -197,7 +197,7 @@ impl Schedules {
                 let failures = self.failures.entry((schedule.uid, kept.uid)).or_default();
                 *failures = failures.saturating_add(1);
                 if *failures >= FAILURES_MAX {
-                    troubles.push(format!("cannot take snapshots of {}: {}", kept.name, failure.message));
+                    problems.push(format!("cannot take snapshots of {}: {}", kept.name, failure.message));
                 }
             }
             let old = schedule::to_forget(&schedule.spec.keep, room, wall_now(), kept.own.clone());
@@ -213,7 +213,7 @@ impl Schedules {
                 self.merge(kept.name).await;
             }
         }
-        troubles.into_iter().chain(short).next().unwrap_or_default()
+        problems.into_iter().chain(short).next().unwrap_or_default()
     }
 
     /// Takes a snapshot. If the disks have no layer left for schedules, deletes the schedule's oldest snapshot and tries
@@ -285,7 +285,7 @@ impl Schedules {
     /// Lists the systems of the whole cluster that match a filter.
     async fn anywhere(&self, filter: &str) -> Result<Vec<Object>, Failure> {
         let selectors = conditions(Kind::System, filter)?;
-        let request = ListRequest { kind: Some(Kind::System), selectors, min_index: None, here: Some(false) };
+        let request = ListRequest { kind: Some(Kind::System), selectors, min_index: None, local: Some(false) };
         self.context.client.service("cluster").list(request).await
     }
 
@@ -342,7 +342,7 @@ impl Schedules {
     async fn have_room(&self, disks: &[DiskSpec]) -> Result<bool, Failure> {
         for (pool, volume) in disks.iter().filter_map(DiskSpec::place) {
             let (pool, volume) = (pool.clone(), volume.clone());
-            let request = OpenVolumeRequest { pool, volume, is_coming: true, made_for: None, owner: None };
+            let request = OpenVolumeRequest { pool, volume, is_incoming: true, created_for: None, owner: None };
             let (opened, _fds) =
                 self.context.client.service("storage").call_fds::<OpenVolume>(request, Vec::new()).await?;
             let labels = opened.layers.iter().filter_map(|layer| layer.label.as_ref());
@@ -386,7 +386,7 @@ impl Schedules {
 
     /// Lists the objects of a kind, with the status that the services of this node report.
     async fn list(&self, kind: Kind, selectors: Vec<Selector>) -> Result<Vec<Object>, Failure> {
-        let request = ListRequest { kind: Some(kind), selectors, min_index: None, here: Some(true) };
+        let request = ListRequest { kind: Some(kind), selectors, min_index: None, local: Some(true) };
         self.context.client.service("cluster").list(request).await
     }
 }

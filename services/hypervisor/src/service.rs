@@ -5,6 +5,7 @@ mod dependencies;
 mod disk_moves;
 mod disks;
 mod drive;
+pub(crate) mod entry;
 mod floating;
 mod full_pools;
 mod hotplug;
@@ -12,6 +13,7 @@ mod leases;
 mod migrations;
 mod objects;
 mod pool_servers;
+mod power;
 mod priority;
 mod publish;
 mod records;
@@ -25,7 +27,7 @@ mod work;
 use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{Failure, Name, Uid};
-use acp_core_system::{Guest, Input, Step, Task, migration_source::End, work::Work};
+use acp_core_system::{Input, Step, Task, migration_source::End, work::Work};
 use acp_io_daemon::{Context, boot_now};
 use acp_io_jobs::Jobs;
 use acp_io_rpc::{Client, Mirror, Reporter};
@@ -37,30 +39,29 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     node::{NodeStats, NodeStatus},
-    system::{PowerIntent, SystemSpec},
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    accelerator::Verdict,
     audit::AuditQueue,
     config::Config,
-    disks::MissingDisk,
-    effects::Outcome,
-    entry::{Entry, StartedReply, TaskJob},
-    host::HostSample,
-    hotplug::HotplugResult,
-    migration_source::MigrationPlan,
-    migration_target::IncomingMigrations,
-    persist::{Record, Store},
-    snapshots::{DiskChains, LayerOperation, LayerOutcome},
+    guest::{disks::MissingDisk, effects::Outcome},
+    host::{HostSample, accelerator::Verdict},
+    operations::{
+        hotplug::HotplugResult,
+        migration_source::MigrationPlan,
+        migration_target::IncomingMigrations,
+        snapshots::{DiskChains, LayerOperation, LayerOutcome},
+    },
+    persist::Store,
+    port::{OwnerHandle, Request},
 };
+use entry::{Entry, StartedReply, TaskJob};
 
 pub(crate) use disk_moves::LeftoverState;
 pub(crate) use disks::Disks;
 pub(crate) use hotplug::HotplugState;
-pub(crate) use migrations::LeaseWatch;
-pub(crate) use records::{Change, persist_change};
+pub(crate) use power::PowerSync;
 pub(crate) use work::{Active, WaitingCall};
 use work::{Cancel, PendingCall};
 
@@ -70,7 +71,7 @@ pub(crate) const INBOX_MAX: usize = 1024;
 /// Sleep time of the owner task when no deadline is pending.
 const IDLE: Duration = Duration::from_secs(3600);
 
-/// Message to the owner task.
+/// Call of a handler, or result of a task that the owner task has started.
 #[derive(Debug)]
 pub(crate) enum Message {
     /// Request to start, stop, shut down or delete a system.
@@ -80,8 +81,8 @@ pub(crate) enum Message {
     AskButton { name: Name, pauses: Option<bool>, reply: oneshot::Sender<Result<(Uid, bool), Failure>> },
     /// Request to test the virtio driver of a guest.
     ProbeVirtio { name: Name, reply: hotplug::ProbeReply },
-    /// Asks whether a system is floating.
-    AskFloating { name: Name, reply: oneshot::Sender<bool> },
+    /// Asks for the ID of a system, whether a user has put it on hold, and whether its guest runs.
+    AskHold { name: Name, reply: oneshot::Sender<Result<(Uid, bool, bool), Failure>> },
     /// Asks for the properties and the load of the node.
     AskNode { reply: oneshot::Sender<GetNodeReply> },
     /// Result of the check whether the volumes of disks exist, or can be created.
@@ -89,30 +90,9 @@ pub(crate) enum Message {
     /// Progress of fetching an image for a system's disks.
     ImageComes { uid: Uid, step: String, percent: Option<u32> },
     /// Result of creating volumes.
-    DisksMade { uid: Uid, made: crate::disks::CreationResults, result: Result<(), Failure> },
+    DisksMade { uid: Uid, made: crate::guest::disks::CreationResults, result: Result<(), Failure> },
     /// Result of a step.
     Done { uid: Uid, step: Step, attempt: u32, result: Result<Outcome, Failure> },
-    /// All units of systems.
-    AllUnits(Vec<Unit>),
-    /// Units that have changed or were removed.
-    SomeUnits { units: Vec<Unit>, gone: Vec<String> },
-    /// Current state of one unit, as requested from the framework.
-    OneUnit { name: String, unit: Option<Unit> },
-    /// Status of a machine from its monitor.
-    Machine {
-        uid: Uid,
-        watch: u64,
-        guest: Guest,
-        said: String,
-        is_stuck: bool,
-        is_looping: bool,
-        is_healthy: Option<bool>,
-        restarts: u32,
-    },
-    /// The watchdog of a machine has reset its guest.
-    WatchdogReset { uid: Uid },
-    /// All units with their measurements; empty if they are not available.
-    Measured(Vec<Unit>),
     /// Request to cancel a job.
     CancelJob { uid: Uid, job: Uid },
     /// Confirms that a system's declaration does not exist.
@@ -123,8 +103,6 @@ pub(crate) enum Message {
     Cgroups(String),
     /// The accelerator was selected.
     Accelerator,
-    /// The USB devices of the host, their mappings or their connections have changed.
-    UsbChanged,
     /// Result of hot-plugging the changes of this version of the spec.
     Plugged { uid: Uid, run: Option<Uid>, version: u64, result: Result<HotplugResult, Failure> },
     /// Request to take a snapshot, to revert to one, or to merge layers, from a user (`is_wanted`) or a schedule.
@@ -137,37 +115,24 @@ pub(crate) enum Message {
     MoveDisk { request: MoveDiskRequest, by: String, reply: StartedReply },
     /// The move of a disk has ended, apart from deleting the unused volume.
     DiskMoved { uid: Uid, disk: Name, ended: disk_moves::EndedMove },
-    /// Result of deleting that volume. `trouble` is empty on success.
-    LeftoverDeleted { uid: Uid, trouble: String },
+    /// Result of deleting that volume. `problem` is empty on success.
+    LeftoverDeleted { uid: Uid, problem: String },
     /// Request to migrate a system to another node.
-    Move { name: Name, to: Name, by: String, why: String, reply: StartedReply },
+    Move { name: Name, to: Name, by: String, reason: String, reply: StartedReply },
     /// Asks for the data and the obstacles of a migration.
     PlanMove { name: Name, to: Name, reply: oneshot::Sender<Result<(MigrationPlan, Vec<String>), Failure>> },
     /// Asks for the disks of a system, with the spec of its next start.
     PlanRevert { name: Name, reply: oneshot::Sender<Result<DiskChains, Failure>> },
     /// Result of a migration to another node.
     Moved { uid: Uid, end: End },
-    /// Asks whether this node has room for an incoming system. The reply is the obstacle, if there is one. For a live
-    /// migration, `needs` is the spec of its guest.
-    AskRoom { uid: Uid, needs: Option<Box<SystemSpec>>, reply: oneshot::Sender<Option<String>> },
-    /// All data of an incoming system has arrived, and the log has given the system to this node.
-    Arrived { record: Box<Record>, reply: oneshot::Sender<Option<LeaseWatch>> },
-    /// Change of a system's record. The operation continues after the reply, when the change is durable.
-    WriteDown { uid: Uid, change: Change, reply: oneshot::Sender<Result<(), Failure>> },
-    /// A floating guest could not be resumed after its migration to this node.
-    NotResumed { uid: Uid, failure: Failure },
-    /// An incoming migration is over: the system runs here, or the received data was deleted.
-    Settled { uid: Uid },
     /// A system that is no longer declared on this node is declared on another one.
     Elsewhere { uid: Uid },
-    /// Result of writing the power intent of a floating system to the log, over this version of its spec.
-    PowerTold { uid: Uid, version: u64, result: Result<PowerIntent, Failure> },
+    /// Result of a call to the log about the power intent of a floating system.
+    Power { uid: Uid, reply: power::PowerReply },
     /// Result of writing the volumes of a floating system to the log.
     VolumesTold { uid: Uid, result: Result<Vec<String>, Failure> },
     /// Systems of other nodes that containers wait for.
     Dependencies(dependencies::RemoteSystems),
-    /// The node is shutting down.
-    NodeEnds,
     /// The host is about to reboot or to shut down as planned.
     ShutdownGuests { force: bool, reply: oneshot::Sender<ShutdownGuestsReply> },
     /// That plan was given up.
@@ -188,6 +153,7 @@ pub(crate) struct Setup {
     pub(crate) same_boot: bool,
     pub(crate) notes: AuditQueue,
     pub(crate) arrivals: IncomingMigrations,
+    pub(crate) port: OwnerHandle,
 }
 
 /// State of the owner task.
@@ -202,6 +168,7 @@ pub(crate) struct Owner {
     verdict: watch::Receiver<Option<Verdict>>,
     same_boot: bool,
     inbox: mpsc::Sender<Message>,
+    port: OwnerHandle,
     entries: BTreeMap<Uid, Entry>,
     /// All units of systems by name; `None` until the framework has answered for the first time.
     units: Option<BTreeMap<String, Unit>>,
@@ -212,7 +179,7 @@ pub(crate) struct Owner {
     leases: leases::Leases,
     notes: AuditQueue,
     arrivals: IncomingMigrations,
-    usb: crate::passthrough::usb_client::UsbClients,
+    usb: crate::operations::hotplug::usb_client::UsbClients,
     turns: start_order::StartOrderState,
     /// Shutdown of all guests, if one is in progress.
     shutdown: Option<stop_order::Shutdown>,
@@ -228,7 +195,7 @@ impl Owner {
         let (cpu_limits, wanted) = watch::channel(priority::WantedLimits::default());
         context.spawn("processor limits", priority::apply_limits(context.client.clone(), wanted));
         let mut owner = Self {
-            usb: crate::passthrough::usb_client::UsbClients::new(context, inbox.clone()),
+            usb: crate::operations::hotplug::usb_client::UsbClients::new(context, setup.port.clone()),
             client: context.client.clone(),
             context: context.clone(),
             config: setup.config,
@@ -238,6 +205,7 @@ impl Owner {
             verdict: setup.verdict,
             same_boot: setup.same_boot,
             inbox,
+            port: setup.port,
             entries: setup.entries.into_iter().map(|entry| (entry.uid, entry)).collect(),
             units: None,
             objects: Mirror::new(context.client.clone(), vec![Kind::System, Kind::Pool]).on_node().with_uids(),
@@ -269,7 +237,7 @@ impl Owner {
     }
 
     /// Runs until the service drains.
-    pub(crate) async fn run(mut self, mut messages: mpsc::Receiver<Message>) {
+    pub(crate) async fn run(mut self, mut messages: mpsc::Receiver<Message>, mut requests: mpsc::Receiver<Request>) {
         let drain = self.context.drain.clone();
         loop {
             let pause = self.until_next_deadline();
@@ -278,6 +246,10 @@ impl Owner {
                 message = messages.recv() => match message {
                     // Failures that are caused by the shutdown of the service must not reach the state machines.
                     Some(message) if !drain.is_cancelled() => self.take(message),
+                    Some(_) | None => return,
+                },
+                request = requests.recv() => match request {
+                    Some(request) if !drain.is_cancelled() => self.take_request(request),
                     Some(_) | None => return,
                 },
                 change = self.objects.next() => self.take_object(change),
@@ -291,10 +263,9 @@ impl Owner {
         match message {
             Message::Ask { name, task, by, reply } => self.call(&name, PendingCall::Task { task, by, reply }),
             Message::AskButton { name, pauses, reply } => drop(reply.send(self.ask_button(&name, pauses))),
-            Message::AskFloating { name, reply } => {
-                if reply.send(self.find(&name).is_some_and(|entry| entry.spec.floating)).is_err() {
-                    tracing::trace!("the caller has not waited for the reply");
-                }
+            Message::AskHold { name, reply } => {
+                let entry = self.find(&name).ok_or_else(|| self.unknown(&name));
+                drop(reply.send(entry.map(|entry| (entry.uid, entry.runtime.hold, entry.system.has_guest()))));
             }
             Message::ProbeVirtio { name, reply } => self.probe_virtio(&name, reply),
             Message::AskNode { reply } => drop(reply.send(self.node())),
@@ -302,19 +273,7 @@ impl Owner {
             Message::ImageComes { uid, step, percent } => self.report_image_progress(uid, &step, percent),
             Message::DisksMade { uid, made, result } => self.disks_made(uid, made, result),
             Message::Done { uid, step, attempt, result } => self.done(uid, step, attempt, result),
-            Message::AllUnits(units) => self.all_units(units),
-            Message::SomeUnits { units, gone } => self.some_units(units, gone),
-            Message::OneUnit { name, unit } => self.one_unit(name, unit),
-            Message::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, restarts } => {
-                if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.watches == watch) {
-                    (entry.said, entry.is_stuck, entry.is_looping) = (said, is_stuck, is_looping);
-                    (entry.is_healthy, entry.restarts) = (is_healthy, restarts);
-                    self.drive(uid, Input::Machine(guest));
-                }
-            }
-            Message::WatchdogReset { uid } => self.notes.tell(uid, "", "the guest hung, and its watchdog reset it"),
             Message::Dependencies(systems) => self.remote_systems = systems,
-            Message::Measured(units) => self.measured(&units),
             Message::CancelJob { uid, job } => self.cancel_job(uid, job),
             Message::SpecMissing { uid } => self.spec_missing(uid),
             Message::Renewed(result) => self.renewed(result),
@@ -322,33 +281,26 @@ impl Owner {
                 self.node_status.cgroups = cgroups;
                 self.publish_node();
             }
-            Message::UsbChanged => self.usb_changed(),
             Message::Plugged { uid, run, version, result } => self.plugged(uid, run, version, result),
             Message::ChangeLayers { name, deed, is_wanted, reply } => {
                 self.call(&name, PendingCall::Layers { deed, is_wanted, reply });
             }
             Message::Ended { uid, work } => self.ended(uid, work),
-            Message::Move { name, to, by, why, reply } => {
-                self.call(&name, PendingCall::Move { to, by: (by, why), reply });
+            Message::Move { name, to, by, reason, reply } => {
+                self.call(&name, PendingCall::Move { to, by: (by, reason), reply });
             }
             Message::MoveDisk { request, by, reply } => {
                 self.call(&request.name.clone(), PendingCall::MoveDisk { request, by, reply })
             }
             Message::DiskMoved { uid, disk, ended } => self.disk_moved(uid, disk, ended),
-            Message::LeftoverDeleted { uid, trouble } => self.leftover_deleted(uid, trouble),
+            Message::LeftoverDeleted { uid, problem } => self.leftover_deleted(uid, problem),
             Message::PlanMove { name, to, reply } => drop(reply.send(self.plan_move(&name, to))),
             Message::PlanRevert { name, reply } => drop(reply.send(self.disks_of_next_run(&name))),
             Message::Reverted { uid, outcome } => self.reverted(uid, &outcome),
             Message::Moved { uid, end } => self.moved(uid, end),
-            Message::AskRoom { uid, needs, reply } => drop(reply.send(self.lacks_room(uid, needs.as_deref()))),
-            Message::Arrived { record, reply } => self.arrived(*record, reply),
-            Message::WriteDown { uid, change, reply } => drop(reply.send(self.persist_change(uid, change))),
-            Message::NotResumed { uid, failure } => self.not_resumed(uid, &failure),
-            Message::Settled { uid } => self.settled(uid),
             Message::Elsewhere { uid } => self.elsewhere(uid),
-            Message::PowerTold { uid, version, result } => self.power_told(uid, version, result),
+            Message::Power { uid, reply } => self.power_replied(uid, reply),
             Message::VolumesTold { uid, result } => self.volumes_told(uid, result),
-            Message::NodeEnds => self.node_ends(),
             Message::ShutdownGuests { force, reply } => drop(reply.send(self.shut_down_guests(force))),
             Message::RestartGuests => self.restart_guests(),
             Message::AskStopTime { name, reply } => {
@@ -359,6 +311,30 @@ impl Owner {
                 self.sample_node();
                 self.publish_node();
             }
+        }
+    }
+
+    fn take_request(&mut self, request: Request) {
+        match request {
+            Request::AllUnits(units) => self.all_units(units),
+            Request::SomeUnits { units, gone } => self.some_units(units, gone),
+            Request::OneUnit { name, unit } => self.one_unit(name, unit),
+            Request::Machine { uid, watch, guest, said, is_stuck, is_looping, is_healthy, restarts } => {
+                if let Some(entry) = self.entries.get_mut(&uid).filter(|entry| entry.watches == watch) {
+                    (entry.said, entry.is_stuck, entry.is_looping) = (said, is_stuck, is_looping);
+                    (entry.is_healthy, entry.restarts) = (is_healthy, restarts);
+                    self.drive(uid, Input::Machine(guest));
+                }
+            }
+            Request::WatchdogReset { uid } => self.notes.tell(uid, "", "the guest hung, and its watchdog reset it"),
+            Request::Measured(units) => self.measured(&units),
+            Request::UsbChanged => self.usb_changed(),
+            Request::AskRoom { uid, needs, reply } => drop(reply.send(self.lacks_room(uid, needs.as_deref()))),
+            Request::Arrived { record, reply } => self.arrived(*record, reply),
+            Request::WriteDown { uid, change, reply } => drop(reply.send(self.persist_change(uid, change))),
+            Request::NotResumed { uid, failure } => self.not_resumed(uid, &failure),
+            Request::Settled { uid } => self.settled(uid),
+            Request::NodeEnds => self.node_ends(),
         }
     }
 

@@ -21,16 +21,19 @@ use acp_wire_model::{
 use tokio::sync::{mpsc, watch};
 
 use crate::{
-    accelerator, audit,
+    audit,
     config::Config,
-    entry::{Entry, TaskJob},
+    guest::observe,
     handlers::Handlers,
-    host,
-    migration_target::IncomingMigrations,
-    observe,
+    host::{self, accelerator},
+    operations::migration_target::IncomingMigrations,
     persist::{self, Progress, Record, Store},
+    port::OwnerHandle,
     schedules::Schedules,
-    service::{HotplugState, INBOX_MAX, Message, Owner, Setup},
+    service::{
+        HotplugState, INBOX_MAX, Message, Owner, Setup,
+        entry::{Entry, TaskJob},
+    },
     task,
 };
 
@@ -64,25 +67,27 @@ pub(crate) async fn run(config: Config, context: Context) -> Result<(), Fatal> {
     let entries = entries(records, &at_work, same_boot);
 
     let (inbox, messages) = mpsc::channel(INBOX_MAX);
+    let (port, requests) = mpsc::channel(INBOX_MAX);
+    let port = OwnerHandle(port);
     let (decided, verdict) = watch::channel(None);
     let mut router = Router::new();
     let notes = audit::start(&context);
-    let arrivals = IncomingMigrations::open(&context, inbox.clone(), store.clone(), verdict.clone(), coming);
-    Handlers::new(&context, inbox.clone(), notes.clone(), arrivals.clone()).routes(&mut router);
-    crate::passthrough::usb_server::UsbServers::start(&context, &mut router);
+    let arrivals = IncomingMigrations::open(&context, port.clone(), store.clone(), verdict.clone(), coming);
+    Handlers::new(&context, inbox.clone(), port.clone(), notes.clone(), arrivals.clone()).routes(&mut router);
+    crate::operations::hotplug::usb_server::UsbServers::start(&context, &mut router);
     acp_io_jobs::routes(&mut router, jobs.clone());
     let _server = context.serve(router)?;
-    spawn_observers(&config, &context, &inbox, decided);
+    spawn_observers(&config, &context, &inbox, &port, decided);
     let schedules = Schedules::new(&context, inbox.clone(), reporter.clone());
     context.spawn("schedules", schedules.run());
-    context.spawn("mappings", crate::passthrough::mappings::run(context.clone(), reporter.clone(), inbox.clone()));
-    let setup = Setup { config, store, jobs, reporter, verdict, entries, same_boot, notes, arrivals };
+    context.spawn("mappings", host::passthrough::mappings::run(context.clone(), reporter.clone(), port.clone()));
+    let setup = Setup { config, store, jobs, reporter, verdict, entries, same_boot, notes, arrivals, port };
     let mut owner = Owner::new(&context, setup, inbox);
     owner.recover(at_work);
     owner.resume_departures(departures)?;
     owner.recover_disk_moves(disk_moves)?;
     context.ready();
-    owner.run(messages).await;
+    owner.run(messages, requests).await;
     Ok(())
 }
 
@@ -152,11 +157,7 @@ fn entries(records: Vec<Record>, at_work: &[(Uid, TaskJob)], same_boot: bool) ->
             if starts_again && record.power == PowerIntent::Off {
                 (record.power, record.exit) = (PowerIntent::On, Some(ExitReason::NodeStopped));
             }
-            // A user may have stopped the system while its node was down.
-            record.is_start_unreported &= same_boot;
             let mut entry = Entry::new(record, task, same_boot);
-            // For a floating system, the log may still say that it is off.
-            entry.heeded = entry.heeded.or(starts_again.then_some(PowerIntent::Off));
             entry.plugging = HotplugState::unsure();
             entry
         })
@@ -167,11 +168,12 @@ fn spawn_observers(
     config: &Config,
     context: &Context,
     inbox: &mpsc::Sender<Message>,
+    port: &OwnerHandle,
     decided: watch::Sender<Option<accelerator::Verdict>>,
 ) {
     let client = context.client.clone();
-    context.spawn("units", observe::units(client.clone(), inbox.clone()));
-    context.spawn("measurements", observe::measurements(client.clone(), inbox.clone(), config.stats_interval()));
+    context.spawn("units", observe::units(client.clone(), port.clone()));
+    context.spawn("measurements", observe::measurements(client.clone(), port.clone(), config.stats_interval()));
     context.spawn("cgroups", ask_about_cgroups(client, inbox.clone()));
     let (config, state, inbox) = (config.clone(), context.paths.state.clone(), inbox.clone());
     context.spawn("accelerator", async move {

@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 /// Returns the problem of a host's certificate. Returns `None` if there is none, or if nginx does not answer, which is
 /// reported elsewhere.
-pub(crate) async fn trouble(host: &HostName, now: WallTime) -> Option<String> {
+pub(crate) async fn problem(host: &HostName, now: WallTime) -> Option<String> {
     let now = Timestamp::from_millisecond(i64::try_from(now.0).ok()?).ok()?;
     let to_nginx = format!("{host}:443:127.0.0.1");
     let arguments =

@@ -380,7 +380,7 @@ mod tests {
     fn declared(objects: &[(Kind, &str, Value)]) -> BTreeMap<Uid, (u64, DeclaredObject)> {
         let read = |(uid, (kind, name, spec)): (u128, &(Kind, &str, Value))| {
             let (uid, name, spec) = (Uid::from_u128(uid), (*name).to_owned(), spec.clone());
-            let object = Object { kind: *kind, name, uid, version: 1, spec, slots: Vec::new() };
+            let object = Object { kind: *kind, name, uid, version: 1, spec, runtime: <_>::default(), slots: vec![] };
             (uid, (1, DeclaredObject::read(&object).expect("it is readable")))
         };
         (1..).zip(objects).map(read).collect()

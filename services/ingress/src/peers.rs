@@ -100,7 +100,7 @@ impl PeerDiscovery {
         let agent = self.client.service("agent").deadline(ANSWER_TIME_MAX);
         if let Some(told) = agent.stream::<WatchNode>(Empty {}).await?.next().await {
             let told = told?;
-            self.peers.takes_requests = told.withheld.iter().all(|unit| unit.as_str() != "ingress");
+            self.peers.takes_requests = told.disabled_units.iter().all(|unit| unit.as_str() != "ingress");
             self.told = Some((told.node, own.to_owned()));
             self.confirm();
         }
@@ -124,7 +124,7 @@ impl PeerDiscovery {
     }
 
     async fn list(&self, kind: Kind) -> Result<Vec<Object>, Failure> {
-        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, here: Some(false) };
+        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, local: Some(false) };
         self.client.service("cluster").deadline(ANSWER_TIME_MAX).list(request).await
     }
 }

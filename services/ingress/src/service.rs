@@ -172,7 +172,7 @@ impl Service {
         }
         self.expiring.clear();
         for host in &hosts {
-            self.expiring.extend(certificates::trouble(host, wall_now()).await);
+            self.expiring.extend(certificates::problem(host, wall_now()).await);
         }
         self.looked_at = Some((Instant::now(), hosts));
     }
@@ -258,11 +258,11 @@ impl Service {
         version: u64,
         way: &IngressRoutes,
         peers: &Peers,
-        trouble: Option<&String>,
+        problem: Option<&String>,
     ) -> IngressStatus {
-        let is_open = way.is_open(peers) && trouble.is_none();
+        let is_open = way.is_open(peers) && problem.is_none();
         let own = || way.own.iter().map(|(name, _)| name.clone()).filter(|_| is_open);
-        let reached: Vec<Name> = match way.takes_requests {
+        let backends: Vec<Name> = match way.takes_requests {
             true => own().chain(way.answered.iter().filter(|_| is_open).cloned()).collect(),
             false => Vec::new(),
         };
@@ -270,11 +270,11 @@ impl Service {
         // Of several nodes the one that is to take requests knows why it does not.
         let is_explained = others().any(|(_, said)| !said.reason.is_empty() && said.reason != UNSERVED);
         let mut served_by: Vec<Name> =
-            others().filter(|(_, said)| !said.reached.is_empty()).map(|(name, _)| name.clone()).collect();
-        served_by.extend((!reached.is_empty()).then(|| self.node.clone()));
+            others().filter(|(_, said)| !said.backends.is_empty()).map(|(name, _)| name.clone()).collect();
+        served_by.extend((!backends.is_empty()).then(|| self.node.clone()));
         served_by.sort();
-        let mut reasons: Vec<String> = match trouble {
-            Some(trouble) if way.is_open(peers) => vec![trouble.clone()],
+        let mut reasons: Vec<String> = match problem {
+            Some(problem) if way.is_open(peers) => vec![problem.clone()],
             _ => Some(way.reason.clone()).into_iter().filter(|reason| !reason.is_empty()).collect(),
         };
         let mut awaited = way.awaited.clone();
@@ -295,7 +295,7 @@ impl Service {
                 observed = version.saturating_sub(1);
             }
         }
-        IngressStatus { reason: reasons.join("; "), observed, reached, relayed: own().collect(), served_by }
+        IngressStatus { reason: reasons.join("; "), observed, backends, relayed: own().collect(), served_by }
     }
 
     async fn configure_nginx(&mut self, ways: &mut LocalIngresses, peers: &Peers) -> Result<(), String> {

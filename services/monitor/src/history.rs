@@ -104,7 +104,7 @@ impl History {
         if from_ms >= to_ms {
             return Err(Failure::invalid("from: the time has to begin before it ends, and before now"));
         }
-        let look = GetRequest { here: Some(false), ..GetRequest::named(kind, &name) };
+        let look = GetRequest { local: Some(false), ..GetRequest::named(kind, &name) };
         let cluster = client.service("cluster");
         let object = cluster.call::<Get>(look).await?.object;
         let place = place(&object, on.as_ref()).unwrap_or_default();
@@ -120,8 +120,8 @@ impl History {
         let series = read.map_err(|error| Failure::internal(reason(&error)))?;
         let series = series.ok_or_else(|| Failure::not_found(format!("nothing was measured of {kind} {name} yet")))?;
         let fields = series.fields.into_iter().map(|(name, points)| {
-            let (average, largest) = points.into_iter().map(|[average, largest]| (average, largest)).unzip();
-            FieldSeries { name, average, largest }
+            let (average, max) = points.into_iter().map(|[average, max]| (average, max)).unzip();
+            FieldSeries { name, average, max }
         });
         Ok(Series { from_ms: series.from * 1_000, step_s: series.step, fields: fields.collect(), full_in_days })
     }

@@ -124,7 +124,7 @@ fn router(scores: &watch::Receiver<Option<Arc<Score>>>, client: &Client, history
                 Failure::new(Code::Unavailable, text)
             })?;
             let mut score = call.request.kind.map_or_else(|| Score::clone(&score), |kind| score.of_kind(kind));
-            score.lines.iter_mut().for_each(|line| line.troubles.truncate(TROUBLES_SHOWN));
+            score.groups.iter_mut().for_each(|line| line.problems.truncate(TROUBLES_SHOWN));
             Ok(score)
         }
     });

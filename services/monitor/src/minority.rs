@@ -85,8 +85,8 @@ pub(crate) async fn send_notifications(
 
 /// Returns an alarm if the score reports that there is no quorum.
 fn lost(score: &Score) -> Option<(Name, Alarm)> {
-    let line = score.lines.iter().find(|line| line.rule == MAJORITY)?;
-    line.troubles.first().map(|trouble| unwritten(line, trouble))
+    let line = score.groups.iter().find(|line| line.rule == MAJORITY)?;
+    line.problems.first().map(|problem| unwritten(line, problem))
 }
 
 async fn begun(client: &Client, here: &Name, loss: &mut QuorumLoss, now: WallTime) -> Result<(), Failure> {
@@ -126,7 +126,7 @@ fn to_message(QuorumLoss { cluster, alarm: (name, alarm), .. }: &QuorumLoss, end
 
 /// Returns whether this monitor is the first by name of those that it can reach.
 async fn is_first(client: &Client, here: &Name) -> Result<bool, Failure> {
-    let look = GetRequest { here: Some(false), ..GetRequest::named(Kind::Primary, PRIMARY) };
+    let look = GetRequest { local: Some(false), ..GetRequest::named(Kind::Primary, PRIMARY) };
     let primary = client.service("cluster").call::<Get>(look).await?.object;
     Ok(living(&primary).first().is_some_and(|first| *first == here.as_str()))
 }

@@ -131,7 +131,7 @@ fn is_open(tried: &Event, is_noted: bool, alarm: &Alarm) -> bool {
 fn remind(acting: &PrimaryState, wall: WallTime, tries: &mut BTreeMap<Event, Delivery>) {
     let began_ms = wall.0.saturating_sub(u64::try_from(acting.since.elapsed().as_millis()).unwrap_or(u64::MAX));
     let standing =
-        acting.alarms.iter().filter(|(_, alarm)| alarm.spec.ended_ms.is_none() && !alarm.spec.told.is_empty());
+        acting.alarms.iter().filter(|(_, alarm)| alarm.spec.ended_ms.is_none() && !alarm.spec.notified.is_empty());
     for (name, alarm) in standing {
         let event = event(name, alarm);
         let last_ms = tries.get(&event).map_or(0, |tried| tried.reminder_ms).max(began_ms);
@@ -145,7 +145,7 @@ fn remind(acting: &PrimaryState, wall: WallTime, tries: &mut BTreeMap<Event, Del
                 taken,
                 is_noted,
                 reminder_ms: until_ms,
-                ..Delivery::new(Some(alarm.spec.told.clone()), true)
+                ..Delivery::new(Some(alarm.spec.notified.clone()), true)
             };
         }
     }
@@ -168,15 +168,15 @@ fn due(
         let left = match (spec.ended_ms, tried.and_then(|tried| tried.left.clone())) {
             // The end is sent to the pipelines that have accepted the start.
             (Some(_), _) => {
-                let is_left = |told: &&Name| !spec.told_end.contains(told) && !has_taken(told);
-                Some(spec.told.iter().filter(is_left).cloned().collect())
+                let is_left = |told: &&Name| !spec.notified_resolved.contains(told) && !has_taken(told);
+                Some(spec.notified.iter().filter(is_left).cloned().collect())
             }
             (None, Some(left)) => Some(left),
-            (None, None) if spec.told.is_empty() && tried.is_none_or(|tried| tried.taken.is_empty()) => None,
+            (None, None) if spec.notified.is_empty() && tried.is_none_or(|tried| tried.taken.is_empty()) => None,
             // Pipelines that had not accepted the alarm from the previous primary receive it from this one.
             (None, None) if tried.is_none() && Duration::from_millis(wall.0.saturating_sub(spec.since_ms)) < TRIES => {
                 let message = message(&acting.cluster, name, alarm, false);
-                let others = acting.receivers.iter().filter(|(pipeline, _)| !spec.told.contains(pipeline));
+                let others = acting.receivers.iter().filter(|(pipeline, _)| !spec.notified.contains(pipeline));
                 Some(others.filter(|(_, receiver)| receiver.takes(&message)).map(|(name, _)| name.clone()).collect())
             }
             (None, None) => continue,
@@ -203,7 +203,7 @@ pub(crate) async fn hand_over(
     let telemetry = client.service("telemetry").deadline(DELIVER_LIMIT);
     let (mut taken, mut left) = (Vec::new(), Vec::new());
     for delivery in telemetry.call::<Deliver>(DeliverRequest { messages, pipelines }).await?.deliveries {
-        if delivery.is_taken {
+        if delivery.is_accepted {
             taken.push(delivery.pipeline);
         } else {
             // This is not a warning: warnings count as a problem of this service, but the pipeline reports the problem
@@ -270,10 +270,17 @@ fn to_message(cluster: &str, name: &Name, alarm: &Alarm, tried: &Delivery) -> Me
 async fn note(client: &Client, acting: &PrimaryState, tries: &mut BTreeMap<Event, Delivery>) {
     for ((name, _, is_over), tried) in tries.iter_mut().filter(|(_, tried)| !tried.is_noted) {
         let Some(Alarm { uid, spec, .. }) = acting.alarms.get(name) else { continue };
-        let (field, before) = if *is_over { ("told_end", &spec.told_end) } else { ("told", &spec.told) };
+        let (field, before) =
+            if *is_over { ("notified_resolved", &spec.notified_resolved) } else { ("notified", &spec.notified) };
         let fresh = tried.taken.iter().filter(|pipeline| !before.contains(pipeline));
         let all: Vec<&Name> = before.iter().chain(fresh).collect();
-        let request = UpdateRequest { kind: Kind::Alarm, uid: *uid, patch: json!({ field: all }), if_version: None };
+        let request = UpdateRequest {
+            kind: Kind::Alarm,
+            uid: *uid,
+            patch: json!({ field: all }),
+            runtime: None,
+            if_version: None,
+        };
         if let Err(failure) = client.service("cluster").call::<Update>(request).await {
             tracing::debug!(%failure, "cannot record which pipelines have accepted an alarm");
             return;
@@ -294,7 +301,7 @@ mod tests {
 
     fn alarm(more: &Value) -> Alarm {
         let mut spec = json!({
-            "by": 1, "rule": "away", "of": "node", "object": "n3", "severity": "error", "text": "it is down", "since_ms": 1, "count": 2,
+            "by": 1, "rule": "away", "object_kind": "node", "object": "n3", "severity": "error", "text": "it is down", "since_ms": 1, "count": 2,
         });
         acp_wire_model::merge(&mut spec, more);
         let (uid, version) = (acp_base::Uid::from_u128(1), 1);
@@ -328,8 +335,8 @@ mod tests {
 
     #[test]
     fn what_still_stands_after_a_mute_is_told_once_more() {
-        let (alarm, wall) = (alarm(&json!({ "told": ["mail"] })), WallTime(100_000));
-        let mute = |until_ms| MuteSpec { only: None, until_ms: Some(until_ms), note: String::new() };
+        let (alarm, wall) = (alarm(&json!({ "notified": ["mail"] })), WallTime(100_000));
+        let mute = |until_ms| MuteSpec { filter: None, until_ms: Some(until_ms), note: String::new() };
         let mut tries = BTreeMap::new();
         for (until_ms, reminders) in [(100_001, 0), (50_000, 0), (99_000, 1)] {
             let acting = acting(&alarm, vec![mute(until_ms)], BTreeMap::new());
@@ -351,7 +358,7 @@ mod tests {
     fn who_had_not_taken_it_is_tried_by_the_next_monitor_and_who_leaves_it_out_has_not_taken_it() {
         let only = |text: &str| Receiver { only: serde_json::from_value(text.into()).ok(), alive: None };
         let receivers = [("chat", only("severity=error")), ("later", only("severity=warning")), ("mail", only(""))];
-        let alarm = alarm(&json!({ "told": ["mail"] }));
+        let alarm = alarm(&json!({ "notified": ["mail"] }));
         let receivers = receivers.into_iter().map(|(pipeline, receiver)| (name(pipeline), receiver)).collect();
         let acting = acting(&alarm, Vec::new(), receivers);
         let expected = [(Some(vec![name("chat")]), vec![(name("a-1"), 2, false)])].into();

@@ -138,13 +138,13 @@ async fn unplaceable_if_lost(client: &Client) -> Result<BTreeMap<Name, String>, 
     let is_alone = outcomes.len() < 2;
     let told = |outcome: Outcome| {
         let node = outcome.change.strip_prefix("lose ")?.parse().ok()?;
-        let homeless = || outcome.stays.iter().filter(|stay| !stay.may_wait);
+        let homeless = || outcome.unmovable.iter().filter(|stay| !stay.may_wait);
         let first = homeless().next()?;
         let others = match homeless().map(|stay| stay.systems.len()).sum::<usize>() {
             0 | 1 => String::new(),
             all => format!(", and {} more have none either", all - 1),
         };
-        Some((node, format!("if it is lost, system {} has no place: {}{others}", first.systems.first()?, first.why)))
+        Some((node, format!("if it is lost, system {} has no place: {}{others}", first.systems.first()?, first.reason)))
     };
     Ok(outcomes.into_iter().filter(|_| !is_alone).filter_map(told).collect())
 }
@@ -172,9 +172,9 @@ async fn measure(
     }
     for (name, rule) in rules(client).await? {
         // The status of the rule contains the error.
-        let Ok(wanted) = conditions(rule.of, &rule.when) else { continue };
+        let Ok(wanted) = conditions(rule.object_kind, &rule.condition) else { continue };
         let mut hit = Vec::new();
-        match each(client, rule.of, wanted, |object| hit.push(object.uid)).await {
+        match each(client, rule.object_kind, wanted, |object| hit.push(object.uid)).await {
             Ok(()) => measured.take_declared(&name, &rule, hit),
             Err(failure) if matches!(failure.code, Code::Unavailable | Code::DeadlineExceeded) => return Err(failure),
             // A rejected rule must not block the others.
@@ -220,7 +220,7 @@ pub(crate) async fn each(
     selectors: Vec<Selector>,
     mut look: impl FnMut(&Object),
 ) -> Result<(), Failure> {
-    let request = ListRequest { kind: Some(kind), selectors, min_index: None, here: Some(false) };
+    let request = ListRequest { kind: Some(kind), selectors, min_index: None, local: Some(false) };
     let mut replies = client.service("cluster").stream::<List>(request).await?.bounded();
     while let Some(reply) = replies.next().await {
         reply?.objects.iter().for_each(&mut look);

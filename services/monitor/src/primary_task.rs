@@ -96,9 +96,9 @@ pub(crate) fn living(primary: &Object) -> BTreeSet<&str> {
 /// Returns the alarm settings of a pipeline, if it takes alarms. This does not parse the rest of the spec: it contains
 /// secrets, which the cluster service masks.
 fn receiver(spec: &Value) -> Option<Receiver> {
-    let is_one = spec["on"] != false && spec["takes"].as_array()?.iter().any(|taken| taken == ALARM);
-    let only = serde_json::from_value(spec["only"].clone()).ok().flatten();
-    let alive = spec["alive_s"].as_u64().map(Duration::from_secs);
+    let is_one = spec["on"] != false && spec["inputs"].as_array()?.iter().any(|taken| taken == ALARM);
+    let only = serde_json::from_value(spec["filter"].clone()).ok().flatten();
+    let alive = spec["heartbeat_s"].as_u64().map(Duration::from_secs);
     is_one.then_some(Receiver { only, alive })
 }
 
@@ -201,7 +201,8 @@ impl PrimaryTask {
             Kind::Rule => {
                 let read = object.spec_as().map_err(|error| error.to_string());
                 let read = read.and_then(|rule: RuleSpec| {
-                    conditions(rule.of, &rule.when).map_err(|failure| format!("when: {}", failure.message))
+                    conditions(rule.object_kind, &rule.condition)
+                        .map_err(|failure| format!("condition: {}", failure.message))
                 });
                 let status = RuleStatus { reason: read.err().unwrap_or_default(), observed: version };
                 self.places.reporter.put(object.kind, uid, None, Facet::Status, &status);
@@ -216,7 +217,7 @@ impl PrimaryTask {
             uid,
             None,
             Facet::Status,
-            &AlarmStatus { observed: version, gone_ms: None },
+            &AlarmStatus { observed: version, resolved_ms: None },
         );
     }
 
@@ -228,7 +229,7 @@ impl PrimaryTask {
             return self.stand(None).await;
         };
         self.places.reporter.put(Kind::Primary, uid, None, Facet::Stats, &PrimaryStats { score: score.score });
-        let status = AlarmStatus { observed: version, gone_ms: None };
+        let status = AlarmStatus { observed: version, resolved_ms: None };
         self.places.reporter.put(Kind::Primary, uid, None, Facet::Status, &status);
         if node != self.places.context.node() {
             self.rest();
@@ -277,7 +278,7 @@ impl PrimaryTask {
     fn report_resolved(&self) {
         let status = |(name, since): (&Name, WallTime)| {
             let alarm = self.alarms.get(name)?;
-            Some((alarm.uid, AlarmStatus { observed: alarm.version, gone_ms: Some(since.0) }))
+            Some((alarm.uid, AlarmStatus { observed: alarm.version, resolved_ms: Some(since.0) }))
         };
         let gone: BTreeMap<Uid, AlarmStatus> = self.rules.gone().filter_map(status).collect();
         self.places.reporter.retain(Kind::Alarm, |alarm| gone.contains_key(&alarm));
@@ -294,14 +295,14 @@ impl PrimaryTask {
         let is_gone = match member {
             Some(member) => {
                 !member.node.controller
-                    || member.judged.as_ref().is_some_and(|judged| judged.standing == MemberLiveness::Down)
+                    || member.liveness.as_ref().is_some_and(|judged| judged.state == MemberLiveness::Down)
             }
             None => !members.is_empty(),
         };
         if is_gone {
             return Ok(false);
         }
-        let look = GetRequest { here: Some(false), ..GetRequest::of(Kind::Primary, uid) };
+        let look = GetRequest { local: Some(false), ..GetRequest::of(Kind::Primary, uid) };
         let object = self.places.client.service("cluster").deadline(ORDER_LIMIT).call::<Get>(look).await?.object;
         Ok(living(&object).contains(node.as_str()))
     }
@@ -323,7 +324,8 @@ impl PrimaryTask {
         let cluster = self.places.client.service("cluster").deadline(ORDER_LIMIT);
         let ordered = match present {
             Some((uid, version)) => {
-                let request = UpdateRequest { kind: Kind::Primary, uid, patch: spec, if_version: Some(version) };
+                let request =
+                    UpdateRequest { kind: Kind::Primary, uid, patch: spec, runtime: None, if_version: Some(version) };
                 cluster.call::<Update>(request).await.map(drop)
             }
             None => {
@@ -350,7 +352,7 @@ impl PrimaryTask {
                 ordered.map(|_written| tracing::info!(%alarm, text, "an alarm has started"))
             }
             Order::Change(uid, version, patch) => {
-                let request = UpdateRequest { kind, uid, patch, if_version: Some(version) };
+                let request = UpdateRequest { kind, uid, patch, runtime: None, if_version: Some(version) };
                 cluster.call::<Update>(request).await.map(drop)
             }
             Order::Forget(kind, uid) => cluster.call::<Delete>(DeleteRequest { kind, uid }).await.map(drop),

@@ -116,8 +116,8 @@ impl Dhcp {
                 // The servers continue without the framework. Only the state of those that were never seen running is
                 // unknown.
                 for uid in wanted.keys() {
-                    let why = || (0, Err(format!("cannot get its state from the framework: {failure}")));
-                    next.servers.entry(*uid).or_insert_with(why);
+                    let reason = || (0, Err(format!("cannot get its state from the framework: {failure}")));
+                    next.servers.entry(*uid).or_insert_with(reason);
                 }
                 self.publish(next);
                 return false;

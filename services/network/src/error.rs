@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use acp_base::{Blame, Code, Failure, sentence};
+use acp_base::{Code, Failure, Party, sentence};
 use acp_io_netlink::{NetlinkError, TapError};
 
 /// Time for which a busy tap is retried. A killed QEMU releases it within milliseconds, but a large one needs longer to
@@ -96,11 +96,11 @@ impl From<OpenError> for Failure {
             OpenError::Asked(failure) => failure,
             OpenError::Unknown(_) => Self::not_found(message),
             OpenError::NoBridge { .. } | OpenError::SwitchDown { .. } => Self::unavailable(message),
-            OpenError::Clash(_) => Self::precondition(message).blame(Blame::Operator),
+            OpenError::Clash(_) => Self::precondition(message).responsible(Party::Operator),
             OpenError::Tap(TapError::Busy(_)) => Self::precondition(message),
             OpenError::Tap(TapError::BadName(_)) => Self::internal(message),
             OpenError::Tap(TapError::Device(_) | TapError::Refused { .. }) => {
-                Self::new(Code::FailedPrecondition, message).blame(Blame::Operator)
+                Self::new(Code::FailedPrecondition, message).responsible(Party::Operator)
             }
             OpenError::Attach(_) => Self::unavailable(message),
         }

@@ -151,7 +151,8 @@ impl PathFinder {
     }
 
     async fn nodes(&self) -> Result<Vec<Object>, Failure> {
-        let request = ListRequest { kind: Some(Kind::Node), selectors: Vec::new(), min_index: None, here: Some(false) };
+        let request =
+            ListRequest { kind: Some(Kind::Node), selectors: Vec::new(), min_index: None, local: Some(false) };
         self.client.service("cluster").deadline(ANSWER_TIME_MAX).list(request).await
     }
 

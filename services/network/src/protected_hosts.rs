@@ -106,7 +106,8 @@ impl HostFinder {
         }
         let service = |name| self.context.client.service(name).deadline(ANSWER_TIME_MAX);
         let members = service("agent").call::<ListMembers>(Empty {}).await?.nodes;
-        let request = ListRequest { kind: Some(Kind::Node), selectors: Vec::new(), min_index: None, here: Some(false) };
+        let request =
+            ListRequest { kind: Some(Kind::Node), selectors: Vec::new(), min_index: None, local: Some(false) };
         let nodes = service("cluster").list(request).await?;
         let mut reports: BTreeMap<Uid, GuestAccess> = nodes.iter().filter_map(report).collect();
         let (own, mut before) = (self.context.node_uid(), std::mem::take(known));

@@ -52,22 +52,22 @@ impl Reports {
         }
     }
 
-    /// Reports the state of all firewalls. `trouble` is the reason if the packet filter is not in its desired state.
-    pub(crate) fn firewalls(&mut self, desired: &DesiredState, trouble: Option<&str>) {
+    /// Reports the state of all firewalls. `problem` is the reason if the packet filter is not in its desired state.
+    pub(crate) fn firewalls(&mut self, desired: &DesiredState, problem: Option<&str>) {
         let mut before = std::mem::take(&mut self.firewalls);
         for (uid, firewall) in &desired.firewalls {
             let observed = before.remove(uid).unwrap_or(0);
-            let observed = if trouble.is_none() { firewall.version } else { observed };
+            let observed = if problem.is_none() { firewall.version } else { observed };
             let open = if desired.tracks_bridges { &[] } else { firewall.without_address.as_slice() };
             let reason = match open {
                 [] => String::new(),
                 open => format!("not effective for interfaces without an address: {}", open.join(", ")),
             };
             let status = FirewallStatus {
-                reason: trouble.map_or(reason, str::to_owned),
+                reason: problem.map_or(reason, str::to_owned),
                 observed,
                 nics: u32::try_from(firewall.guests.len() - open.len()).unwrap_or(u32::MAX),
-                holds: if desired.tracks_bridges { Reach::Everybody } else { Reach::OtherNetworks },
+                applies_to: if desired.tracks_bridges { Reach::All } else { Reach::OtherNetworks },
             };
             self.reporter.put(Kind::Firewall, *uid, None, Facet::Status, &status);
             self.firewalls.insert(*uid, observed);

@@ -238,8 +238,8 @@ impl Service {
     /// Returns the desired state of this node, or `None` until all specs have been received.
     fn desired(&self) -> Option<DesiredState> {
         let objects = &self.objects;
-        let is_coming = |system: &&SystemInput| objects.get(system.uid).is_none();
-        let coming = self.coming.values().filter(is_coming).cloned();
+        let is_incoming = |system: &&SystemInput| objects.get(system.uid).is_none();
+        let coming = self.coming.values().filter(is_incoming).cloned();
         let systems: Vec<SystemInput> = objects.all().into_iter().chain(coming).collect();
         let domain = || objects.all::<ZoneSpec>().into_iter().find(|zone| zone.name.as_str() == zone::DEFAULT);
         let protected = self.protected.borrow();

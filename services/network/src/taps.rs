@@ -30,14 +30,14 @@ use crate::{
 /// Returns a system that is being migrated to this node and is not declared here yet. The hypervisor stores specs with the
 /// IDs of other objects, and this service compares their names.
 pub(crate) fn coming_system(objects: &Mirror, request: &OpenTapRequest) -> Option<SystemInput> {
-    let IncomingSystem { name, mut spec } = request.coming.clone()?;
+    let IncomingSystem { name, mut spec } = request.incoming.clone()?;
     spec.names(&mut |_kind, name| {
         let object = name.as_str().parse().ok().and_then(|uid| objects.get(uid));
         if let Some(current) = object.and_then(|object| object.name.parse().ok()) {
             *name = current;
         }
     });
-    Some(SystemInput { uid: request.system, name, version: 0, spec })
+    Some(SystemInput { uid: request.system, name, version: 0, spec, runtime: Default::default() })
 }
 
 /// A tap according to the spec of its network interface.
@@ -59,11 +59,11 @@ pub(crate) struct TapPlan {
 impl TapPlan {
     /// Finds the network interface and its network.
     pub(crate) fn new(node: &Name, objects: &Mirror, request: &OpenTapRequest) -> Result<Self, OpenError> {
-        let OpenTapRequest { system: uid, nic, process, coming, queues } = request;
+        let OpenTapRequest { system: uid, nic, process, incoming, queues } = request;
         let system = objects.declared::<SystemSpec>(*uid).or_else(|| coming_system(objects, request));
         let system = system.ok_or_else(|| OpenError::Unknown(format!("this node does not know system {uid}")))?;
         let name = &system.name;
-        if coming.is_none() && system.spec.node != *node {
+        if incoming.is_none() && system.spec.node != *node {
             let message = format!("system {name} is pinned to node {}, but this is node {node}", system.spec.node);
             return Err(OpenError::Asked(Failure::precondition(message)));
         }

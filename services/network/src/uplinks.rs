@@ -89,7 +89,7 @@ enum Obstacle {
     /// The problem needs an operator.
     Lasting(String),
     /// The link was attached and then released, because the node lost its connection.
-    PutBack(String),
+    RolledBack(String),
 }
 
 impl From<StepError> for Obstacle {
@@ -170,7 +170,7 @@ impl Uplinks {
         for note in self.notes.all().into_iter().filter(|note| note.stage == Stage::Moving || !is_named(note)) {
             match self.give_back(&note).await {
                 Ok(()) => tracing::info!(link = note.link, network = %note.network, "released a link"),
-                Err(Obstacle::Passing(reason) | Obstacle::Lasting(reason) | Obstacle::PutBack(reason)) => {
+                Err(Obstacle::Passing(reason) | Obstacle::Lasting(reason) | Obstacle::RolledBack(reason)) => {
                     tracing::warn!(link = note.link, reason, "cannot release a link yet");
                     is_settled = false;
                 }
@@ -183,7 +183,7 @@ impl Uplinks {
         let network = note.network;
         let link = self.wire(network, &note.link).await?;
         let bridge = find(&self.netlink, &bridge_link(network)).await?.filter(|link| link.is_bridge_of(network));
-        match (link.filter(|_| !matches!(note.stage, Stage::PutBack { .. })), bridge) {
+        match (link.filter(|_| !matches!(note.stage, Stage::RolledBack { .. })), bridge) {
             (Some(link), Some(bridge)) => {
                 let on_bridge = self.netlink.holdings(bridge.index).await?;
                 let holdings = if note.stage == Stage::Moving { note.holdings().with(on_bridge) } else { on_bridge };
@@ -210,7 +210,7 @@ impl Uplinks {
                 Ok(()) => (UplinkState::Attached, String::new(), true),
                 Err(Obstacle::Passing(reason)) => (UplinkState::Waiting, reason, false),
                 Err(Obstacle::Lasting(reason)) => (UplinkState::Waiting, reason, true),
-                Err(Obstacle::PutBack(reason)) => (UplinkState::PutBack, reason, true),
+                Err(Obstacle::RolledBack(reason)) => (UplinkState::RolledBack, reason, true),
             };
             is_settled &= is_done;
             let report = Report { version: wish.version, state, reason, is_done };
@@ -249,8 +249,8 @@ impl Uplinks {
         let note = self.notes.get(network).cloned();
         let wire = BridgePort { netlink: &self.netlink, link, bridge, network };
         match note.as_ref().map(|note| &note.stage) {
-            Some(Stage::PutBack { version, reason }) if *version == wish.version && !is_port => {
-                return Err(Obstacle::PutBack(reason.clone()));
+            Some(Stage::RolledBack { version, reason }) if *version == wish.version && !is_port => {
+                return Err(Obstacle::RolledBack(reason.clone()));
             }
             // Either the host has added addresses to the link, or the link or its bridge was changed by another
             // program.
@@ -328,8 +328,8 @@ impl Uplinks {
         match turn(&self.context.node(), wish.version, &peers) {
             UplinkDecision::Begin => Ok(()),
             UplinkDecision::Wait(node) => {
-                let why = if is_silent && awaited.as_ref() == Some(&node) { ", which no longer responds" } else { "" };
-                let reason = format!("{name} is waiting until node {node} has connected its link{why}");
+                let note = if is_silent && awaited.as_ref() == Some(&node) { ", which no longer responds" } else { "" };
+                let reason = format!("{name} is waiting until node {node} has connected its link{note}");
                 self.awaited.insert(network, node);
                 Err(Obstacle::Passing(reason))
             }
@@ -379,9 +379,9 @@ impl Uplinks {
         if let Some(note) = self.notes.get(network).cloned() {
             self.give_back(&note).await?;
         }
-        let stage = Stage::PutBack { version: wish.version, reason: reason.clone() };
+        let stage = Stage::RolledBack { version: wish.version, reason: reason.clone() };
         self.notes.put(network, name, &Holdings::default(), stage)?;
-        Err(Obstacle::PutBack(reason))
+        Err(Obstacle::RolledBack(reason))
     }
 }
 

@@ -236,7 +236,7 @@ impl Api {
 
     /// Finds an object by its name, with the status reported by this node's services only; `None` if it does not exist.
     pub(crate) async fn find_here(&self, kind: Kind, name: &Name) -> Result<Option<Object>, Failure> {
-        let request = GetRequest { here: Some(true), ..GetRequest::named(kind, name) };
+        let request = GetRequest { local: Some(true), ..GetRequest::named(kind, name) };
         absent(self.cluster().call::<Get>(request).await.map(|reply| reply.object))
     }
 
@@ -257,12 +257,12 @@ impl Api {
 
     /// Returns the current index of the log. This needs the control plane. The requested object may be any object.
     pub(crate) async fn newest_index(&self, kind: Kind, uid: Uid) -> Result<u64, Failure> {
-        let request = GetRequest { linearizable: true, here: Some(true), ..GetRequest::of(kind, uid) };
+        let request = GetRequest { linearizable: true, local: Some(true), ..GetRequest::of(kind, uid) };
         self.cluster().call::<Get>(request).await.map(|reply| reply.index)
     }
 
     async fn get_uid(&self, kind: Kind, uid: Uid, linearizable: bool, here: bool) -> Result<Option<Object>, Failure> {
-        let request = GetRequest { linearizable, here: Some(here), uids: true, ..GetRequest::of(kind, uid) };
+        let request = GetRequest { linearizable, local: Some(here), uids: true, ..GetRequest::of(kind, uid) };
         absent(self.cluster().call::<Get>(request).await.map(|reply| reply.object))
     }
 
@@ -284,7 +284,7 @@ impl Api {
 }
 
 fn image_named(name: &Name) -> GetRequest {
-    GetRequest { here: Some(true), uids: true, ..GetRequest::named(Kind::Image, name) }
+    GetRequest { local: Some(true), uids: true, ..GetRequest::named(Kind::Image, name) }
 }
 
 /// A declared image of any node.

@@ -140,9 +140,9 @@ impl BlockPoolServer {
     /// Returns the pool and its warning, if its heartbeat works.
     fn healthy(&self) -> Result<(Arc<BlockPool>, String), Failure> {
         let pool = self.joined.lock().clone()?;
-        let failed = |why| {
+        let failed = |reason| {
             Failure::precondition(format!(
-                "cannot write to {} ({why}): {}",
+                "cannot write to {} ({reason}): {}",
                 self.spec.path.display(),
                 remedy(&self.spec)
             ))

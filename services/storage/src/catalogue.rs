@@ -25,7 +25,7 @@ const FILE: &str = "images.toml";
 pub(crate) struct Entry {
     /// Short description.
     #[serde(default)]
-    about: String,
+    description: String,
     /// URL of the image.
     pub(crate) url: String,
     /// Checksum, or the URL of a list that contains it.
@@ -41,7 +41,7 @@ pub(crate) async fn answer(api: Api) -> Result<CatalogueReply, Failure> {
     let known = read(&api).await?.into_iter();
     // URLs are shown without credentials, because everyone with the scope `read` may call this method.
     let shown = |url: &str| Source::parse(url).map(|source| source.to_string()).unwrap_or_default();
-    let images = known.map(|(name, Entry { about, url, .. })| KnownImage { name, about, url: shown(&url) });
+    let images = known.map(|(name, Entry { description, url, .. })| KnownImage { name, description, url: shown(&url) });
     Ok(CatalogueReply { images: images.collect() })
 }
 
@@ -87,7 +87,7 @@ mod tests {
             let proof = entry.checksum.unwrap_or_default();
             assert!(Source::parse(&entry.url).is_ok() && entry.url.starts_with("https://"), "{name}: {}", entry.url);
             assert!(proof.starts_with("https://") || proof.parse::<Checksum>().is_ok(), "{name}: {proof:?}");
-            assert!(!entry.about.is_empty(), "{name}");
+            assert!(!entry.description.is_empty(), "{name}");
         }
     }
 

@@ -178,7 +178,7 @@ pub(crate) async fn ensure_local(api: &Api, name: &Name, pool: Option<&Name>) ->
 pub(crate) async fn open(api: Api, call: Call<OpenImage>) -> Result<(OpenVolumeReply, Vec<OwnedFd>), Failure> {
     let Image { uid, spec, .. } = ensure_local(&api, &call.request.name, None).await?;
     let worker = api.worker(&spec.pool);
-    let order = worker::OpenRequest { file: image_file(uid), is_coming: false, made_for: None, owner: None };
+    let order = worker::OpenRequest { file: image_file(uid), is_incoming: false, created_for: None, owner: None };
     let (opened, fds) = api.await_reply(&spec.pool, worker.call_fds::<worker::Open>(order, Vec::new())).await?;
     Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))
 }
@@ -264,7 +264,7 @@ pub(crate) async fn delete(api: Api, call: Call<DeleteImage>) -> Result<Empty, F
 
 /// Lists the volumes that depend on an image: those of this node, and those that other nodes report.
 async fn above(api: &Api, name: &Name, uid: Uid) -> Result<(Vec<String>, Vec<String>), Failure> {
-    let request = ListRequest { kind: Some(Kind::Volume), selectors: Vec::new(), min_index: None, here: Some(false) };
+    let request = ListRequest { kind: Some(Kind::Volume), selectors: Vec::new(), min_index: None, local: Some(false) };
     let mut found = Vec::new();
     let (here, uid_text) = (api.node(), uid.to_string());
     for volume in api.cluster().list(request).await? {

@@ -18,7 +18,7 @@ pub(crate) fn pool(name: &str, scan: Option<&ScanReply>) {
     if let Some(scan) = scan {
         gauge("acp_storage_pool_capacity_bytes", scan.stats.capacity_bytes);
         gauge("acp_storage_pool_free_bytes", scan.stats.free_bytes);
-        gauge("acp_storage_pool_promised_bytes", scan.stats.promised_bytes);
+        gauge("acp_storage_pool_promised_bytes", scan.stats.provisioned_bytes);
         gauge("acp_storage_pool_volumes", u64::from(scan.stats.volumes));
         gauge("acp_storage_pool_images", u64::from(scan.stats.images));
     }

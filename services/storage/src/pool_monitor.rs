@@ -153,7 +153,7 @@ impl PoolMonitor {
                 Err(_) => (pause * 2).min(self.config.scan_interval()),
             };
             let is_hung = matches!(looked, Err(ScanError::Hung(_)));
-            self.say(looked.map_err(|trouble| self.sentence(&trouble)), &mut waiting).await;
+            self.say(looked.map_err(|problem| self.sentence(&problem)), &mut waiting).await;
             if is_hung {
                 is_spawned = false;
                 // Publish the failure first: it takes time to stop a hung worker, and callers must not see a ready pool meanwhile.
@@ -292,9 +292,9 @@ impl PoolMonitor {
     }
 
     /// Describes a problem for the status of the pool.
-    fn sentence(&self, trouble: &ScanError) -> String {
+    fn sentence(&self, problem: &ScanError) -> String {
         let limit = self.config.scan_limit_s;
-        match trouble {
+        match problem {
             ScanError::Unstarted(failure) => format!("its worker cannot be started: {failure}"),
             ScanError::Refused(failure) => failure.message.clone(),
             ScanError::Hung(failure) if failure.code != Code::DeadlineExceeded => {

@@ -39,7 +39,7 @@ const LEAVING_MAX: Duration = Duration::from_secs(10);
 const DIGITS: usize = 12;
 
 async fn declared(api: &Api, system: Uid) -> Result<GetReply, Failure> {
-    let request = GetRequest { here: Some(true), uids: true, ..GetRequest::of(Kind::System, system) };
+    let request = GetRequest { local: Some(true), uids: true, ..GetRequest::of(Kind::System, system) };
     api.cluster().call::<Get>(request).await
 }
 
@@ -109,7 +109,7 @@ pub(crate) async fn complete(api: Api, call: Call<CompleteReplica>) -> Result<Em
 fn mirrored(theirs: &Label, is_newest: bool, (source, here): (Uid, Uid)) -> Option<Label> {
     // The memory of a snapshot is not replicated.
     let consistency = if theirs.consistency == Consistency::Memory { Consistency::Crash } else { theirs.consistency };
-    let mut label = Label { consistency, begun_ms: None, replica: None, ..theirs.clone() };
+    let mut label = Label { consistency, started_ms: None, replica: None, ..theirs.clone() };
     label.base_for.remove(&here);
     label.with_base(source, is_newest)?.with_replica(Some(if is_newest {
         ReplicaPart::Newest
@@ -154,7 +154,7 @@ pub(crate) async fn leave(api: Api, call: Call<LeaveReplica>) -> Result<Empty, F
     let bases = layers
         .iter()
         .map(|found| &found.label)
-        .filter(|label| label.base_for.contains(&node) && label.begun_ms.is_none());
+        .filter(|label| label.base_for.contains(&node) && label.started_ms.is_none());
     // After an interrupted transfer there are two, and the other node has the older one.
     let base = bases.min_by_key(|label| label.taken_ms).map(|label| label.restore_point);
     for found in layers.iter().filter(|found| found.label.replica.is_none()) {
@@ -191,7 +191,7 @@ pub(crate) fn adopt(view: &View) -> Vec<(Name, KeepRequest)> {
     let layers = systems.into_iter().flat_map(|system| layers_of(view, system));
     let order = |found: LabelledLayer| {
         let (volume, layer, label) = (found.volume.to_string(), found.layer.0, found.label.with_replica(None));
-        (found.pool, KeepRequest { volume, layer, label, was: Some(found.label) })
+        (found.pool, KeepRequest { volume, layer, label, if_label: Some(found.label) })
     };
     layers.filter(|found| found.label.replica.is_some() && found.depth.is_some()).map(order).collect()
 }
@@ -208,7 +208,7 @@ pub(crate) fn all(view: &View, users: &Users, node: &Name) -> BTreeMap<Uid, Repl
             system_uid: label.system,
             restore_point: None,
             taken_ms: None,
-            places: Vec::new(),
+            volume_ids: Vec::new(),
             snapshots: Vec::new(),
             allocated_bytes: ByteSize(0),
             reason: match system {
@@ -227,7 +227,7 @@ pub(crate) fn all(view: &View, users: &Users, node: &Name) -> BTreeMap<Uid, Repl
     // As soon as one disk has the mark, all disks have arrived.
     for (pool, _info, label, (volume, _layer)) in parts() {
         let status = all.get_mut(&label.system).filter(|status| status.restore_point == Some(label.restore_point));
-        status.into_iter().for_each(|status| status.places.push(format!("{}/{volume}", view.pools[pool].uid)));
+        status.into_iter().for_each(|status| status.volume_ids.push(format!("{}/{volume}", view.pools[pool].uid)));
     }
     all
 }

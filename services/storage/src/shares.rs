@@ -60,7 +60,7 @@ async fn open(api: &Api, uid: Uid, spec: &ShareSpec) -> Result<(Empty, Vec<Owned
 /// Opens a share for a system.
 pub(crate) async fn open_share(api: Api, call: Call<OpenShare>) -> Result<(Empty, Vec<OwnedFd>), Failure> {
     let ShareRequest { share } = call.request;
-    let request = GetRequest { here: Some(true), uids: true, ..GetRequest::named(Kind::Share, &share) };
+    let request = GetRequest { local: Some(true), uids: true, ..GetRequest::named(Kind::Share, &share) };
     let found = find_declared(&api.cluster(), request).await?.object;
     let spec = found.spec_as::<ShareSpec>();
     let spec = spec.map_err(|error| Failure::internal(format!("the spec of share {share} cannot be read: {error}")))?;

@@ -21,7 +21,7 @@ use crate::{
     thin_pool::ThinPool,
     users::Users,
     view::{ImageView, PoolView, Status},
-    worker::LACKS_FILES,
+    worker::OUT_OF_INODES,
 };
 
 /// Keeps the published slots in line with the view.
@@ -134,7 +134,7 @@ impl Slots {
             let uid = volume_uid(pool.uid, &volume, identity(pool, info));
             let mut status = volume_status(name, &volume, info, images, failed);
             status.allocated_bytes.0 += below.get(&volume).copied().unwrap_or_default();
-            status.made_ms = first_made.get(&volume).copied().into_iter().chain(status.made_ms).min();
+            status.created_ms = first_made.get(&volume).copied().into_iter().chain(status.created_ms).min();
             let user = self.users.of(uid, &(name.clone(), volume.clone()), node);
             (status.node, status.unused_ms) = (node.cloned(), user.as_ref().and_then(|user| user.until_ms));
             status.system = user.map(|user| user.system);
@@ -155,14 +155,14 @@ impl Slots {
                 self.had.insert(*uid);
             }
             let is_missing = failed.is_empty() && !is_here;
-            let is_coming = is_missing && is_elsewhere(image);
+            let is_incoming = is_missing && is_elsewhere(image);
             let reason = match failed {
-                "" if is_coming => "its copy has not arrived from another node yet".to_owned(),
+                "" if is_incoming => "its copy has not arrived from another node yet".to_owned(),
                 "" => image_problem(*uid, image, pool),
                 failed => failed.to_owned(),
             };
             // A copy that was never here may still come from a node that is no longer in the image's list of nodes.
-            let is_awaited = is_coming || is_missing && !self.had.contains(uid);
+            let is_awaited = is_incoming || is_missing && !self.had.contains(uid);
             let observed = if is_awaited { 0 } else { image.version };
             let status = ImageStatus { present: reason.is_empty(), reason, observed };
             self.reporter.put(Kind::Image, *uid, None, Facet::Status, &status);
@@ -175,8 +175,8 @@ fn pool_status(pool: &PoolView) -> PoolStatus {
         Status::Failed { reason, .. } => (PoolState::Failed, reason.clone(), String::new()),
         Status::Ready(scan) if scan.is_read_only => (PoolState::Ready, read_only(&scan.path), scan.identity.clone()),
         Status::Ready(scan) if scan.is_full => (PoolState::Full, full(pool), scan.identity.clone()),
-        Status::Ready(scan) if scan.lacks_files => {
-            let reason = format!("no new disk, image or snapshot can be made there: {LACKS_FILES}");
+        Status::Ready(scan) if scan.is_out_of_inodes => {
+            let reason = format!("no new disk, image or snapshot can be made there: {OUT_OF_INODES}");
             (PoolState::Ready, reason, scan.identity.clone())
         }
         Status::Ready(scan) => (PoolState::Ready, scan.warning.clone(), scan.identity.clone()),
@@ -217,7 +217,7 @@ fn identity<'a>(pool: &PoolView, info: &'a FileInfo) -> &'a str {
 }
 
 /// Returns the creation time of a file, which is the last part of its identity.
-fn made_ms(identity: &str) -> Option<u64> {
+fn created_ms(identity: &str) -> Option<u64> {
     let (_number, born) = identity.split_once('-')?;
     u128::from_str_radix(born, 16).ok().and_then(|born| u64::try_from(born / 1_000_000).ok()).filter(|born| *born > 0)
 }
@@ -238,7 +238,7 @@ fn first_made(files: &[FileInfo]) -> BTreeMap<Name, u64> {
     let mut first = BTreeMap::new();
     for info in files.iter().filter(|info| info.file.kind == Kind::Volume) {
         if let (Some(PoolFile::Layer(volume, _)), Some(made)) =
-            (PoolFile::of_volume(&info.file.name), made_ms(&info.identity))
+            (PoolFile::of_volume(&info.file.name), created_ms(&info.identity))
         {
             first.entry(volume).and_modify(|first: &mut u64| *first = made.min(*first)).or_insert(made);
         }
@@ -266,7 +266,7 @@ fn volume_status(
         node: None,
         system: None,
         unused_ms: None,
-        made_ms: made_ms(&info.identity),
+        created_ms: created_ms(&info.identity),
         reason: if failed.is_empty() { info.reason.clone() } else { failed.to_owned() },
     }
 }
@@ -314,14 +314,14 @@ mod tests {
 
     #[test]
     fn a_volume_is_as_old_as_its_oldest_layer() {
-        let file = |name: &str, made_ms: u64| FileInfo {
+        let file = |name: &str, created_ms: u64| FileInfo {
             file: FileRef { kind: Kind::Volume, name: name.to_owned() },
             format: DiskFormat::Qcow2,
             virtual_size_bytes: ByteSize(0),
             allocated_bytes: ByteSize(0),
             file_bytes: ByteSize(0),
             backing: None,
-            identity: format!("7-{:x}", u128::from(made_ms) * 1_000_000),
+            identity: format!("7-{:x}", u128::from(created_ms) * 1_000_000),
             label: None,
             reason: String::new(),
         };

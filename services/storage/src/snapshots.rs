@@ -47,7 +47,7 @@ pub(crate) async fn freeze(api: Api, call: Call<FreezeVolume>) -> Result<(OpenVo
     let pool = api.fresh_pool(&request.pool).await?;
     let system = request.label.as_ref().map(|label| label.system);
     let name = api.pool_name(&request.pool);
-    let onto = request.back_to.as_ref().map(|snapshot| find(&pool, &name, &request.volume, snapshot, system));
+    let onto = request.revert_to.as_ref().map(|snapshot| find(&pool, &name, &request.volume, snapshot, system));
     let order = worker_api::FreezeRequest {
         volume: request.volume.to_string(),
         layer: request.layer,
@@ -141,7 +141,7 @@ pub(crate) async fn keep(api: Api, call: Call<KeepLayer>) -> Result<Empty, Failu
         volume: request.volume.to_string(),
         layer: request.layer,
         label: request.label,
-        was: None,
+        if_label: None,
     };
     let worker = api.worker(&request.pool);
     api.await_reply(&request.pool, worker.call::<worker_api::Keep>(order)).await?;
@@ -154,11 +154,11 @@ pub(crate) async fn relabel(
     api: &Api,
     pool: &Name,
     (volume, layer): (&Name, LayerId),
-    was: &Label,
+    if_label: &Label,
     label: Option<Label>,
 ) -> Result<(), Failure> {
-    let was = Some(was.clone());
-    let order = worker_api::KeepRequest { volume: volume.to_string(), layer: layer.0, label, was };
+    let if_label = Some(if_label.clone());
+    let order = worker_api::KeepRequest { volume: volume.to_string(), layer: layer.0, label, if_label };
     api.await_reply(pool, api.worker(pool).call::<worker_api::Keep>(order)).await.map(drop)
 }
 
@@ -267,25 +267,25 @@ pub(crate) fn labelled(view: &View) -> impl Iterator<Item = (&Name, &FileInfo, &
     files.filter_map(|(pool, info)| Some((pool, info, info.label.as_ref()?, layer(info)?)))
 }
 
-/// Returns the complete snapshots. The last disk of a snapshot gets a label without `begun_ms`.
+/// Returns the complete snapshots. The last disk of a snapshot gets a label without `started_ms`.
 fn whole<'a>(labels: impl Iterator<Item = &'a Label>) -> BTreeSet<Uid> {
-    labels.filter(|label| label.begun_ms.is_none()).map(snapshot_uid).collect()
+    labels.filter(|label| label.started_ms.is_none()).map(snapshot_uid).collect()
 }
 
 /// Decides about a provisional label, which was written before all disks of the snapshot had one, after the labelling was interrupted: it
 /// becomes final if the snapshot is complete, otherwise it is removed. Returns `None` if nothing has to change.
 fn settled(label: &Label, whole: &BTreeSet<Uid>, now: WallTime) -> Option<Option<Label>> {
-    let age = now.0.saturating_sub(label.begun_ms?);
+    let age = now.0.saturating_sub(label.started_ms?);
     let is_over = Duration::from_millis(age) >= LABELLING_MAX;
-    is_over.then(|| whole.contains(&snapshot_uid(label)).then(|| Label { begun_ms: None, ..label.clone() }))
+    is_over.then(|| whole.contains(&snapshot_uid(label)).then(|| Label { started_ms: None, ..label.clone() }))
 }
 
 /// Returns the requests that complete or undo interrupted snapshots, with their pools.
 pub(crate) fn settle(view: &View, now: WallTime) -> Vec<(Name, worker_api::KeepRequest)> {
     let whole = whole(labelled(view).map(|(_, _, label, _)| label));
     let order = |(pool, _, label, (volume, layer)): (&Name, &FileInfo, &Label, (Name, LayerId))| {
-        let (label, was) = (settled(label, &whole, now)?, Some(label.clone()));
-        Some((pool.clone(), worker_api::KeepRequest { volume: volume.to_string(), layer: layer.0, label, was }))
+        let (label, if_label) = (settled(label, &whole, now)?, Some(label.clone()));
+        Some((pool.clone(), worker_api::KeepRequest { volume: volume.to_string(), layer: layer.0, label, if_label }))
     };
     labelled(view).filter_map(order).collect()
 }
@@ -312,7 +312,7 @@ pub(crate) fn all(view: &View) -> BTreeMap<Uid, SnapshotStatus> {
             until_ms: label.until_ms,
             consistency: label.consistency,
             volumes: Vec::new(),
-            places: Vec::new(),
+            volume_ids: Vec::new(),
             schedule: label.schedule,
             is_orphaned: label.schedule.is_some_and(is_orphan),
             allocated_bytes: ByteSize(0),
@@ -320,7 +320,7 @@ pub(crate) fn all(view: &View) -> BTreeMap<Uid, SnapshotStatus> {
         });
         status.consistency = status.consistency.max(label.consistency);
         status.volumes.push(format!("{pool}/{volume}"));
-        status.places.push(format!("{}/{volume}", view.pools[pool].uid));
+        status.volume_ids.push(format!("{}/{volume}", view.pools[pool].uid));
         status.allocated_bytes.0 += info.allocated_bytes.bytes();
         if status.reason.is_empty() {
             status.reason.clone_from(&info.reason);
@@ -359,12 +359,12 @@ mod tests {
 
     #[test]
     fn an_interrupted_snapshot_is_completed_if_whole_or_deleted() {
-        let label = |snapshot: &str, begun_ms: Option<u64>| Label { begun_ms, ..Label::for_test(snapshot) };
+        let label = |snapshot: &str, started_ms: Option<u64>| Label { started_ms, ..Label::for_test(snapshot) };
         let files = [("a", "whole", None), ("b", "whole", Some(5)), ("a", "half", Some(5))];
         let labels: Vec<(String, Label)> = files
             .into_iter()
             .zip(1..)
-            .map(|((volume, snapshot, begun_ms), id)| (format!("{volume}@{id:08x}"), label(snapshot, begun_ms)))
+            .map(|((volume, snapshot, started_ms), id)| (format!("{volume}@{id:08x}"), label(snapshot, started_ms)))
             .collect();
         let whole = whole(labels.iter().map(|(_file, label)| label));
         let late = WallTime(5 + u64::try_from(LABELLING_MAX.as_millis()).expect("minutes"));

@@ -152,8 +152,8 @@ async fn reconcile(pool: &Pool, node: Uid, fitted_bytes: &mut Option<u64>) -> Re
     if *fitted_bytes != Some(usage.size_bytes) {
         match thin.grow(usage.size_bytes).await {
             Ok(()) => *fitted_bytes = Some(usage.size_bytes),
-            Err(why) if space.warning.is_empty() => {
-                space.warning = format!("cannot grow with the thin pool {thin}: {why}")
+            Err(reason) if space.warning.is_empty() => {
+                space.warning = format!("cannot grow with the thin pool {thin}: {reason}")
             }
             Err(_consequence) => {}
         }

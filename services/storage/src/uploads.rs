@@ -145,8 +145,8 @@ async fn add(api: &Api, request: UploadPartRequest, part: &[u8]) -> Result<Uid, 
     }
     if let Err(error) = write(upload, part).await {
         *slot = None;
-        let why = api.jobs.get(job).and_then(|job| job.error).map(|error| error.to_failure());
-        return Err(why.unwrap_or_else(|| Failure::unavailable(format!("the upload has ended: {error}"))));
+        let reason = api.jobs.get(job).and_then(|job| job.error).map(|error| error.to_failure());
+        return Err(reason.unwrap_or_else(|| Failure::unavailable(format!("the upload has ended: {error}"))));
     }
     upload.parts.push(digest);
     Ok(job)

@@ -146,6 +146,7 @@ mod tests {
                 uid: Uid::from_u128(2),
                 version: 1,
                 spec: serde_json::to_value(spec).expect("JSON"),
+                runtime: Default::default(),
                 slots: Vec::new(),
             }
         };

@@ -216,10 +216,11 @@ pub(crate) async fn check_unused(api: &Api, pool: &Name, volume: &Name) -> Resul
     };
     // This node may have been renamed since the daemon started.
     let here = api.node();
-    let request = ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index, here: Some(true) };
+    let request = ListRequest { kind: Some(Kind::System), selectors: Vec::new(), min_index, local: Some(true) };
     for system in api.cluster().list(request).await? {
         let Ok(spec) = system.spec_as::<SystemSpec>() else { continue };
-        let uses = spec.disks.0.values().flat_map(|disk| disk.places()).any(|place| place == (pool, volume));
+        let places = spec.disks.0.values().flat_map(|disk| disk.places());
+        let uses = places.chain(system.runtime.stale_volumes(&spec)).any(|place| place == (pool, volume));
         if (shared.is_some() || spec.node == here) && uses {
             let text = format!(
                 "volume {pool}/{volume} is a disk of system {}: detach it first with --unset disk.NAME, or delete the \
@@ -249,8 +250,8 @@ pub(crate) fn check_restored(api: &Api, pool: &Name, volume: &Name) -> Result<()
 pub(crate) async fn open(api: Api, call: Call<OpenVolume>) -> Result<(OpenVolumeReply, Vec<OwnedFd>), Failure> {
     let request = call.request;
     api.ready_pool(&request.pool).await?;
-    let OpenVolumeRequest { is_coming, made_for, owner, .. } = request;
-    let order = worker_api::OpenRequest { file: volume_file(&request.volume), is_coming, made_for, owner };
+    let OpenVolumeRequest { is_incoming, created_for, owner, .. } = request;
+    let order = worker_api::OpenRequest { file: volume_file(&request.volume), is_incoming, created_for, owner };
     let worker = api.worker(&request.pool);
     let (opened, fds) = api.await_reply(&request.pool, worker.call_fds::<worker_api::Open>(order, Vec::new())).await?;
     Ok((OpenVolumeReply { bases: opened.bases, layers: opened.layers }, fds))

@@ -47,13 +47,14 @@ pub use config::WorkerConfig;
 pub(crate) use drivers::ceph::rbd_access;
 pub use drivers::mount::main;
 pub(crate) use drivers::mount::{check_size, finds_nothing};
-pub(crate) use error::LACKS_FILES;
+pub(crate) use error::OUT_OF_INODES;
 pub use error::WorkerError;
 
 pub(crate) use images::digest::ZEROS_HASHED_MAX;
 
 use directory::Directory;
 use drivers::write_check;
+
 use images::scratch;
 use inventory::Inventory;
 use layers::{covered, reading};
@@ -121,7 +122,7 @@ impl Pool {
     }
 
     pub(crate) fn from_environment() -> Result<Self, Fatal> {
-        let wrong = |why: &dyn std::fmt::Display| Fatal::config(format!("{}: {why}", Self::VARIABLE));
+        let wrong = |reason: &dyn std::fmt::Display| Fatal::config(format!("{}: {reason}", Self::VARIABLE));
         let text = std::env::var(Self::VARIABLE).map_err(|error| wrong(&error))?;
         let pool: Self = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
         if pool.driver == PoolDriver::Directory {
@@ -247,7 +248,7 @@ impl Worker {
             capacity_bytes: space.capacity_bytes,
             free_bytes: space.usable_bytes(),
             used_percent: space.used_percent(),
-            promised_bytes: inventory.promised(),
+            provisioned_bytes: inventory.promised(),
             provisioned_percent: acp_wire_model::pool::provisioned_percent(inventory.promised(), space.capacity_bytes),
             volumes_bytes: inventory.taken(|place| !matches!(place, PoolFile::Image(_)) && !inventory.is_kept(place)),
             snapshots_bytes: inventory.taken(|place| inventory.is_kept(place)),
@@ -256,10 +257,10 @@ impl Worker {
             images,
         };
         let identity = directory.identity();
-        let (path, lacks_files, is_read_only) = (self.pool.path(), space.lacks_files(), space.is_read_only);
+        let (path, is_out_of_inodes, is_read_only) = (self.pool.path(), space.is_out_of_inodes(), space.is_read_only);
         let (warning, files) = (self.reservations.update(request.reserved, &inventory), inventory.infos());
         let warning = self.write_check.update(&directory, &files).unwrap_or(warning);
-        Ok(api::ScanReply { path, identity, is_full, lacks_files, is_read_only, warning, stats, files })
+        Ok(api::ScanReply { path, identity, is_full, is_out_of_inodes, is_read_only, warning, stats, files })
     }
 
     async fn remove(self, file: api::FileRef, is_check: bool) -> Result<Empty, WorkerError> {

@@ -112,12 +112,12 @@ impl Dashboard {
     /// messages.
     fn publish_changes(&self, now_ms: u64) -> Vec<Message> {
         let mut missed = Vec::new();
-        let silent_s = self.pipeline.spec.silent_s.map_or(SILENT_S, |seconds| seconds.get());
+        let stale_after_s = self.pipeline.spec.stale_after_s.map_or(SILENT_S, |seconds| seconds.get());
         let mut sources = self.sources.lock();
         let gone = sources.extract_if(.., |_name, source| source.heard.elapsed() > GONE);
         gone.for_each(|(_name, source)| self.reporter.remove(Kind::Source, source.uid));
         for (name, source) in sources.iter_mut() {
-            let is_silent = source.is_missed || source.heard.elapsed() > Duration::from_secs(silent_s.into());
+            let is_silent = source.is_missed || source.heard.elapsed() > Duration::from_secs(stale_after_s.into());
             if is_silent && !std::mem::replace(&mut source.is_missed, true) {
                 let (r#type, source) = (source.newest.r#type.clone(), name.clone());
                 missed.push(Message { r#type, source, sequence: None, time: Some(now_ms), body: silence() });
@@ -128,7 +128,7 @@ impl Dashboard {
                 body
             });
             let reason = if is_silent {
-                format!("it has not reported for more than {silent_s} s")
+                format!("it has not reported for more than {stale_after_s} s")
             } else {
                 source.too_large.clone()
             };

@@ -104,7 +104,7 @@ impl EventSender {
         if count > 0 {
             let rejected = in_parts(&self.pipeline, &self.target, messages, DELIVERY_LIMIT).await?;
             let progress = self.progress.update(uid, |progress| {
-                progress.taken += count - rejected;
+                progress.accepted += count - rejected;
                 progress.lost += rejected;
             });
             self.report.measure(progress, bounds(&self.intake.segments.borrow()).1);
@@ -151,7 +151,7 @@ impl EventSender {
     }
 
     async fn copy_cursor(&self, acp: &Connection, node: &Name) -> Result<(), Failure> {
-        let request = GetRequest { here: Some(false), ..GetRequest::of(Kind::Pipeline, self.pipeline.uid) };
+        let request = GetRequest { local: Some(false), ..GetRequest::of(Kind::Pipeline, self.pipeline.uid) };
         let (slots, reporter) = (acp.call::<Get>(CLUSTER, request).await?.object.slots, format!("telemetry@{node}"));
         let status = slots.iter().find(|slot| slot.facet == Facet::Status && slot.reporter == reporter);
         if let Some(cursor) = status.and_then(|slot| slot.data["event_cursor"].as_str()) {
@@ -184,7 +184,7 @@ impl EventSender {
         let (mut formatter, mut messages) = (EventFormatter::new(acp), Vec::new());
         for event in &events {
             let message = to_message(event, &mut formatter).await;
-            if self.pipeline.spec.only.as_ref().is_none_or(|only| only.holds(&message)) {
+            if self.pipeline.spec.filter.as_ref().is_none_or(|only| only.holds(&message)) {
                 messages.push(message);
             }
         }
@@ -205,8 +205,8 @@ async fn to_message(event: &Event, formatter: &mut EventFormatter) -> Message {
             body["fields"] = patch.as_object().into_iter().flat_map(|fields| fields.keys().cloned()).collect();
         }
     }
-    if let Some(why) = &event.refused {
-        (body["verb"], text) = (json!("refused"), format!("refused: {text}: {why}"));
+    if let Some(reason) = &event.refused {
+        (body["verb"], text) = (json!("refused"), format!("refused: {text}: {reason}"));
     }
     let by = event.entry.as_ref().map(|entry| format!("{}: ", entry.actor)).unwrap_or_default();
     (body["title"], body["text"]) = (json!(format!("{by}{text}")), json!(text));

@@ -176,7 +176,7 @@ async fn hand_over(
         let (state, told) = if is_taken { (PipelineState::Idle, String::new()) } else { (PipelineState::Failed, told) };
         report.set_state(Part::Alarms, state, &told);
     }
-    Delivery { pipeline: pipeline.name.clone(), is_taken: reason.is_empty(), reason }
+    Delivery { pipeline: pipeline.name.clone(), is_accepted: reason.is_empty(), reason }
 }
 
 fn check_count(count: usize) -> Result<(), Failure> {
@@ -261,7 +261,7 @@ mod tests {
             Ok(())
         }
         let r#type: acp_base::Name = "alarm".parse().expect("a name");
-        let spec = serde_json::from_value(json!({ "takes": ["alarm"] })).expect("a spec");
+        let spec = serde_json::from_value(json!({ "inputs": ["alarm"] })).expect("a spec");
         let pipeline = Pipeline { uid: Uid::from_u128(1), name: r#type.clone(), version: 1, spec };
         let message = Message { r#type, source: String::new(), sequence: None, time: None, body: json!({}) };
         let target = Target::Played(answer);

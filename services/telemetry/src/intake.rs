@@ -99,7 +99,7 @@ async fn write(mut queue: Queue, mut seen: Deduplicator, mut asked: mpsc::Receiv
                 }
             }
             let taken = fresh.len() - before;
-            replies.push((ask.answer, SendReply { taken: number(taken), repeated: number(total - taken) }));
+            replies.push((ask.answer, SendReply { accepted: number(taken), repeated: number(total - taken) }));
         }
         let work = tokio::task::spawn_blocking(move || {
             let written = if fresh.is_empty() { Ok(()) } else { queue.append(wall_now().0, boot_now(), &fresh) };

@@ -26,7 +26,7 @@ pub(crate) async fn send_measurements(client: Client, intake: Intake, known: wat
     loop {
         period.tick().await;
         let is_taken = known.borrow().iter().flat_map(|known| known.values()).any(|pipeline| {
-            pipeline.spec.on && pipeline.spec.takes.iter().any(|r#type| r#type.as_str() == SYSTEM_METRICS)
+            pipeline.spec.on && pipeline.spec.inputs.iter().any(|r#type| r#type.as_str() == SYSTEM_METRICS)
         });
         if !is_taken {
             continue;
@@ -45,7 +45,7 @@ pub(crate) async fn send_measurements(client: Client, intake: Intake, known: wat
 async fn measured(client: &Client) -> Result<Vec<Message>, Failure> {
     let mut messages = Vec::new();
     for kind in [Kind::Node, Kind::System] {
-        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, here: Some(true) };
+        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, local: Some(true) };
         messages.extend(client.service("cluster").list(request).await?.iter().filter_map(message));
     }
     Ok(messages)
@@ -89,7 +89,7 @@ mod tests {
             slot("hypervisor@n1", Facet::Stats, json!({"cpu_percent": 3.0})),
             slot("network@n1", Facet::Stats, json!({"rx_bytes_total": 7})),
         ];
-        let object = Object { kind, name, uid, version: 1, spec: json!({}), slots };
+        let object = Object { kind, name, uid, version: 1, spec: json!({}), runtime: Default::default(), slots };
         let said = message(&object).expect("it is measured");
         assert_eq!((said.source.as_str(), said.body), ("system/web", json!({"cpu_percent": 3.0, "rx_bytes_total": 7})));
         assert_eq!(message(&Object { slots: Vec::new(), ..object }), None, "it is another node's");

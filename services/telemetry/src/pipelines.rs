@@ -33,13 +33,13 @@ impl Pipeline {
     /// requests them separately.
     pub(crate) fn takes(&self, message: &Message) -> bool {
         let is_sign = message.r#type.as_str() == ALARM && message.body["state"] == ALIVE;
-        let is_chosen = || self.spec.only.as_ref().is_none_or(|only| only.holds(message));
-        message.r#type.as_str() != EVENT && self.spec.takes.contains(&message.r#type) && (is_sign || is_chosen())
+        let is_chosen = || self.spec.filter.as_ref().is_none_or(|only| only.holds(message));
+        message.r#type.as_str() != EVENT && self.spec.inputs.contains(&message.r#type) && (is_sign || is_chosen())
     }
 }
 
 impl From<DeclaredObject<PipelineSpec>> for Pipeline {
-    fn from(DeclaredObject { uid, name, version, spec }: DeclaredObject<PipelineSpec>) -> Self {
+    fn from(DeclaredObject { uid, name, version, spec, .. }: DeclaredObject<PipelineSpec>) -> Self {
         Self { uid, name, version, spec }
     }
 }
@@ -56,7 +56,7 @@ pub(crate) fn known(mirror: &Mirror) -> PipelineMap {
 /// Returns an error if no pipeline uses the message's type.
 pub(crate) fn check_type(known: &PipelineMap, r#type: &Name) -> Result<(), Failure> {
     let specs = || known.values().map(|pipeline| &pipeline.spec);
-    let types: BTreeSet<&Name> = specs().flat_map(|spec| spec.takes.iter().chain(&spec.gives)).collect();
+    let types: BTreeSet<&Name> = specs().flat_map(|spec| spec.inputs.iter().chain(&spec.output_type)).collect();
     // Alarms can wake people at night, so only the monitor may send them. Only nodes may send their own measurements.
     let of = match r#type.as_str() {
         ALARM => Some("the monitor"),
@@ -76,7 +76,7 @@ pub(crate) fn check_type(known: &PipelineMap, r#type: &Name) -> Result<(), Failu
     let names =
         if names.is_empty() { "there are none yet".to_owned() } else { format!("there are {}", names.join(", ")) };
     Err(Failure::invalid(format!(
-        "type: no pipeline takes or gives {:?}; {names}; a new one comes with its pipeline: acpctl pipeline create NAME --takes {type} ...",
+        "type: no pipeline takes or gives {:?}; {names}; a new one comes with its pipeline: acpctl pipeline create NAME --inputs {type} ...",
         r#type.as_str()
     )))
 }
@@ -90,13 +90,15 @@ mod tests {
     #[test]
     fn a_type_is_known_by_the_pipelines_that_have_it() {
         let (uid, name) = (Uid::from_u128(2), "p".parse().expect("a name"));
-        let spec = serde_json::from_value(json!({"takes": ["b"]})).expect("a spec");
+        let spec = serde_json::from_value(json!({"inputs": ["b"]})).expect("a spec");
         let known: PipelineMap = Arc::new(BTreeMap::from([(uid, Arc::new(Pipeline { uid, name, version: 1, spec }))]));
         check_type(&known, &"b".parse().expect("a name")).expect("taken");
         let refused = check_type(&known, &"a".parse().expect("a name")).expect_err("not known").message;
         assert!(refused.contains("there are b"), "{refused}");
         for own in [ALARM, EVENT] {
-            assert!(check_type(&known, &own.parse().expect("a name")).is_err_and(|why| why.message.contains("alone")));
+            assert!(
+                check_type(&known, &own.parse().expect("a name")).is_err_and(|reason| reason.message.contains("alone"))
+            );
         }
     }
 }

@@ -55,11 +55,11 @@ impl Process {
 
     /// Returns the program's output after the line `kept`, which is already on disk. Waits for new output for at most
     /// `wait`.
-    pub(crate) async fn fetch(&self, kept: u64, wait: Duration) -> Result<FetchReply, Failure> {
+    pub(crate) async fn fetch(&self, stored: u64, wait: Duration) -> Result<FetchReply, Failure> {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let service = self.ready().await?.deadline(wait + SLACK);
-        let kept = if self.is_new.swap(false, Ordering::Relaxed) { 0 } else { kept };
-        self.noted(service.call::<Fetch>(FetchRequest { kept, wait_ms }).await).await
+        let stored = if self.is_new.swap(false, Ordering::Relaxed) { 0 } else { stored };
+        self.noted(service.call::<Fetch>(FetchRequest { stored, wait_ms }).await).await
     }
 
     /// Delivers messages. Returns when they were accepted.

@@ -93,7 +93,7 @@ impl Producer {
             let taken = self.intake.take(messages.clone()).await;
             taken.inspect_err(|failure| self.report.set_state(Part::Program, PipelineState::Failed, &failure.message))
         };
-        let taken = persistently(PAUSE, "space for messages", take).await.taken;
+        let taken = persistently(PAUSE, "space for messages", take).await.accepted;
         self.progress.update(self.pipeline.uid, |progress| progress.given += u64::from(taken));
         refused
     }
@@ -101,7 +101,7 @@ impl Producer {
     /// Converts a line into a message. The line is a complete message or only its body.
     fn message(&self, line: &Line) -> Result<Message, String> {
         let own = format!("{}@{}", self.pipeline.name, self.context.node());
-        let gives = self.pipeline.spec.gives.clone().ok_or("it gives no messages")?;
+        let gives = self.pipeline.spec.output_type.clone().ok_or("it gives no messages")?;
         let shown = || line.text.chars().take(80).collect::<String>();
         let value: Value = serde_json::from_str(&line.text)
             .map_err(|error| format!("its output is not JSON ({error}): {}", shown()))?;

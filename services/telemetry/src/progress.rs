@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct Progress {
     /// Number of the next message that the pipeline has not received yet.
     pub(crate) next: u64,
-    pub(crate) taken: u64,
+    pub(crate) accepted: u64,
     pub(crate) given: u64,
     pub(crate) lost: u64,
 }

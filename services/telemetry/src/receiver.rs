@@ -248,7 +248,7 @@ impl Receiver {
     fn note(&self, next: u64, taken: u64, lost: u64) {
         let progress = self.progress.update(self.pipeline.uid, |progress| {
             progress.next = progress.next.max(next);
-            progress.taken += taken;
+            progress.accepted += taken;
             progress.lost += lost;
         });
         if lost > 0 {

@@ -81,10 +81,10 @@ impl Report {
     pub(crate) fn measure(&self, progress: Progress, end: u64) {
         let stats = PipelineStats {
             runs_total: self.said.lock().runs,
-            given_total: progress.given,
-            taken_total: progress.taken,
+            produced_total: progress.given,
+            received_total: progress.accepted,
             lost_total: progress.lost,
-            waiting: if self.pipeline.spec.takes.is_empty() { 0 } else { end.saturating_sub(progress.next) },
+            waiting: if self.pipeline.spec.inputs.is_empty() { 0 } else { end.saturating_sub(progress.next) },
         };
         self.reporter.put(Kind::Pipeline, self.pipeline.uid, None, Facet::Stats, &stats);
     }

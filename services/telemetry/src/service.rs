@@ -174,7 +174,7 @@ impl Service {
         }
         if is_here {
             self.work_here(&pipeline, &report, from, &ended);
-        } else if !pipeline.spec.takes.is_empty() {
+        } else if !pipeline.spec.inputs.is_empty() {
             let nodes = pipeline.spec.nodes.as_deref().unwrap_or_default();
             let target = Target::elsewhere(self.context.client.clone(), &self.here, nodes);
             self.receive(&pipeline, target, report, from, false, &ended);
@@ -190,7 +190,7 @@ impl Service {
             return self.receive(pipeline, Target::Dashboard(dashboard), report.clone(), from, false, ended);
         }
         let process = Arc::new(Process::new(self.context.client.clone(), Arc::clone(pipeline)));
-        let is_kept = spec.run.is_some() && (spec.takes.is_empty() || spec.to.is_some() || spec.gives.is_some());
+        let is_kept = spec.run.is_some() && (spec.inputs.is_empty() || spec.to.is_some() || spec.output_type.is_some());
         if is_kept {
             let giver = Producer {
                 pipeline: Arc::clone(pipeline),
@@ -213,7 +213,7 @@ impl Service {
             };
             self.spawn("events", ended, sender.run(self.here.clone()));
         }
-        if !spec.takes.is_empty() {
+        if !spec.inputs.is_empty() {
             self.receive(pipeline, Target::Process(process), report.clone(), from, !is_kept, ended);
         }
     }
@@ -276,10 +276,10 @@ impl Service {
     async fn replay(&mut self, uid: Uid, since_ms: u64) -> Result<(), Failure> {
         let working = self.working.get(&uid).map(|working| Arc::clone(&working.pipeline));
         let pipeline = working.ok_or_else(|| Failure::not_found("there is no such pipeline"))?;
-        if pipeline.spec.takes.is_empty() {
+        if pipeline.spec.inputs.is_empty() {
             return Err(Failure::precondition(format!("pipeline {} takes no messages", pipeline.name)));
         }
-        if pipeline.spec.takes.len() == 1 && pipeline.spec.takes_events() {
+        if pipeline.spec.inputs.len() == 1 && pipeline.spec.takes_events() {
             return Err(Failure::precondition("events cannot be replayed; to read them again: acpctl event list"));
         }
         let segments = Arc::clone(&self.intake.segments.borrow());
@@ -308,5 +308,5 @@ impl Service {
 /// of this node.
 fn is_on(spec: &PipelineSpec) -> bool {
     let up_ms = boot_now().as_nanos() / 1_000_000;
-    spec.on && (spec.start == Start::WithNode || spec.started_ms > wall_now().0.saturating_sub(up_ms))
+    spec.on && (spec.start == Start::Automatic || spec.started_ms > wall_now().0.saturating_sub(up_ms))
 }

@@ -81,7 +81,7 @@ async fn forward(
     let request = DeliverRequest { messages, pipelines: Some(vec![pipeline.name.clone()]) };
     let reply = client.on(Some(node)).service("telemetry").deadline(within).call::<Deliver>(request).await?;
     match reply.deliveries.into_iter().find(|delivery| delivery.pipeline == pipeline.name) {
-        Some(delivery) if delivery.is_taken => Ok(()),
+        Some(delivery) if delivery.is_accepted => Ok(()),
         Some(delivery) => Err(Failure::precondition(format!("{node}: {}", delivery.reason))),
         None => Err(Failure::unavailable(format!("{node} does not know the pipeline yet"))),
     }

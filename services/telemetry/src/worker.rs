@@ -123,7 +123,7 @@ impl Worker {
 
     async fn fetch(self, call: Call<Fetch>) -> Result<FetchReply, Failure> {
         self.work()?;
-        let (kept, wait) = (call.request.kept, Duration::from_millis(call.request.wait_ms).min(WAIT_MAX));
+        let (kept, wait) = (call.request.stored, Duration::from_millis(call.request.wait_ms).min(WAIT_MAX));
         tokio::select! {
             reply = self.output.fetch(kept, wait) => Ok(reply),
             // A drain does not wait for further output of the program.

@@ -153,10 +153,10 @@ impl Agent {
         let answer = answer.map_err(|_elapsed| silent())?;
         let answer = answer.map_err(|error| Failure::unavailable(format!("the guest's agent is gone: {error}")))?;
         match &answer["error"]["desc"] {
-            Value::String(why) => {
+            Value::String(reason) => {
                 // The text comes from the guest and is shown on a terminal.
-                let why: String = why.chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
-                Err(Failure::precondition(format!("the guest's agent refuses: {why}")))
+                let reason: String = reason.chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
+                Err(Failure::precondition(format!("the guest's agent refuses: {reason}")))
             }
             _ => Ok(answer["return"].clone()),
         }

@@ -224,7 +224,8 @@ async fn execute(
     request: ExecuteRequest,
 ) -> Result<(ExecuteReply, impl FnOnce(UpgradedStream) -> ClientFuture + Send), Failure> {
     let ExecResult { status, output, errors, is_cut } = agent.execute(&request.program, &request.arguments).await?;
-    let reply = ExecuteReply { status, output_bytes: length(&output), errors_bytes: length(&errors), is_cut };
+    let reply =
+        ExecuteReply { status, output_bytes: length(&output), errors_bytes: length(&errors), is_truncated: is_cut };
     Ok((reply, send([output, errors].concat())))
 }
 

@@ -184,11 +184,11 @@ async fn migrated(machine: &Machine) -> Result<(), Failure> {
         match text(&migration["status"]).as_str() {
             "completed" => return Ok(()),
             status @ ("failed" | "cancelled") => {
-                let why = text(&migration["error-desc"]);
-                return Err(Failure::unavailable(if why.is_empty() {
+                let reason = text(&migration["error-desc"]);
+                return Err(Failure::unavailable(if reason.is_empty() {
                     format!("the migration has {status}")
                 } else {
-                    why
+                    reason
                 }));
             }
             _ => next_step(&mut steps).await,
@@ -240,8 +240,8 @@ async fn wait_for_unplug(machine: &Machine, command: &Command, device: &str) -> 
     let mut ask_at = Instant::now();
     while present(machine).await?.iter().any(|(id, _kind)| id == device) {
         if Instant::now() >= deadline {
-            let why = format!("the guest has not released {device} within {} s", LET_GO_MAX.as_secs());
-            return Err(Failure::new(Code::DeadlineExceeded, why));
+            let reason = format!("the guest has not released {device} within {} s", LET_GO_MAX.as_secs());
+            return Err(Failure::new(Code::DeadlineExceeded, reason));
         }
         if Instant::now() >= ask_at {
             ask_at = Instant::now() + ASK_AGAIN;

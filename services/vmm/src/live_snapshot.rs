@@ -228,11 +228,11 @@ impl DiskSwitcher {
         let (begun, mut is_stopped) = (Instant::now(), false);
         loop {
             let migration = self.machine.run("query-migrate", Value::Null, None).await?;
-            let why = migration["error-desc"].as_str().unwrap_or("QEMU does not say why");
+            let reason = migration["error-desc"].as_str().unwrap_or("QEMU does not say why");
             match migration["status"].as_str().unwrap_or_default() {
                 "completed" => return Ok(()),
                 "failed" | "cancelled" => {
-                    return Err(Failure::unavailable(format!("its memory cannot be written: {why}")));
+                    return Err(Failure::unavailable(format!("its memory cannot be written: {reason}")));
                 }
                 _ if begun.elapsed() >= MEMORY_MAX => {
                     let text = format!("its memory was not written within {} s", MEMORY_MAX.as_secs());

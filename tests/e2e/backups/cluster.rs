@@ -90,7 +90,7 @@ fn at_random(cluster: &Cluster) -> Result<()> {
         patiently(home, &["backup", "create", "far/rover"])?;
         let all = cluster.json(home, &["backup", "list", "far/rover"])?;
         let newest = all.as_array().and_then(|all| all.last()).context("a backup is listed")?;
-        let read = newest["effort"]["read_bytes"].as_u64().context("it has an effort")?;
+        let read = newest["statistics"]["read_bytes"].as_u64().context("it has an effort")?;
         ensure!(round == 0 || read <= 32 << 20, "round {round}: the increment has read {read} bytes");
         known.insert(newest["id"].as_str().context("an id")?.to_owned(), frozen(cluster, home, newest)?);
     }

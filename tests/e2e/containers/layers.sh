@@ -76,7 +76,7 @@ wait_for sh -c 'acpctl -o json repository show nas | grep \"ready\"'
 a backup create nas/scribe
 inside scribe 'echo saved > /b/word'
 a backup create nas/scribe
-read_bytes=$(a -o json backup list nas/scribe | field '[-1]["effort"]["read_bytes"]')
+read_bytes=$(a -o json backup list nas/scribe | field '[-1]["statistics"]["read_bytes"]')
 [ "$read_bytes" -le $((32 << 20)) ] || fail "the increment has read $read_bytes bytes"
 
 step "the server is killed while the container writes"

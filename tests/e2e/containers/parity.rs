@@ -16,6 +16,7 @@ cases! {
         a_failing_health_check_does_not_stop_the_program: checks;
         a_container_waits_for_its_dependencies: dependencies;
         a_new_image_runs_no_old_code: new_images;
+        a_container_on_hold_runs_no_program_until_its_restart: hold;
     }
 }
 
@@ -76,7 +77,7 @@ impl<'a> Bench<'a> {
 
 /// Program that counts its starts. Its check counts its runs, and passes while the file `ready` exists.
 const COUNTED: &str = "--image box --command \"sh -c 'echo >> /starts; exec busybox sleep 1000'\" \
-    --check \"sh -c 'echo >> /checks; test -e /ready'\" --check-every 1s --check-failures 1 --check-grace 1s";
+    --check \"sh -c 'echo >> /checks; test -e /ready'\" --check-interval 1s --check-failures 1 --check-grace 1s";
 
 fn checks(world: &World) -> Result<()> {
     let bench = Bench::new(world)?;
@@ -185,7 +186,7 @@ fn new_images(world: &World) -> Result<()> {
         bench.run(&format!("system update {name} --image two"), 0, "")?;
         bench.inside(name, state, "2 1 rows\n")?;
         bench.run(&format!("system log {name}"), 0, "set aside for 7 days")?;
-        bench.run(&format!("system update {name} --back"), 0, "")?;
+        bench.run(&format!("system update {name} --rollback"), 0, "")?;
         bench.inside(name, state, "1 1 rows note\n")?;
     }
     // The same holds without `update`, and a new disk takes over the files of the volume.
@@ -203,4 +204,26 @@ fn new_images(world: &World) -> Result<()> {
     bench.inside("app-web", "echo kept > /cache/file; echo note > /note", "")?;
     apply("two")?;
     bench.inside("app-web", &format!("{state}; busybox cat /cache/file"), "2 1\nkept\n")
+}
+
+fn hold(world: &World) -> Result<()> {
+    let bench = Bench::new(world)?;
+    let program = "--command \"sh -c 'echo ran > /note; exec busybox sleep 1000'\"";
+    bench.run("system create held --image box --firmware uefi", 64, "vm.firmware: containers do not support")?;
+    bench.run(&format!("system create held --image box {program} --apart group --stop-time 2s"), 0, "")?;
+    let version = || Ok::<_, anyhow::Error>(world.node.json(&["system", "show", "held"])?["version"].clone());
+    let declared = version()?;
+    bench.run("system start held --hold", 0, "")?;
+    bench.wait("held", r#""healthy":true"#)?;
+    bench.inside("held", "busybox cat /note 2>&- || true", "")?;
+    bench.run("system list --where hold=yes --where anti_affinity=group", 0, "held")?;
+    bench.run("system start held", 4, "to start its program: acpctl system restart held")?;
+    bench.run("system restart held", 0, "")?;
+    bench.wait("held", r#""healthy":true"#)?;
+    bench.inside("held", "busybox cat /note", "ran\n")?;
+    bench.run("system start held --hold", 4, "it is running")?;
+    bench.run("system forget-copy held root", 4, "has no unused copy")?;
+    bench.run("event list", 0, "no longer on hold")?;
+    ensure!(version()? == declared, "a hold has changed the version of the spec");
+    Ok(())
 }

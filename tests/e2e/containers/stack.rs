@@ -165,7 +165,7 @@ fn updates(world: &World) -> Result<()> {
     shop.registry.publish(world, "VERSION=2")?;
     shop.run("system update shop-db", 0, &["runs image box-1_2"])?;
     shop.run("apply -f DIR --plan", 0, &["no changes"])?;
-    shop.run("system update shop-db --back", 0, &["uses image box-1 again"])?;
+    shop.run("system update shop-db --rollback", 0, &["uses image box-1 again"])?;
     shop.inside("shop-db", "echo $VERSION; busybox cat /data/starts", "\n\n\n")?;
 
     // What a version that never becomes healthy has written is undone.

@@ -182,7 +182,7 @@ async fn has_a_members_rights_alone(link: &Link, door: &AgentAddress) -> Result<
     let ours = granted(call(&mut hub, "acp.hub.GetStatus", json!({})).await?)?["cluster"]["uid"].clone();
     let spec = json!({ "nodes": ["n1"] });
     let pool = json!({ "type": "create", "kind": "pool", "name": "foreign", "uid": Uid::from_u128(0x0001_0007), "spec": spec });
-    let horizon = json!({ "type": "horizon", "epoch": epoch, "reason": "recover" });
+    let horizon = json!({ "type": "end_epoch", "epoch": epoch, "reason": "recover" });
     for action in [pool, horizon] {
         let entry = json!({ "actor": "root", "request": "", "action": action });
         let reply = granted(call(&mut hub, "acp.hub.Propose", json!({ "entries": [entry] })).await?)?;

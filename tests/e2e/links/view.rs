@@ -31,13 +31,13 @@ pub(super) fn seen_from_everywhere(cluster: &Cluster) -> Result<()> {
 
 fn noted_and_forgotten(cluster: &Cluster, told: &Path) -> Result<()> {
     cluster.run(NodeId::N3, &["role", "set", "seen", "--nodes", "n2,n3"])?;
-    wait_told(told, &["came"])?;
+    wait_told(told, &["added"])?;
     cluster.run(NodeId::N3, &["node", "set", "n3", "rack=7", "zone=west"])?;
     wait_found(cluster, &[Some("n3")])?;
     cluster.run(NodeId::N2, &["node", "set", "n3", "--unset", "tag.rack,tag.zone"])?;
     wait_found(cluster, &[])?;
     cluster.run(NodeId::N3, &["role", "set", "seen", "--nodes", "n2"])?;
-    wait_told(told, &["came", "went"])?;
+    wait_told(told, &["added", "removed"])?;
     cluster.run(NodeId::N3, &["role", "set", "seen", "--nodes", ""]).map(drop)
 }
 

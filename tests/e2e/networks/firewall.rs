@@ -37,7 +37,7 @@ fn rules_hold(dir: &Path, lab: &Path) -> Result<()> {
     let acpctl = |words: &str| exec(&[&["acpctl"], &*words.split(' ').collect::<Vec<_>>()].concat());
     import(dir, &exec)?;
     acpctl("firewall create web")?;
-    ensure!(acpctl("firewall list")?.contains("everybody"), "this kernel cannot keep firewalls within a network");
+    ensure!(acpctl("firewall list")?.contains("all"), "this kernel cannot keep firewalls within a network");
     for (name, firewall) in [("a", ",firewall=web"), ("b", "")] {
         let words = format!(
             "system create {name} --type container --image box --memory 64MiB --nic default{firewall} --start --command"

@@ -146,7 +146,7 @@ fn debian(world: &World) -> Result<()> {
     ensure!(said.starts_with("web\n") && said.contains(ROUTER) && said.contains("198.18.8.80"), "by DHCP: {said}");
 
     site.acpctl(&format!("network set servers {SERVERS}"))?;
-    site.acpctl(&format!("system set web --nic servers,address={STATIC} --stop-time 20m"))?;
+    site.acpctl(&format!("system set web --nic servers,address={STATIC} --stop-timeout 20m"))?;
     site.acpctl("system restart web")?;
     let said = site.ssh(&key, STATIC, "ip route show default; resolvectl dns")?;
     let is_right = said.contains("198.18.9.53") && said.contains(ROUTER) && !said.contains("via 198.18.9.1");

@@ -31,13 +31,13 @@ fn events(cluster: &Cluster) -> Result<()> {
     let others: Vec<NodeId> = NodeId::ALL.into_iter().filter(|at| *at != primary).collect();
     let run = |words: &[&str]| cluster.run(others[0], words).map(drop);
     let declare = |name: &str| run(&["element", "create", name, "--type", "ups"]);
-    let takes = ["--takes", "event", "--run", "cat >&2"];
+    let takes = ["--inputs", "event", "--run", "cat >&2"];
     run(&[&["pipeline", "create", "once"], &takes[..]].concat())?;
-    run(&[&["pipeline", "create", "role", "--nodes", "n1,n2,n3", "--only", "kind=element"], &takes[..]].concat())?;
+    run(&[&["pipeline", "create", "role", "--nodes", "n1,n2,n3", "--filter", "kind=element"], &takes[..]].concat())?;
     for at in NodeId::ALL {
         wait_until_got(cluster, &[at], "role", &["begin"])?;
     }
-    run(&["pipeline", "create", "hook", "--takes", "other", "--to", "http://127.0.0.1:1/hidden"])?;
+    run(&["pipeline", "create", "hook", "--inputs", "other", "--to", "http://127.0.0.1:1/hidden"])?;
     run(&["pipeline", "set", "hook", "--to", "http://127.0.0.1:2/hidden"])?;
     declare("a")?;
     wait_until_got(cluster, &[primary], "once", &["begin", "create a"])?;

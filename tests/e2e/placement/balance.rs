@@ -31,15 +31,15 @@ fn rebalances(cluster: &Cluster) -> Result<()> {
 
 fn on_request(cluster: &Cluster) -> Result<()> {
     says(cluster, "node set n2 ssd=yes", "n2")?;
-    create(cluster, "db --only ssd=yes --together shop --cpu-max 50%")?;
-    create(cluster, "web --together shop")?;
+    create(cluster, "db --node-selector ssd=yes --affinity shop --cpu-max 50%")?;
+    create(cluster, "web --affinity shop")?;
     ensure!([home(cluster, "db")?, home(cluster, "web")?] == ["n2"; 2], "they are not on n2");
     says(
         cluster,
-        "system create other --only ssd=yes --on n1",
-        "n1 does not match --only ssd=yes (it has no tag ssd)",
+        "system create other --node-selector ssd=yes --on n1",
+        "n1 does not match --node-selector ssd=yes (it has no tag ssd)",
     )?;
-    says(cluster, "system set db --only sdd=yes", "each of n1, n2, n3 does not match")?;
+    says(cluster, "system set db --node-selector sdd=yes", "each of n1, n2, n3 does not match")?;
     says(cluster, "system move db n1", "n1 does not match")?;
     says(cluster, "node balance", "no migration is needed")?;
 
@@ -48,16 +48,16 @@ fn on_request(cluster: &Cluster) -> Result<()> {
     says(
         cluster,
         "node balance",
-        "db: n2 -> n3, copies 64MiB of memory\n  n2 does not match --only ssd=yes (it has ssd=no)",
+        "db: n2 -> n3, copies 64MiB of memory\n  n2 does not match --node-selector ssd=yes (it has ssd=no)",
     )?;
     ensure!(home(cluster, "db")? == "n2", "a plan has migrated db");
     cluster.run(NodeId::N1, &["node", "balance", "--apply"])?;
     ensure!([home(cluster, "db")?, home(cluster, "web")?] == ["n3"; 2], "they are not on n3");
-    says(cluster, "why web", "from n2 to n3: rebalancing: the --together group shop is split")?;
+    says(cluster, "why web", "from n2 to n3: rebalancing: the --affinity group shop is split")?;
     wait_for_cgroup(cluster, "db", QUOTA, &["50000"])?;
 
-    says(cluster, "system set web --apart web", "web")?;
-    create(cluster, "web-2 --apart web --on n3 --balance=no")?;
+    says(cluster, "system set web --anti-affinity web", "web")?;
+    create(cluster, "web-2 --anti-affinity web --on n3 --balance=no")?;
     says(cluster, "node balance", "web stays: rebalancing migrates it only once a day")
 }
 
@@ -66,9 +66,9 @@ fn in_a_window(cluster: &Cluster) -> Result<()> {
     let leader = cluster.leader()?;
     let source = NodeId::ALL.into_iter().find(|at| *at != leader).context("there are three nodes")?;
     for name in ["dns-1", "dns-2"] {
-        create(cluster, &format!("{name} --apart dns --on {}", source.name()))?;
+        create(cluster, &format!("{name} --anti-affinity dns --on {}", source.name()))?;
     }
-    says(cluster, &format!("window create night --at {} --does balance --paused", time_of_day()?), "night")?;
+    says(cluster, &format!("window create night --at {} --tasks balance --paused", time_of_day()?), "night")?;
     let request = json!({ "name": "dns-1", "to": leader.name() });
     let said = format!("{:?}", cluster.call(source, "cluster", "acp.cluster.BalanceSystem", request.clone()));
     ensure!(said.contains("while a window with balance is open"), "a closed window has allowed a migration: {said}");
@@ -80,7 +80,7 @@ fn in_a_window(cluster: &Cluster) -> Result<()> {
         let home = home(cluster, "dns-1").map_err(|error| format!("{error:#}"))?;
         if home == source.name() { Err(home) } else { Ok(()) }
     })?;
-    says(cluster, "why dns-1", "several systems of the --apart group dns")
+    says(cluster, "why dns-1", "several systems of the --anti-affinity group dns")
 }
 
 /// A node whose memory is nearly all reserved gets a plan that relieves it.
@@ -109,7 +109,7 @@ fn in_a_failover(cluster: &Cluster) -> Result<()> {
     cluster.kill(NodeId::N3)?;
     leaves_n3("web")?;
     ensure!(home(cluster, "db")? == "n3", "db is on a node without its tag");
-    says(cluster, "why db", "does not match --only ssd=yes")?;
+    says(cluster, "why db", "does not match --node-selector ssd=yes")?;
     says(cluster, "node set n1 ssd=yes", "n1")?;
     ensure!(leaves_n3("db")? == "n1", "db is on a node without its tag");
     Ok(())

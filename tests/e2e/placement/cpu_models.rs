@@ -30,7 +30,7 @@ fn story(cluster: &Cluster) -> Result<()> {
     let run = |line: &str| cluster.run(NodeId::N1, &line.split(' ').collect::<Vec<_>>());
     let has = |name: &str, model: &str| {
         let spec = cluster.json(NodeId::N1, &["system", "show", name])?["spec"].clone();
-        ensure!(spec["cpu_model"] == model, "{name} should have {model}: {spec}");
+        ensure!(spec["vm"]["cpu_model"] == model, "{name} should have {model}: {spec}");
         Ok(())
     };
     wait_for_models(cluster, ["x86-64-v3"; 3])?;
@@ -54,7 +54,7 @@ fn story(cluster: &Cluster) -> Result<()> {
     run("system create late --on n1 --memory 64MiB --start")?;
     has("late", "x86-64-v2")?;
     run("node set n3 --tag fast")?;
-    run("system create fast --only fast --memory 64MiB")?;
+    run("system create fast --node-selector fast --memory 64MiB")?;
     has("fast", "x86-64-v3")?;
     run("system move late n2")?;
     ensure!(!cpu_option(cluster, "late")?.contains("+avx"), "the guest has more features than its model");

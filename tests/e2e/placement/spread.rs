@@ -24,8 +24,8 @@ const POOL: &str = "only-n2";
 
 fn spread_and_leave(cluster: &Cluster) -> Result<()> {
     for name in NAMES {
-        let said =
-            cluster.run(NodeId::N1, &["system", "create", name, "--apart", "spread", "--disk", "root,size=8MiB"])?;
+        let said = cluster
+            .run(NodeId::N1, &["system", "create", name, "--anti-affinity", "spread", "--disk", "root,size=8MiB"])?;
         ensure!(said.contains(&format!("is created on {}", home(cluster, name)?)), "unexpected output: {said:?}");
     }
     let homes = NAMES.iter().map(|name| home(cluster, name)).collect::<Result<BTreeSet<_>>>()?;
@@ -49,8 +49,8 @@ fn spread_and_leave(cluster: &Cluster) -> Result<()> {
     cluster.run(NodeId::N1, &["pool", "create", POOL, "--nodes", "n2"])?;
     let create = ["system", "create", "picky", "--disk", "root,size=8MiB,pool=only-n2"];
     let said = cluster.acpctl(NodeId::N1, &create)?.stderr;
-    for why in ["each of n1, n3 has no pool only-n2", "n2 is drained"] {
-        ensure!(said.contains(why), "unexpected output: {said:?} instead of {why:?}");
+    for reason in ["each of n1, n3 has no pool only-n2", "n2 is drained"] {
+        ensure!(said.contains(reason), "unexpected output: {said:?} instead of {reason:?}");
     }
     cluster.run(NodeId::N1, &["node", "undrain", "n2"])?;
     cluster.run(NodeId::N1, &create)?;

@@ -85,7 +85,7 @@ impl<'a> Writer<'a> {
             let system = self.world.node.json(&["system", "show", self.name])?;
             let disk = &system["spec"]["disks"]["root"];
             ensure!(
-                [&disk["moving_to"], &disk["leftover_in"], &system["status"]["job"]]
+                [&disk["moving_to"], &system["runtime"]["stale_copies"], &system["status"]["job"]]
                     .iter()
                     .all(|field| field.is_null()),
                 "{system}"

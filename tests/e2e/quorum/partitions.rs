@@ -48,7 +48,7 @@ fn cut_in_two(five: &Five) -> Result<()> {
     let second = others(&[leader, HOST])[0];
     let minority = if leader == HOST { vec![HOST, second] } else { vec![HOST, leader] };
     let majority = others(&minority);
-    five.run(1, &["pipeline", "create", TOLD, "--takes", "alarm", "--run", "cat >&2"])?;
+    five.run(1, &["pipeline", "create", TOLD, "--inputs", "alarm", "--run", "cat >&2"])?;
     let registers = Registers::declare(five)?;
     registers.beside(|registers| {
         registers.wait_acknowledged(LIMIT)?;
@@ -210,7 +210,7 @@ fn tells_age(five: &Five, node: usize, cut_at: Instant) -> Result<()> {
     let cut_off = cut_at.elapsed();
     let ages = [
         ("members", five.call(node, "agent", "acp.agent.ListMembers", json!({}))?["age_ms"].take()),
-        ("objects", five.status(node)?["heard_ms"].take()),
+        ("objects", five.status(node)?["contact_age_ms"].take()),
     ];
     for (what, age) in ages {
         let age = age.as_u64().map(Duration::from_millis).with_context(|| format!("no age of {what} on n{node}"))?;

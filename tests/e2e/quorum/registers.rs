@@ -146,7 +146,8 @@ impl<'a> Registers<'a> {
                 let source = action["patch"]["source"].as_str().unwrap_or_default();
                 let value = source.strip_prefix('v').and_then(|digits| digits.parse().ok());
                 if action["uid"] == **uid && value.is_some_and(|value| shown.contains(&value)) {
-                    let refused = entry["refused"].as_str().map(|why| format!(" refused: {why}")).unwrap_or_default();
+                    let refused =
+                        entry["refused"].as_str().map(|reason| format!(" refused: {reason}")).unwrap_or_default();
                     found.push(format!("{index} {source}{refused}"));
                 }
             }

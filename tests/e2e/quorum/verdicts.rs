@@ -36,17 +36,17 @@ fn silence(five: &Five) -> Result<()> {
         let since = Instant::now();
         let judged = until(five, leader, node, "down", LIMIT)?;
         took.push(since.elapsed());
-        let why = judged["evidence"].as_str().unwrap_or_default().to_owned();
+        let reason = judged["evidence"].as_str().unwrap_or_default().to_owned();
         ensure!(
-            why.contains("reported down by n") && why.ends_with("; it does not answer"),
-            "n{node} is down for {why:?}"
+            reason.contains("reported down by n") && reason.ends_with("; it does not answer"),
+            "n{node} is down for {reason:?}"
         );
         let shown = five.json(leader, &["node", "show", &format!("n{node}")])?;
         let status = &shown["status"];
         ensure!(status["state"] == "down" && status["reason"].to_string().contains("reported down by n"), "{status}");
         for other in others(&[node, leader]) {
             let judged = verdict(five, leader, other)?;
-            ensure!(judged["standing"] == "online", "n{other} is reachable, but is reported as {judged}");
+            ensure!(judged["state"] == "online", "n{other} is reachable, but is reported as {judged}");
         }
         five.heal()?;
         until(five, leader, node, "online", ONLINE_MAX)?;
@@ -67,7 +67,7 @@ fn told(five: &Five, leader: usize, begun: u64, cut: &[usize]) -> Result<()> {
     let events = |at: usize| -> Result<Vec<String>> {
         let rows = five.json(at, &["event", "list", "--from", &from, "--limit", "1000"])?;
         let is_verdict = |row: &&Value| row["action"]["type"] == "verdict" && row["refused"].is_null();
-        let what = |row: &Value| row["what"].as_str().unwrap_or_default().to_owned();
+        let what = |row: &Value| row["description"].as_str().unwrap_or_default().to_owned();
         Ok(rows.as_array().into_iter().flatten().filter(is_verdict).map(what).collect())
     };
     let whole = |events: &[String]| {
@@ -110,7 +110,7 @@ fn told(five: &Five, leader: usize, begun: u64, cut: &[usize]) -> Result<()> {
 fn until(five: &Five, leader: usize, node: usize, wanted: &str, limit: Duration) -> Result<Value> {
     wait_for(&format!("n{node} to be {wanted}"), limit, || {
         let judged = verdict(five, leader, node).map_err(|error| format!("{error:#}"))?;
-        if judged["standing"] == wanted { Ok(judged) } else { Err(judged.to_string()) }
+        if judged["state"] == wanted { Ok(judged) } else { Err(judged.to_string()) }
     })
 }
 
@@ -118,5 +118,5 @@ fn verdict(five: &Five, leader: usize, node: usize) -> Result<Value> {
     let listed = five.call(leader, "hub", "acp.hub.ListNodes", json!({}))?;
     let name = format!("n{node}");
     let found = listed["nodes"].as_array().into_iter().flatten().find(|one| one["node"]["name"] == *name);
-    found.map(|found| found["judged"].clone()).with_context(|| format!("{name} is not in {listed}"))
+    found.map(|found| found["liveness"].clone()).with_context(|| format!("{name} is not in {listed}"))
 }

@@ -166,7 +166,7 @@ fn forged_contexts(cluster: &Cluster) -> Result<()> {
     let forged: [Value; 11] = [
         json!({ "node": other.node }),
         json!({ "node": other.node, "relayed": true }),
-        json!({ "newcomer": true }),
+        json!({ "is_joining": true }),
         json!({ "node": "n2" }),
         json!({ "principal": admin }),
         json!({ "caller": "root", "uid": 0 }),

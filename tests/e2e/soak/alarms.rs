@@ -42,7 +42,7 @@ const TOLD_LIMIT: Duration = Duration::from_secs(150);
 
 fn alarms(five: &Five) -> Result<()> {
     let rounds = usize::try_from(ROUNDS * times()?)?;
-    five.run(1, &["pipeline", "create", TOLD, "--takes", "alarm", "--run", "cat >> told"])?;
+    five.run(1, &["pipeline", "create", TOLD, "--inputs", "alarm", "--run", "cat >> told"])?;
     let uid = five.json(1, &["pipeline", "show", TOLD])?["uid"].as_str().context("it has one")?.replace('-', "");
     let before = five.json(1, &["primary", "show", "monitor"])?["version"].as_u64().context("it has a version")?;
     let mut standing = Vec::new();
@@ -50,7 +50,7 @@ fn alarms(five: &Five) -> Result<()> {
     for round in 0..rounds {
         let primary = primary(five, asked)?;
         let [other, third] = others(&[primary, last])[..2] else { bail!("there are five nodes") };
-        let trouble = begin(five, other, round)?;
+        let problem = begin(five, other, round)?;
         let acting = monitor(five, primary)?;
         match round % 8 {
             2 => {
@@ -68,13 +68,13 @@ fn alarms(five: &Five) -> Result<()> {
                 replaced?;
             }
             0 | 3 | 5 => {
-                wait_for(&format!("{trouble} to be reported"), LIMIT, || is_told(five, &uid, &trouble))?;
+                wait_for(&format!("{problem} to be reported"), LIMIT, || is_told(five, &uid, &problem))?;
                 // The monitor has sent the alarm but has not recorded this yet.
                 acting.signal(Signal::KILL)?;
             }
             _ => acting.signal(Signal::KILL)?,
         }
-        standing.push(trouble);
+        standing.push(problem);
         if let Some(old) = standing.len().checked_sub(LASTS)
             && is_told(five, &uid, &standing[old]).is_ok()
         {
@@ -83,9 +83,9 @@ fn alarms(five: &Five) -> Result<()> {
         (asked, last) = (other, primary);
     }
     wait_for("every problem to be reported", TOLD_LIMIT, || {
-        standing.iter().try_for_each(|trouble| is_told(five, &uid, trouble))
+        standing.iter().try_for_each(|problem| is_told(five, &uid, problem))
     })?;
-    standing.iter().try_for_each(|trouble| end(five, asked, trouble))?;
+    standing.iter().try_for_each(|problem| end(five, asked, problem))?;
     wait_for("every end to be reported", TOLD_LIMIT, || is_over(&told(five, &uid)?, rounds))?;
     for (id, marks) in told(five, &uid).map_err(anyhow::Error::msg)? {
         let unmarked = marks.iter().filter(|is_repeated| !**is_repeated).count();
@@ -174,14 +174,14 @@ fn told(five: &Five, uid: &str) -> Result<BTreeMap<Event, Vec<bool>>, String> {
     Ok(told)
 }
 
-fn is_told(five: &Five, uid: &str, trouble: &str) -> Result<(), String> {
+fn is_told(five: &Five, uid: &str, problem: &str) -> Result<(), String> {
     let told = told(five, uid)?;
-    let is_there = told.keys().any(|(object, state, _)| object == trouble && state == "begun");
-    if is_there { Ok(()) } else { Err(format!("{trouble} is not among {} events", told.len())) }
+    let is_there = told.keys().any(|(object, state, _)| object == problem && state == "begun");
+    if is_there { Ok(()) } else { Err(format!("{problem} is not among {} events", told.len())) }
 }
 
 /// Checks that there were notifications about this number of problems, and about the end of each.
-fn is_over(told: &BTreeMap<Event, Vec<bool>>, troubles: usize) -> Result<(), String> {
+fn is_over(told: &BTreeMap<Event, Vec<bool>>, problems: usize) -> Result<(), String> {
     let with = |wanted: &str| -> BTreeSet<(&str, &str)> {
         let events = told.keys().filter(|(_, state, _)| state == wanted);
         events.map(|(object, state, id)| (object.as_str(), id.trim_end_matches(state.as_str()))).collect()
@@ -189,10 +189,10 @@ fn is_over(told: &BTreeMap<Event, Vec<bool>>, troubles: usize) -> Result<(), Str
     let (begun, over) = (with("begun"), with("over"));
     let objects: BTreeSet<&str> = begun.iter().map(|(object, _)| *object).collect();
     let open: Vec<_> = begun.difference(&over).collect();
-    if objects.len() == troubles && open.is_empty() {
+    if objects.len() == problems && open.is_empty() {
         Ok(())
     } else {
-        Err(format!("{} of {troubles} were reported, and the end of {open:?} is missing", objects.len()))
+        Err(format!("{} of {problems} were reported, and the end of {open:?} is missing", objects.len()))
     }
 }
 

@@ -71,9 +71,9 @@ pub(super) fn must(layout: &Layout, words: &[String]) -> Result<()> {
 fn failure(said: &CommandOutput) -> Result<Answer> {
     let found = said.stderr.lines().rev().find_map(|line| serde_json::from_str::<Value>(line).ok());
     let text = |key: &str| found.as_ref().and_then(|error| error[key].as_str().map(str::to_owned));
-    let why = || format!("acpctl ended with {} and said {:?}", said.status, said.stderr);
-    let message = text("message").with_context(why)?;
+    let reason = || format!("acpctl ended with {} and said {:?}", said.status, said.stderr);
+    let message = text("message").with_context(reason)?;
     // An error of a failpoint can replace any other, including one after a change.
-    let is_unchanged = text("changed").with_context(why)? == "none" && !message.contains(FAILPOINT);
-    Ok(Answer::Failed { code: text("code").with_context(why)?, message, is_unchanged })
+    let is_unchanged = text("changed").with_context(reason)? == "none" && !message.contains(FAILPOINT);
+    Ok(Answer::Failed { code: text("code").with_context(reason)?, message, is_unchanged })
 }

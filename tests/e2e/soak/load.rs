@@ -135,7 +135,7 @@ fn operate(door: &NodeAccess, shared: &Shared, client: usize, model: &mut Model,
                 if answer.is_excused() || is_answer_of_the_model(&answer) { Ok(()) } else { Err(answer.brief()) }
             },
         )
-        .map_err(|why| anyhow::anyhow!("{line}: {why}"))?;
+        .map_err(|reason| anyhow::anyhow!("{line}: {reason}"))?;
     if verb == Verb::Start && answer == Answer::Done {
         model.items[at].qemu = process(&door.home, &model.items[at].name);
     }

@@ -31,8 +31,8 @@ fn messages(programs: &Programs) -> Result<()> {
     let disk = Mount::small(&node.layout().state().join("telemetry"), "12m")?;
     fs::write(node.layout().etc().join("telemetry.toml"), "queue_bytes_max = 4194304\n")?;
     node.boot()?;
-    node.run(&["pipeline", "create", "good", "--takes", "m", "--run", "cat >> taken"])?;
-    node.run(&["pipeline", "create", "dead", "--takes", "m", "--to", "http://127.0.0.1:9/"])?;
+    node.run(&["pipeline", "create", "good", "--inputs", "m", "--run", "cat >> taken"])?;
+    node.run(&["pipeline", "create", "dead", "--inputs", "m", "--to", "http://127.0.0.1:9/"])?;
     let uid = node.json(&["pipeline", "show", "good"])?["uid"].as_str().context("it has one")?.replace('-', "");
     let secret = node.run(&["key", "create", "sender", "--scope", "send"])?;
     let mut refused = 0;
@@ -59,7 +59,7 @@ fn messages(programs: &Programs) -> Result<()> {
         let stats = node.json(&["pipeline", "show", "dead"]).map_err(|error| error.to_string())?["stats"].clone();
         let count = |field: &str| stats[field].as_u64().unwrap_or(0);
         let all = count("lost_total") + count("waiting");
-        if count("taken_total") == 0 && all == sent { Ok(()) } else { Err(format!("{stats} of {sent}")) }
+        if count("received_total") == 0 && all == sent { Ok(()) } else { Err(format!("{stats} of {sent}")) }
     })?;
     node.run(&["--yes", "service", "stop", "telemetry"])?;
     disk.end()?;

@@ -69,7 +69,7 @@ fn job(number: u128, percent: u64, text: &str) -> Value {
 
 /// Waits until a node has received this progress of a job.
 fn wait_percent(five: &Five, node: usize, number: u128, percent: u64) -> Result<()> {
-    let asked = json!({ "kind": "job", "uid": Uid::from_u128(number), "here": false });
+    let asked = json!({ "kind": "job", "uid": Uid::from_u128(number), "local": false });
     wait_for(&format!("n{node} to receive {percent}"), LIMIT, || {
         let got = five.call(node, "cluster", "acp.cluster.Get", asked.clone()).map_err(|error| format!("{error:#}"))?;
         if got["object"]["slots"][0]["data"]["percent"] == percent { Ok(()) } else { Err(got.to_string()) }

@@ -189,7 +189,7 @@ fn moved(routed: &RoutedLab) -> Result<()> {
     for (from, to, expected) in [(3, 1, "relay"), (1, 3, "relay"), (3, 2, "unicast"), (4, 3, "unicast")] {
         wait_for(&format!("n{from} to receive n{to} over the expected path"), LIMIT, || {
             let way = way(&routed.five, from, to).map_err(|error| format!("{error:#}"))?;
-            if way["way"] == expected && way["is_whole"] == true { Ok(()) } else { Err(way.to_string()) }
+            if way["route"] == expected && way["is_synced"] == true { Ok(()) } else { Err(way.to_string()) }
         })?;
     }
     routed.switch(HOST, "still", "start")?;

@@ -19,18 +19,18 @@ SPECS = {
     "network": {"address": "10.97.9.1/24"},
     "system": {"disks": {"root": {"image": "demo"}}, "nics": {"default": {}}},
     "firewall": {"rules": {"web": {"protocol": "tcp", "port": 80}}},
-    "pipeline": {"takes": ["order"], "to": "https://example.org/a", "environment": {"TOKEN": "a"}},
+    "pipeline": {"inputs": ["order"], "to": "https://example.org/a", "environment": {"TOKEN": "a"}},
     "zone": {"domain": "example.org", "records": {"www": {"to": "10.0.0.9"}}},
     "ingress": {"host": "example.org", "systems": ["behind"]},
     "provider": {"issuer": "https://127.0.0.1:1", "client_id": "acp", "client_secret": "a"},
     "registry": {"host": "registry.example.org", "user": "a", "password": "b"},
     "grant": {"groups": ["none"], "may": "read"},
     "primary": {"node": "n1"},
-    "rule": {"of": "system", "when": "state=paused"},
+    "rule": {"object_kind": "system", "condition": "state=paused"},
     "repository": {"location": "/srv/generated"},
     "schedule": {"systems": "none-*"},
     "element": {"type": "ups"},
-    "window": {"at": "02:00", "does": ["balance"], "paused": True},
+    "window": {"at": "02:00", "tasks": ["balance"], "paused": True},
 }
 
 with urlopen(f"{URL}/v1/openapi.json") as response:

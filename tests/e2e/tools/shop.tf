@@ -40,7 +40,7 @@ resource "acp_system" "shop" {
   nics = {
     lan = { network = acp_network.shop.name, firewall = acp_firewall.shop.name, mac = "52:54:00:AA:BB:0C", trusted = false }
   }
-  cloud = { password = "$6$salt$hush" }
+  vm = { cloud_init = { password = "$6$salt$hush" } }
   notes = { description = "", tags = { prod = "", rack = 12 } }
 }
 
@@ -72,11 +72,11 @@ resource "acp_pipeline" "shop" {
 
 resource "acp_rule" "shop" {
   name = "shop"
-  of   = "system"
-  when = "state=paused"
+  object_kind = "system"
+  condition = "state=paused"
 }
 
 resource "acp_mute" "shop" {
   name = "shop"
-  only = "at=n9"
+  filter = "at=n9"
 }

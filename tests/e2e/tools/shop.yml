@@ -19,7 +19,7 @@
           nics: {lan: {network: played}}
           notes: {tags: {prod: "", rack: "12"}}
         secrets:
-          cloud: {password: $6$salt$hush}
+          vm: {cloud_init: {password: $6$salt$hush}}
     - acp.cluster.power: {name: played, state: "{{ power | default('running') }}", timeout: 1, force: true}
       when: is_present
     - acp.cluster.object: {kind: network, name: played, state: absent}

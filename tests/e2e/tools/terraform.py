@@ -101,7 +101,7 @@ for program in PROGRAMS:
         work.apply(0, 1, 0)
         # Another object with the name of a deleted one is not destroyed.
         acpctl("rule delete shop")
-        acpctl("rule create shop --of system --when state=paused")
+        acpctl("rule create shop --object-kind system --condition state=paused")
         work.run("destroy -auto-approve -refresh=false")
         acpctl("rule delete shop")
         acpctl("system show shop", status=2)

@@ -147,7 +147,7 @@ impl Guest {
     fn is_reported(&self, world: &World) -> Result<()> {
         let told = world.node.json(&["service", "outdated"])?;
         let told = told.as_array().context("no list of processes")?;
-        let stays = |entry: &&Value| entry["role"] == "shim" && entry["is_kept"] == true;
+        let stays = |entry: &&Value| entry["role"] == "shim" && entry["keeps_program"] == true;
         let others: Vec<&Value> = told.iter().filter(|entry| !stays(entry)).collect();
         ensure!(others.is_empty(), "reported as outdated after a complete restart: {others:?}");
         // The shim was started from the old build. After reverting, that is a different file anyway.

@@ -211,7 +211,7 @@ fn updates_in_a_window(cluster: &Cluster, dir: &Path) -> Result<()> {
     fs::write(&updates, "Inst extra\n")?;
     fs::write(dir.join("root/n3/updates"), "Inst extra\n")?;
     let at = time_of_day()?;
-    cluster.run(NodeId::N1, &["window", "create", "night", "--at", &at, "--does", "updates", "--nodes", "n1,n2"])?;
+    cluster.run(NodeId::N1, &["window", "create", "night", "--at", &at, "--tasks", "updates", "--nodes", "n1,n2"])?;
     wait_until(cluster, "the window to update n2", |upgrade| {
         upgrade["by"] == "window night"
             && upgrade["nodes"]["n2"]["state"] == "watching"
@@ -228,7 +228,10 @@ fn has_versions(cluster: &Cluster, dir: &Path, wanted: [&str; 3]) -> Result<()> 
     ensure!(versions == wanted, "the versions are {versions:?}, not {wanted:?}");
     for at in NodeId::ALL {
         let outdated = cluster.json(at, &["service", "outdated"])?;
-        ensure!(outdated.as_array().is_some_and(|all| all.iter().all(|one| one["is_kept"] == true)), "{outdated}");
+        ensure!(
+            outdated.as_array().is_some_and(|all| all.iter().all(|one| one["keeps_program"] == true)),
+            "{outdated}"
+        );
     }
     Ok(())
 }

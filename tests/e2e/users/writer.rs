@@ -36,8 +36,8 @@ fn run(world: &World, line: &str) -> Result<String> {
     world.node.run(&format!("--yes {line}").split(' ').collect::<Vec<_>>())
 }
 
-fn refused(writer: &Laptop<'_>, line: &str, why: &str) -> Result<()> {
-    writer.refused(&line.split(' ').collect::<Vec<_>>(), why)
+fn refused(writer: &Laptop<'_>, line: &str, reason: &str) -> Result<()> {
+    writer.refused(&line.split(' ').collect::<Vec<_>>(), reason)
 }
 
 /// Answers without TLS like a registry that needs a login, and records the requests.

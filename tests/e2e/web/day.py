@@ -27,7 +27,7 @@ with browsers(node["net"]) as (chromium,), Tab(chromium, run=node["run"], viewpo
     # The dialog shows the same words.
     expect(dialog).to_have_count(0)
     expect(page.get_by_text("state=paused")).to_be_visible()
-    assert shown("rule", "paused")["of"] == "system"
+    assert shown("rule", "paused")["object_kind"] == "system"
 
     sidebar.get_by_role("link", name="Network").click()
     page.get_by_role("button", name="New firewall").click()

@@ -28,7 +28,7 @@ def system(number, load=3.0):
     disk = {"image": "demo", "pool": "default", "size_bytes": 1 << 30, "slot": 1, "volume": f"{name}-root"}
     nic = {"address": f"10.77.{number // 250}.{number % 250 + 2}", "mac": "52:54:00:9a:15:5f", "network": "default", "slot": 1}
     spec = {"autostart": False, "cpus": 2, "disks": {"root": disk}, "memory_bytes": 1 << 28, "nics": {"default": nic}, "node": node}
-    state = {"intent": "on" if runs else "off", "node": node, "observed": 6, "reason": "", "since_ms": 1797851952779, "state": "running" if runs else "stopped", "trouble": ""}
+    state = {"intent": "on" if runs else "off", "node": node, "observed": 6, "reason": "", "since_ms": 1797851952779, "state": "running" if runs else "stopped", "problem": ""}
     slot = {"reporter": f"hypervisor@{node}", "incarnation": 1797851949392, "sequence": 10, "age_ms": 100}
     slots = [slot | {"facet": "status", "data": state}, slot | {"facet": "stats", "data": {"cpu_percent": load, "memory_bytes": 220180480}}]
     return {"kind": "system", "name": name, "uid": uid, "version": 6, "spec": spec, "slots": slots}
@@ -42,8 +42,8 @@ def node(number):
 ANSWERS = {
     "/v1/self": {"name": "many", "scope": "admin"},
     "/v1/cluster": {"cluster": {"uid": "0", "name": "many"}, "nodes": NODES, "online": NODES},
-    "/v1/quorum": {"node": "n1", "leader": "n1", "degraded": "", "applied": 9, "wanted": 1, "voters": [{"uid": "1", "name": "n1", "role": "leader"}]},
-    "/v1/score": {"score": 100, "state": "healthy", "summary": "All is well.", "lines": []},
+    "/v1/quorum": {"node": "n1", "leader": "n1", "degraded": "", "applied": 9, "max_voters": 1, "voters": [{"uid": "1", "name": "n1", "role": "leader"}]},
+    "/v1/score": {"score": 100, "state": "healthy", "summary": "All is well.", "groups": []},
     "/v1/nodes": {"items": [node(number + 1) for number in range(NODES)]},
 }
 

@@ -149,7 +149,7 @@ def interrupted_import(chromium):
         expect(page.get_by_text("The upload continues")).to_be_visible()
         page.get_by_text("More:").click()
         page.get_by_label("Change nothing inside the guest").check()
-        expect(page.locator(".cmd")).to_contain_text("erp.ova --as erp-2019 --network 'VM Network=default' --network 'Backup LAN=none' --untouched")
+        expect(page.locator(".cmd")).to_contain_text("erp.ova --as erp-2019 --network 'VM Network=default' --network 'Backup LAN=none' --keep-guest-unchanged")
         with page.expect_response(re.compile(f"offset={7 << 20}&"), timeout=LOADED_MS):
             page.get_by_role("button", name="Upload and import").click()
         acpctl("service", "restart", "webapi")

@@ -62,7 +62,7 @@ impl ResourceType {
     /// Reports a new object that its nodes could not apply. After an error, Terraform creates it again in the next run.
     /// Storage only gets a warning: its nodes keep trying, and a new repository would get another key.
     fn incomplete(&self, object: &Value, failure: &Failure) -> Vec<Diagnostic> {
-        let is_storage = self.about.kind != Kind::System && !self.about.loses.is_empty();
+        let is_storage = self.about.kind != Kind::System && !self.about.data_loss.is_empty();
         let summary =
             format!("{} {} is created, but not ready", self.about.kind, object[NAME].as_str().unwrap_or_default());
         vec![diagnostic(if is_storage { WARNING } else { ERROR }, summary, failure)]
@@ -114,7 +114,8 @@ impl Provider {
             is_secret: name == "key",
             ..Attribute::new(name, about, Shape::Text, Origin::Optional)
         };
-        let schema = |ty: &ResourceType, is_read_only| (ty.name.clone(), ty.shape.schema(ty.about.about, is_read_only));
+        let schema =
+            |ty: &ResourceType, is_read_only| (ty.name.clone(), ty.shape.schema(ty.about.description, is_read_only));
         let resources = self.types.iter().filter(|ty| ty.about.kind.is_created_by_tools());
         SchemaReply {
             provider: Some(Shape::Object(SETTINGS.map(setting).into()).schema("Objects of an ACP cluster.", false)),
@@ -125,7 +126,8 @@ impl Provider {
 
     fn configure(&self, request: &ConfigureRequest) -> Result<ConfigureReply, ProtocolError> {
         let configured = Api::configure(&decode(request.config.as_ref())?).map(|api| drop(self.api.set(api)));
-        let error = configured.err().map(|why| diagnostic(ERROR, "cannot configure the provider acp".to_owned(), why));
+        let error =
+            configured.err().map(|reason| diagnostic(ERROR, "cannot configure the provider acp".to_owned(), reason));
         Ok(ConfigureReply { diagnostics: Vec::from_iter(error) })
     }
 
@@ -277,7 +279,7 @@ async fn change(objects: Objects<'_>, uid: &str, prior: &Value, given: &Value) -
 
 /// Returns warnings for the restarts and the losses in a plan of the cluster.
 fn warnings(object: &str, plan: &Value) -> Vec<Diagnostic> {
-    let topics = [("restart", "gets some changes only with its next start"), ("loses", "is detached from data")];
+    let topics = [("restart", "gets some changes only with its next start"), ("data_loss", "is detached from data")];
     let warning = |(key, summary): (&str, &str)| {
         let items: Vec<&str> = plan[key].as_array()?.iter().filter_map(Value::as_str).collect();
         (!items.is_empty()).then(|| diagnostic(WARNING, format!("{object} {summary}"), items.join("; ")))

@@ -6,13 +6,12 @@ use serde_json::Value;
 pub(super) fn of_node(patch: &Value) -> Option<String> {
     let maintenance = patch.get("maintenance")?;
     let field = |name: &str| maintenance[name].as_str();
-    Some(match (patch["maintenance_failure"].as_str(), field("action"), field("step")) {
-        (Some(failure), ..) => failure.to_owned(),
+    Some(match (field("action"), field("step")) {
         _ if maintenance.is_null() => "its maintenance has ended".to_owned(),
-        (_, Some(action), _) => format!("its {action} begins"),
-        (.., Some("down")) => "its host goes down".to_owned(),
-        (.., Some("check")) => "its host has booted".to_owned(),
-        (.., Some("restore")) => "it returns to service".to_owned(),
+        (Some(action), _) => format!("its {action} begins"),
+        (_, Some("down")) => "its host goes down".to_owned(),
+        (_, Some("check")) => "its host has booted".to_owned(),
+        (_, Some("restore")) => "it returns to service".to_owned(),
         _ if field("boot").is_some() => "it has received the request".to_owned(),
         _ if maintenance["moved"].is_array() => "a system leaves for the reboot".to_owned(),
         _ if maintenance["stopped"].is_array() => "systems are shut down".to_owned(),
@@ -24,7 +23,7 @@ pub(super) fn of_node(patch: &Value) -> Option<String> {
 pub(super) fn of_upgrade(patch: &Value) -> String {
     if patch["started_ms"].is_u64() {
         return match patch["work"]["version"].as_str() {
-            _ if patch["work"]["back"] == true => "started a rollback of the upgrade".to_owned(),
+            _ if patch["work"]["rollback"] == true => "started a rollback of the upgrade".to_owned(),
             Some(version) => format!("started the upgrade to {version}"),
             None => "started an upgrade".to_owned(),
         };

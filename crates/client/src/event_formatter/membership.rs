@@ -27,7 +27,7 @@ pub fn in_words(command: &Value) -> String {
         "set_controller" => format!("made {} a controller", node()),
         "set_learner" if command["is_learner"] == true => format!("let {} keep the log without a vote", node()),
         "set_learner" => format!("gave {} a vote", node()),
-        "set_voters" => format!("set the number of voters to {}", at("/wanted")),
+        "set_voters" => format!("set the number of voters to {}", at("/max_voters")),
         "set_role" => role(command, &at("/name")),
         "create_token" => format!("created token {}", at("/uid")),
         "revoke_token" => format!("revoked token {}", at("/uid")),
@@ -89,7 +89,7 @@ mod tests {
                 format!("made node {uid} a controller"),
             ),
             (json!({"type": "set_controller", "node": uid}), format!("removed the control plane from node {uid}")),
-            (json!({"type": "set_voters", "wanted": 3}), "set the number of voters to 3".to_owned()),
+            (json!({"type": "set_voters", "max_voters": 3}), "set the number of voters to 3".to_owned()),
             (
                 json!({"type": "set_role", "name": "edge", "nodes": [], "units": ["api"]}),
                 "set role edge: units api, nodes none".to_owned(),

@@ -36,7 +36,15 @@ fn connection(nodes: &Nodes) -> Connection {
 
 fn system(name: &str) -> Object {
     let spec = serde_json::Value::Null;
-    Object { kind: Kind::System, name: name.into(), uid: Uid::from_u128(1), version: 1, spec, slots: Vec::new() }
+    Object {
+        kind: Kind::System,
+        name: name.into(),
+        uid: Uid::from_u128(1),
+        version: 1,
+        spec,
+        runtime: Default::default(),
+        slots: Vec::new(),
+    }
 }
 
 /// Adds a cluster service with one system, whose name contains the node. Its first watch ends after the first event.
@@ -85,7 +93,7 @@ fn database(node: &str) -> Status {
         store_bytes: 0,
         stalled: String::new(),
         source: String::new(),
-        heard_ms: None,
+        contact_age_ms: None,
         degraded: String::new(),
         feature_level: 1,
         anchor: 1,

@@ -8,7 +8,7 @@ use std::{
 use acp_base::{Name, Uid};
 use acp_wire_model::{Kind, resource::Claim};
 
-use crate::spec::Spec;
+use crate::{Record, Spec};
 
 /// An index over the specs of all declared objects.
 ///
@@ -21,19 +21,21 @@ pub(crate) struct Claims {
 
 impl Claims {
     /// Adds the claims and references of an object.
-    pub(crate) fn insert(&mut self, uid: Uid, name: &Name, spec: &Spec) {
-        self.holders.extend(spec.claims(name).into_iter().map(|claim| (claim, uid)));
-        for target in spec.references_of_others(name) {
+    pub(crate) fn insert(&mut self, record: &Record) {
+        let uid = record.uid;
+        self.holders.extend(claims_of(record).into_iter().map(|claim| (claim, uid)));
+        for target in references_of(record) {
             self.users.entry(target).or_default().insert(uid);
         }
     }
 
     /// Removes the claims and references of an object.
-    pub(crate) fn remove(&mut self, uid: Uid, name: &Name, spec: &Spec) {
-        for claim in spec.claims(name) {
+    pub(crate) fn remove(&mut self, record: &Record) {
+        let uid = record.uid;
+        for claim in claims_of(record) {
             self.holders.remove(&claim);
         }
-        for target in spec.references_of_others(name) {
+        for target in references_of(record) {
             if let Some(users) = self.users.get_mut(&target) {
                 users.remove(&uid);
                 if users.is_empty() {
@@ -62,4 +64,24 @@ impl Claims {
     pub(crate) fn users(&self, kind: Kind, name: &Name) -> impl Iterator<Item = Uid> + '_ {
         self.users.get(&(kind, name.clone())).into_iter().flatten().copied()
     }
+}
+
+/// Returns the claims of the spec and of the runtime state.
+fn claims_of(record: &Record) -> Vec<Claim> {
+    let mut claims = record.spec.claims(&record.name);
+    if let Spec::System(spec) = &record.spec {
+        claims.extend(
+            record.runtime.stale_volumes(spec).map(|(pool, volume)| Claim::Volume(pool.clone(), volume.clone())),
+        );
+    }
+    claims
+}
+
+/// Returns the other objects that the spec and the runtime state refer to.
+fn references_of(record: &Record) -> BTreeSet<(Kind, Name)> {
+    let mut references = record.spec.references_of_others(&record.name);
+    record.runtime.clone().names(&mut |kind, name| {
+        references.insert((kind, name.clone()));
+    });
+    references
 }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::limits::DEPTH_MAX;
 
 /// The entry kinds that this version can apply, by their tags on the wire.
-const KNOWN: [&str; 13] = [
+const KNOWN: [&str; 14] = [
     "genesis",
     "create",
     "update",
@@ -15,9 +15,10 @@ const KNOWN: [&str; 13] = [
     "delete",
     "membership",
     "lease",
+    "power",
     "move",
     "arming",
-    "horizon",
+    "end_epoch",
     "feature_level",
     "verdict",
     "note",
@@ -160,11 +161,11 @@ mod tests {
             Action::Genesis { cluster: uid, node: uid, node_name: name.clone() },
             Action::Create { kind: Kind::System, name: name.clone(), uid, spec: spec.clone() },
             Action::Rename { kind: Kind::System, uid, name },
-            Action::Update { kind: Kind::System, uid, patch: spec.clone(), if_version: Some(3) },
-            Action::Update { kind: Kind::System, uid, patch: spec, if_version: None },
+            Action::Update { kind: Kind::System, uid, patch: spec.clone(), runtime: None, if_version: Some(3) },
+            Action::Update { kind: Kind::System, uid, patch: spec, runtime: None, if_version: None },
             Action::Delete { kind: Kind::System, uid },
-            Action::Verdict { node: uid, standing: NodeStanding::Down, evidence: "x".into(), unsaid: 0 },
-            Action::Verdict { node: uid, standing: NodeStanding::Online, evidence: String::new(), unsaid: 3 },
+            Action::Verdict { node: uid, state: NodeStanding::Down, evidence: "x".into(), omitted: 0 },
+            Action::Verdict { node: uid, state: NodeStanding::Online, evidence: String::new(), omitted: 3 },
             Action::Note { kind: Kind::System, uid, text: "started".into() },
             Action::Arming { act: ArmingAct::Disarm { for_ms: 5 } },
             Action::Arming { act: ArmingAct::Vouch { node: uid } },
@@ -175,7 +176,8 @@ mod tests {
                 version: 3,
                 term: None,
                 replica: None,
-                why: "asked".into(),
+                is_migration: false,
+                reason: "asked".into(),
             },
         ] {
             let entry = entry(action);

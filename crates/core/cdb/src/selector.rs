@@ -32,6 +32,7 @@ enum Target {
     /// A node that reports the object.
     Node,
     Spec(Vec<String>),
+    Runtime(Vec<String>),
     Status(Vec<String>),
     Stats(Vec<String>),
 }
@@ -43,8 +44,8 @@ const EACH: &str = "*";
 const TAGS: &str = "spec.notes.tags.";
 
 impl Selector {
-    /// Creates a condition on `name`, `uid`, the reporting `node`, or a dotted path below `spec`, `status` or `stats`. A `*` in the path
-    /// matches every key.
+    /// Creates a condition on `name`, `uid`, the reporting `node`, or a dotted path below `spec`, `runtime`, `status` or
+    /// `stats`. A `*` in the path matches every key.
     ///
     /// # Errors
     /// `InvalidArgument` if the path is invalid, if there are no values, or if a numeric comparison has a value that is
@@ -61,6 +62,7 @@ impl Selector {
             "uid" if keys.is_empty() => Target::Uid,
             "node" if keys.is_empty() => Target::Node,
             "spec" if is_path => Target::Spec(keys),
+            "runtime" if is_path => Target::Runtime(keys),
             "status" if is_path => Target::Status(keys),
             "stats" if is_path => Target::Stats(keys),
             _ => {
@@ -107,6 +109,9 @@ impl Selector {
                 nodes.any(|(_service, node)| self.is_text(node))
             }
             Target::Spec(keys) => view.record.as_ref().is_some_and(|record| self.any(&record.value, keys)),
+            Target::Runtime(keys) => {
+                view.record.as_ref().is_some_and(|record| self.any(&serde_json::json!(record.runtime), keys))
+            }
             Target::Status(keys) => view.status().is_some_and(|slot| self.any(&slot.data.to_value(), keys)),
             Target::Stats(keys) => view.stats().any(|slot| self.any(&slot.data.to_value(), keys)),
         };

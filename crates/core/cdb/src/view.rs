@@ -105,6 +105,7 @@ impl View {
             uid: self.uid,
             version: self.version(),
             spec: spec.unwrap_or_else(|| Value::Object(Map::new())),
+            runtime: self.record.as_ref().map(|record| record.runtime.clone()).unwrap_or_default(),
             slots: self.slots.iter().map(|slot| slot.to_slot(now)).collect(),
         }
     }
@@ -120,8 +121,8 @@ impl View {
         if let Some(record) = self.record.take_if(|record| has_secrets(record.kind, &record.value)) {
             let mut value = Value::clone(&record.value);
             conceal(self.kind, &mut value);
-            let Record { kind, name, uid, version, spec, .. } = Record::clone(&record);
-            self.record = Some(Arc::new(Record::new(kind, name, uid, version, value, spec)));
+            let Record { kind, name, uid, version, spec, runtime, .. } = Record::clone(&record);
+            self.record = Some(Arc::new(Record { runtime, ..Record::new(kind, name, uid, version, value, spec) }));
         }
         self
     }
@@ -138,7 +139,7 @@ impl View {
         self.slots.retain(|slot| slot.facet != Facet::Stats);
     }
 
-    /// Applies the option `here` of a request: `true` keeps only slots from this node, `false` keeps all. By default,
+    /// Applies the option `local` of a request: `true` keeps only slots from this node, `false` keeps all. By default,
     /// only reported kinds are limited to this node. Returns `None` if the object is only reported by other nodes.
     pub fn within(self, here: Option<bool>) -> Option<Self> {
         if is_here(here, self.kind) { self.here() } else { Some(self) }
@@ -187,6 +188,9 @@ impl Serialize for RenderedView<'_> {
         match &view.record {
             Some(record) => object.serialize_field("spec", &record.json)?,
             None => object.serialize_field("spec", &Map::new())?,
+        }
+        if let Some(record) = view.record.as_ref().filter(|record| !record.runtime.is_empty()) {
+            object.serialize_field("runtime", &record.runtime)?;
         }
         let slots: Vec<_> = view.slots.iter().map(|slot| RenderedSlot { slot, now }).collect();
         object.serialize_field("slots", &slots)?;

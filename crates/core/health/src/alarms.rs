@@ -6,7 +6,7 @@ use std::{
 };
 
 use acp_base::{BootInstant, Name, Uid, WallTime, fnv1a};
-use acp_wire_api::monitor::{AffectedObjects, Line, Score, Severity, Step, Trouble};
+use acp_wire_api::monitor::{AffectedObjects, Problem, ProblemGroup, Score, Severity, Step};
 use acp_wire_model::{
     Kind,
     alarm::{AlarmSpec, MuteSpec},
@@ -86,16 +86,16 @@ impl Alarms {
         let mut present = BTreeSet::new();
         self.raised.retain(|at| now.since(*at) < RAISED_PERIOD / self.haste);
         let mut standing = alarms.values().filter(|alarm| alarm.spec.ended_ms.is_none()).count();
-        for line in &score.lines {
-            for trouble in &line.troubles {
-                let name = name(line, trouble);
+        for line in &score.groups {
+            for problem in &line.problems {
+                let name = name(line, problem);
                 self.well.remove(&name);
                 let order = match alarms.get(&name) {
-                    Some(alarm) => again(by, line, trouble, alarm),
-                    None => Some(Order::Create(name.clone(), begun(by, line, trouble))),
+                    Some(alarm) => again(by, line, problem, alarm),
+                    None => Some(Order::Create(name.clone(), begun(by, line, problem))),
                 };
                 if let Some(alarm) = alarms.get(&name).filter(|_| order.is_none()) {
-                    orders.extend(self.reword(now, &name, alarm, begun(by, line, trouble)));
+                    orders.extend(self.reword(now, &name, alarm, begun(by, line, problem)));
                 }
                 let is_active = alarms.get(&name).is_some_and(|alarm| alarm.spec.ended_ms.is_none());
                 if is_active {
@@ -167,8 +167,8 @@ pub fn is_outdated(mute: &MuteSpec, wall: WallTime) -> bool {
 
 /// Returns the name of the alarm for this rule and object: `a-` and eight hexadecimal digits of a hash. It never
 /// changes.
-fn name(line: &Line, trouble: &Trouble) -> Name {
-    named(&line.rule, line.kind, &trouble.name, trouble.node.as_ref())
+fn name(line: &ProblemGroup, problem: &Problem) -> Name {
+    named(&line.rule, line.kind, &problem.name, problem.node.as_ref())
 }
 
 pub(crate) fn named(rule: &str, kind: Kind, object: &str, node: Option<&Name>) -> Name {
@@ -177,36 +177,36 @@ pub(crate) fn named(rule: &str, kind: Kind, object: &str, node: Option<&Name>) -
     format!("a-{:08x}", fnv1a(text.bytes()) >> 32).parse().expect("letters and digits are a name")
 }
 
-fn begun(by: u64, line: &Line, trouble: &Trouble) -> AlarmSpec {
-    let remedy: Vec<String> = trouble.remedy.iter().map(typed).collect();
+fn begun(by: u64, line: &ProblemGroup, problem: &Problem) -> AlarmSpec {
+    let remedy: Vec<String> = problem.remedies.iter().map(typed).collect();
     // Omit a remedy that is too long: half a command is useless, and the log would refuse the whole alarm.
     let remedy = Some(remedy.join(" && ")).filter(|all| all.len() <= REMEDY_BYTES_MAX).unwrap_or_default();
     AlarmSpec {
         by,
         rule: line.rule.clone(),
-        of: line.kind,
-        object: trouble.name.clone(),
-        at: trouble.node.clone(),
+        object_kind: line.kind,
+        object: problem.name.clone(),
+        at: problem.node.clone(),
         severity: line.severity,
-        text: text(trouble),
+        text: text(problem),
         remedy,
         // An intermittent problem is one alarm, so it starts with the first occurrence.
-        since_ms: trouble.first_ms.unwrap_or(trouble.since_ms),
+        since_ms: problem.first_ms.unwrap_or(problem.since_ms),
         ended_ms: None,
         count: 1,
         acknowledged: None,
-        told: Vec::new(),
-        told_end: Vec::new(),
+        notified: Vec::new(),
+        notified_resolved: Vec::new(),
     }
 }
 
 /// Returns the description of the problem with the number of affected objects.
-fn text(trouble: &Trouble) -> String {
+fn text(problem: &Problem) -> String {
     let affected: Vec<String> =
-        trouble.with.iter().map(|AffectedObjects { kind, count }| counted(*count, *kind)).collect();
+        problem.affected.iter().map(|AffectedObjects { kind, count }| counted(*count, *kind)).collect();
     let affected = if affected.is_empty() { String::new() } else { format!("; also affects {}", affected.join(", ")) };
     let room = TEXT_MAX.saturating_sub(affected.chars().count());
-    trouble.text.chars().filter(|c| !c.is_control()).take(room).chain(affected.chars()).collect()
+    problem.text.chars().filter(|c| !c.is_control()).take(room).chain(affected.chars()).collect()
 }
 
 /// Returns the command of a step, with the host if it must run on a certain one. On another host it might do harm.
@@ -222,31 +222,32 @@ const TEXT_MAX: usize = 250;
 
 /// Starts an existing alarm again if its problem was over or has become more severe. Receivers that only get errors are
 /// then notified too.
-fn again(by: u64, line: &Line, trouble: &Trouble, alarm: &Alarm) -> Option<Order> {
+fn again(by: u64, line: &ProblemGroup, problem: &Problem, alarm: &Alarm) -> Option<Order> {
     if alarm.spec.ended_ms.is_none() && line.severity <= alarm.spec.severity {
         return None;
     }
-    let fresh = begun(by, line, trouble);
+    let fresh = begun(by, line, problem);
     let patch = json!({
         "by": by, "severity": fresh.severity, "text": fresh.text, "remedy": fresh.remedy, "since_ms": fresh.since_ms,
-        "ended_ms": null, "count": alarm.spec.count.saturating_add(1), "acknowledged": null, "told": [], "told_end": [],
+        "ended_ms": null, "count": alarm.spec.count.saturating_add(1), "acknowledged": null, "notified": [], "notified_resolved": [],
     });
     Some(Order::Change(alarm.uid, alarm.version, patch))
 }
 
 /// Returns the alarm of a problem that cannot be written to the log at the moment.
-pub fn unwritten(line: &Line, trouble: &Trouble) -> (Name, Alarm) {
-    (name(line, trouble), Alarm { uid: trouble.uid, version: 0, spec: begun(0, line, trouble) })
+pub fn unwritten(line: &ProblemGroup, problem: &Problem) -> (Name, Alarm) {
+    (name(line, problem), Alarm { uid: problem.uid, version: 0, spec: begun(0, line, problem) })
 }
 
 /// Returns the notification that an alarm began or ended. `cluster` is the name of the cluster, for receivers of
 /// several clusters.
 pub fn message(cluster: &str, name: &Name, alarm: &Alarm, is_repeated: bool) -> Message {
-    let AlarmSpec { rule, of, object, at, severity, text, remedy, since_ms, ended_ms, count, .. } = &alarm.spec;
+    let AlarmSpec { rule, object_kind, object, at, severity, text, remedy, since_ms, ended_ms, count, .. } =
+        &alarm.spec;
     let state = if ended_ms.is_some() { "over" } else { "begun" };
     let lasted_s = ended_ms.map(|ended| ended.saturating_sub(*since_ms) / 1_000);
     let body = json!({
-        "id": format!("{}-{count}-{state}", alarm.uid), "alarm": name, "state": state, "rule": rule, "of": of, "object": object,
+        "id": format!("{}-{count}-{state}", alarm.uid), "alarm": name, "state": state, "rule": rule, "object_kind": object_kind, "object": object,
         "at": at, "severity": severity, "text": text, "remedy": remedy, "since_ms": since_ms, "ended_ms": ended_ms,
         "lasted_s": lasted_s, "count": count, "repeated": is_repeated, "cluster": cluster,
         "title": title(cluster, &alarm.spec, is_repeated),
@@ -257,11 +258,11 @@ pub fn message(cluster: &str, name: &Name, alarm: &Alarm, is_repeated: bool) -> 
 
 /// Returns a one-line summary with cluster, object, node and start time, for receivers that show nothing else.
 fn title(cluster: &str, alarm: &AlarmSpec, is_repeated: bool) -> String {
-    let AlarmSpec { rule, of, object, at, severity, text, since_ms, ended_ms, .. } = alarm;
+    let AlarmSpec { rule, object_kind, object, at, severity, text, since_ms, ended_ms, .. } = alarm;
     let node =
         at.as_ref().filter(|node| node.as_str() != object).map_or_else(String::new, |node| format!(" on {node}"));
     // The rule is about the cluster and not about a single node.
-    let place = if rule == MAJORITY { "the cluster".to_owned() } else { format!("{of} {object}{node}") };
+    let place = if rule == MAJORITY { "the cluster".to_owned() } else { format!("{object_kind} {object}{node}") };
     let repeated = if is_repeated { " (repeated)" } else { "" };
     let severity = if *severity == Severity::Error { "ERROR" } else { "WARNING" };
     match ended_ms {
@@ -312,5 +313,5 @@ pub fn unmuted_ms(name: &Name, alarm: &Alarm, wall: WallTime, mutes: &[MuteSpec]
 /// Returns the mutes that match the alarm, including expired ones.
 fn covering<'a>(name: &Name, alarm: &Alarm, mutes: &'a [MuteSpec]) -> impl Iterator<Item = &'a MuteSpec> {
     let message = message("", name, alarm, false);
-    mutes.iter().filter(move |mute| mute.only.as_ref().is_none_or(|only| only.holds(&message)))
+    mutes.iter().filter(move |mute| mute.filter.as_ref().is_none_or(|only| only.holds(&message)))
 }

@@ -84,13 +84,13 @@ pub struct Health {
     /// Mark of the last accident of each object on each node.
     accidents: BTreeMap<(Uid, Name), u64>,
     /// Time of the last evaluation, by the boot clock and the wall clock.
-    judged: Option<(BootInstant, WallTime)>,
+    liveness: Option<(BootInstant, WallTime)>,
 }
 
 impl Health {
     /// Creates a state without problems. `haste` divides all times of the rules and is 1 except in tests.
     pub const fn new(haste: u32) -> Self {
-        Self { haste, episodes: BTreeMap::new(), causes: BTreeMap::new(), accidents: BTreeMap::new(), judged: None }
+        Self { haste, episodes: BTreeMap::new(), causes: BTreeMap::new(), accidents: BTreeMap::new(), liveness: None }
     }
 
     /// Evaluates the current state. The wall clock time is corrected by the clocks of the other nodes and is only
@@ -149,7 +149,7 @@ impl Health {
 
     /// Shifts the start times of all problems when somebody sets the wall clock, so that their age stays correct.
     fn follow_clock(&mut self, now: BootInstant, wall: WallTime) {
-        let (before, shown) = self.judged.replace((now, wall)).unwrap_or((now, wall));
+        let (before, shown) = self.liveness.replace((now, wall)).unwrap_or((now, wall));
         let passed = u64::try_from(now.since(before).as_millis()).unwrap_or(u64::MAX);
         let expected = shown.0.saturating_add(passed);
         if expected.abs_diff(wall.0) < CLOCK_SET_MS {

@@ -127,7 +127,7 @@ pub(crate) fn move_system(system: &str) -> Step {
 }
 
 /// Command that lists the nodes that can run a system.
-pub(crate) fn why(system: &str) -> Step {
+pub(crate) fn reason(system: &str) -> Step {
     Step { command: format!("acpctl why {system}"), host: None, post: None }
 }
 
@@ -199,7 +199,7 @@ pub fn examples() -> Vec<Step> {
     let node: Name = "n3".parse().expect("a name");
     vec![
         start_system("web"),
-        why("web"),
+        reason("web"),
         service(&node, "start", "storage"),
         service(&node, "restart", "storage"),
         service_log(&node, "storage"),

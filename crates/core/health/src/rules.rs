@@ -228,7 +228,7 @@ fn of_node(rule: Rule, strength: Strength, (uid, name): (Uid, &Name), text: Stri
 
 /// Returns whether a member is online. Until the leader has a verdict, an open session is sufficient.
 pub(crate) fn is_online(node: &NodePresence) -> bool {
-    match node.judged.as_ref().map(|judged| judged.standing) {
+    match node.liveness.as_ref().map(|judged| judged.state) {
         None | Some(MemberLiveness::Unknown) => node.online,
         Some(standing) => standing == MemberLiveness::Online,
     }
@@ -238,9 +238,9 @@ fn away(known: &RuleInput<'_>, node: &NodePresence) -> Option<Finding> {
     if node.node.parked || is_online(node) {
         return None;
     }
-    let judged = node.judged.as_ref().filter(|judged| judged.standing != MemberLiveness::Unknown);
+    let judged = node.liveness.as_ref().filter(|judged| judged.state != MemberLiveness::Unknown);
     let text = match judged {
-        Some(judged) => format!("it is {}: {}", judged.standing.word(), judged.evidence),
+        Some(judged) => format!("it is {}: {}", judged.state.word(), judged.evidence),
         None if !known.degraded.is_empty() => "this side does not receive its datagrams".to_owned(),
         None => "no controller receives its messages".to_owned(),
     };
@@ -260,7 +260,7 @@ fn away(known: &RuleInput<'_>, node: &NodePresence) -> Option<Finding> {
 /// host or park the node.
 fn recovery(known: &RuleInput<'_>, node: &NodePresence, agent: Option<&Complaint>) -> (String, Vec<Step>) {
     let name = &node.node.name;
-    let standing = node.judged.as_ref().map(|judged| judged.standing);
+    let standing = node.liveness.as_ref().map(|judged| judged.state);
     // With such a wrong clock, all certificates appear invalid. The node renews its own once the clock is correct.
     let offset = known.measured.clocks.get(name).filter(|_| is_clock_wrong(known, name));
     if let Some(offset) = offset.filter(|_| standing != Some(MemberLiveness::Down)) {
@@ -338,9 +338,9 @@ pub(crate) fn of_complaint(known: &RuleInput<'_>, subject: &Subject, complaint: 
 /// Returns the name of an object for display. Units that belong to an object contain its name instead of its ID, as in
 /// `dnsmasq@lan`.
 fn called(known: &RuleInput<'_>, subject: &Subject) -> String {
-    let made_for = subject.name.split_once('@').filter(|_| subject.kind == Kind::Service);
-    let made_for = made_for.and_then(|(unit, of)| Some((unit, known.subjects.get(&of.parse().ok()?)?)));
-    made_for.map_or_else(|| subject.name.clone(), |(unit, of)| format!("{unit}@{}", of.name))
+    let created_for = subject.name.split_once('@').filter(|_| subject.kind == Kind::Service);
+    let created_for = created_for.and_then(|(unit, of)| Some((unit, known.subjects.get(&of.parse().ok()?)?)));
+    created_for.map_or_else(|| subject.name.clone(), |(unit, of)| format!("{unit}@{}", of.name))
 }
 
 /// Returns whether a failure of such an object can affect guests.

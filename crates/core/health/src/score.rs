@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use acp_base::Uid;
-use acp_wire_api::monitor::{AffectedObjects, Cause, KindHealth, Line, Score, Severity, Trouble};
+use acp_wire_api::monitor::{AffectedObjects, Cause, KindHealth, Problem, ProblemGroup, Score, Severity};
 use acp_wire_model::Kind;
 
 use crate::{
@@ -55,13 +55,13 @@ pub(crate) fn make(
         Kind::Node => known.nodes.len(),
         kind => known.subjects.values().filter(|subject| subject.kind == kind && !subject.is_part).count(),
     };
-    let mut lines: Vec<Line> =
-        lines.into_iter().map(|((_, kind), troubles)| line(total(kind), &troubles, &with, causes)).collect();
-    lines.sort_by_key(|line| (std::cmp::Reverse(line.points), line.troubles.first().map(|trouble| trouble.since_ms)));
+    let mut lines: Vec<ProblemGroup> =
+        lines.into_iter().map(|((_, kind), problems)| line(total(kind), &problems, &with, causes)).collect();
+    lines.sort_by_key(|line| (std::cmp::Reverse(line.penalty), line.problems.first().map(|problem| problem.since_ms)));
     let states = states(known, present().map(|(key, episode)| (key, episode.finding.rule.points[0])));
     let score = Score::of(lines, kinds(known, &states));
     match begun(episodes) {
-        Some(summary) if score.lines.is_empty() => Score { summary, ..score },
+        Some(summary) if score.groups.is_empty() => Score { summary, ..score },
         Some(begun) => Score { summary: format!("{begun} {}", score.summary), ..score },
         None => score,
     }
@@ -79,29 +79,29 @@ fn begun(episodes: &BTreeMap<Key, Episode>) -> Option<String> {
 
 fn line(
     total: usize,
-    troubles: &[(&Key, &Episode)],
+    problems: &[(&Key, &Episode)],
     with: &BTreeMap<&Key, BTreeSet<(Kind, Uid)>>,
     causes: &BTreeMap<Question, Option<Cause>>,
-) -> Line {
-    let (key, first) = troubles[0];
-    let objects: BTreeSet<Uid> = troubles.iter().map(|(key, _)| key.2).collect();
+) -> ProblemGroup {
+    let (key, first) = problems[0];
+    let objects: BTreeSet<Uid> = problems.iter().map(|(key, _)| key.2).collect();
     let [one, all] = first.finding.rule.points;
     let (count, total) = (number(objects.len()), number(total.max(objects.len())));
     // Round half a point up.
-    let points = one + ((all - one) * (count - 1) * 2 + total) / (total * 2);
-    let mut told: Vec<Trouble> = troubles.iter().map(|(key, episode)| trouble(key, episode, with, causes)).collect();
-    told.sort_by_key(|trouble| trouble.since_ms);
+    let penalty = one + ((all - one) * (count - 1) * 2 + total) / (total * 2);
+    let mut told: Vec<Problem> = problems.iter().map(|(key, episode)| problem(key, episode, with, causes)).collect();
+    told.sort_by_key(|problem| problem.since_ms);
     told.truncate(TROUBLES_MAX);
     let severity = if one >= ERROR_POINTS { Severity::Error } else { Severity::Warning };
-    Line { rule: key.0.to_string(), kind: key.1, severity, points, count, total, troubles: told }
+    ProblemGroup { rule: key.0.to_string(), kind: key.1, severity, penalty, count, total, problems: told }
 }
 
-fn trouble(
+fn problem(
     key: &Key,
     episode: &Episode,
     with: &BTreeMap<&Key, BTreeSet<(Kind, Uid)>>,
     causes: &BTreeMap<Question, Option<Cause>>,
-) -> Trouble {
+) -> Problem {
     let finding = &episode.finding;
     let cause = question(episode).and_then(|question| causes.get(&question).cloned().flatten());
     let undo = cause.as_ref().map(|cause| remedy::undo(cause.index));
@@ -109,7 +109,7 @@ fn trouble(
     for (kind, _) in with.get(key).into_iter().flatten() {
         *affected.entry(*kind).or_default() += 1;
     }
-    Trouble {
+    Problem {
         name: finding.name.clone(),
         uid: finding.uid,
         node: finding.node.clone(),
@@ -123,15 +123,15 @@ fn trouble(
         since_ms: episode.since_ms,
         first_ms: episode.first_ms,
         cause,
-        with: affected.into_iter().map(|(kind, count)| AffectedObjects { kind, count }).collect(),
-        remedy: undo.into_iter().chain(finding.remedy.iter().cloned()).collect(),
+        affected: affected.into_iter().map(|(kind, count)| AffectedObjects { kind, count }).collect(),
+        remedies: undo.into_iter().chain(finding.remedy.iter().cloned()).collect(),
     }
 }
 
 /// Returns the points of the most severe problem of each object.
-fn states<'a>(known: &RuleInput<'_>, troubles: impl Iterator<Item = (&'a Key, u32)>) -> BTreeMap<Uid, u32> {
+fn states<'a>(known: &RuleInput<'_>, problems: impl Iterator<Item = (&'a Key, u32)>) -> BTreeMap<Uid, u32> {
     let mut worst = BTreeMap::new();
-    for (key, points) in troubles.filter(|(key, _)| known.subjects.contains_key(&key.2) || key.1 == Kind::Node) {
+    for (key, points) in problems.filter(|(key, _)| known.subjects.contains_key(&key.2) || key.1 == Kind::Node) {
         let state: &mut u32 = worst.entry(key.2).or_default();
         *state = points.max(*state);
     }

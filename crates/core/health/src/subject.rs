@@ -6,7 +6,7 @@ use acp_base::{Name, Uid};
 use acp_wire_model::{
     Kind, Object,
     element::ElementSpec,
-    node::NodeSpec,
+    maintenance::MaintenanceState,
     notes::Notes,
     object::{Facet, Slot},
     resource::{Claim, Home, Named, Resource},
@@ -48,7 +48,7 @@ pub struct Subject {
     /// The spec, if the object is an element.
     pub(crate) element: Option<Box<ElementSpec>>,
     /// The spec, if the object is a node.
-    pub(crate) node_spec: Option<Box<NodeSpec>>,
+    pub(crate) node_spec: Option<Box<MaintenanceState>>,
     /// The tags, if the object is a node.
     pub(crate) tags: Named<String>,
     /// Conditions on the tags of its node, if the object is a system.
@@ -144,9 +144,12 @@ impl Subject {
             is_on: said.clone().any(|slot| is_on(object.kind, slot)),
             is_reported: said.clone().next().is_some(),
             element: (object.kind == Kind::Element).then(|| object.spec_as().ok()).flatten(),
-            node_spec: (object.kind == Kind::Node).then(|| object.spec_as().ok()).flatten(),
+            node_spec: (object.kind == Kind::Node).then(|| MaintenanceState::of(object).map(Box::new)).flatten(),
             tags: if object.kind == Kind::Node { Notes::of(&object.spec).tags } else { Named::default() },
-            only: object.spec["only"].as_str().filter(|_| object.kind == Kind::System).map(Box::from),
+            only: object.spec["placement"]["node_selector"]
+                .as_str()
+                .filter(|_| object.kind == Kind::System)
+                .map(Box::from),
             killed: said.clone().find_map(|slot| serde_json::from_value(slot.data.get("killed")?.clone()).ok()),
             upgrade: (object.kind == Kind::Upgrade).then(|| object.spec_as().ok()).flatten(),
             complaints: complaints.filter(|one| !is_made || one.mend == RemedyKind::Repeated).collect(),
@@ -209,7 +212,7 @@ fn complaint(slot: &Slot, text: String, mend: RemedyKind) -> Option<Complaint> {
         text: text.replace("acpctl service ", &format!("acpctl --node {node} service ")),
         // `since_ms` is the time since which the service is ready, which says nothing about the deficiency.
         since_ms: slot.data["since_ms"].as_u64().filter(|_| !matches!(mend, RemedyKind::Lack | RemedyKind::Repeated)),
-        about: slot.data["about"].as_str().map(str::to_owned),
+        about: slot.data["problem_field"].as_str().map(str::to_owned),
         mend,
     })
 }
@@ -226,7 +229,7 @@ fn of_system(status: &SystemStatus) -> Option<(String, RemedyKind)> {
         };
         return Some((status.reason.clone(), mend));
     }
-    (!status.trouble.is_empty()).then(|| (status.trouble.clone(), RemedyKind::Unknown))
+    (!status.problem.is_empty()).then(|| (status.problem.clone(), RemedyKind::Unknown))
 }
 
 const fn is_up(status: &SystemStatus) -> bool {
@@ -238,12 +241,12 @@ fn accident(kind: Kind, slot: &Slot) -> Option<UnplannedExit> {
     let (mark, text, about) = match kind {
         Kind::Service => {
             let unit: UnitStatus = serde_json::from_value(slot.data.clone()).ok()?;
-            let why = unit.exit.as_ref().map_or_else(|| "it ended".to_owned(), describe_exit);
-            (unit.restarts.into(), format!("was restarted: {why}"), None)
+            let reason = unit.exit.as_ref().map_or_else(|| "it ended".to_owned(), describe_exit);
+            (unit.restarts.into(), format!("was restarted: {reason}"), None)
         }
         Kind::System => {
             let system: SystemStatus = serde_json::from_value(slot.data.clone()).ok()?;
-            let why = match system.exit.filter(|_| is_up(&system))? {
+            let reason = match system.exit.filter(|_| is_up(&system))? {
                 ExitReason::OutOfMemory => "its memory limit was reached",
                 ExitReason::Crashed => "it crashed",
                 ExitReason::Killed => "it was killed",
@@ -257,7 +260,7 @@ fn accident(kind: Kind, slot: &Slot) -> Option<UnplannedExit> {
                 }
             };
             let about = (system.exit == Some(ExitReason::OutOfMemory)).then(|| "memory_bytes".to_owned());
-            (system.pid?.into(), format!("it was restarted: {why}"), about)
+            (system.pid?.into(), format!("it was restarted: {reason}"), about)
         }
         _other => return None,
     };
@@ -266,7 +269,7 @@ fn accident(kind: Kind, slot: &Slot) -> Option<UnplannedExit> {
 }
 
 fn reaches_nobody<'a>(said: impl Iterator<Item = &'a Slot>) -> bool {
-    let mut reached = said.filter_map(|slot| slot.data["reached"].as_array()).peekable();
+    let mut reached = said.filter_map(|slot| slot.data["backends"].as_array()).peekable();
     reached.peek().is_some() && reached.all(Vec::is_empty)
 }
 
@@ -295,7 +298,7 @@ fn of_unit(status: &UnitStatus) -> Option<(String, RemedyKind)> {
         UnitState::Ready => RemedyKind::Lack,
         UnitState::Backoff | UnitState::Waiting | UnitState::Starting | UnitState::Stopping => RemedyKind::Log,
     };
-    status.trouble().map(|text| (text, mend))
+    status.problem().map(|text| (text, mend))
 }
 
 /// References from the spec of an object to others.

@@ -5,7 +5,7 @@ use acp_wire_api::backup::import::{ImportOptions, ImportPlan, ImportedDisk, Impo
 use acp_wire_model::{
     mac::Mac,
     resource::BoundedU32,
-    system::{Clock, DiskBus, DiskSpec, Firmware, NicModel, NicSpec, SlotNumber, SystemSpec},
+    system::{Clock, DiskBus, DiskSpec, Firmware, NicModel, NicSpec, SlotNumber, SystemSpec, VmSpec},
 };
 
 use crate::{
@@ -68,7 +68,7 @@ pub fn plan(survey: &Survey, options: &ImportOptions, node: Name) -> Result<Impo
 
 /// Returns whether the import looks into the guest. Only Windows has a local clock.
 fn touches_guest(plan: &ImportPlan, options: &ImportOptions) -> bool {
-    !options.untouched && plan.clock == Clock::Utc && plan.nics.iter().any(|nic| nic.name.is_some())
+    !options.keep_guest_unchanged && plan.clock == Clock::Utc && plan.nics.iter().any(|nic| nic.name.is_some())
 }
 
 /// Returns the interfaces of the machine. Rejects options for devices that it does not have, which are probably typing errors.
@@ -152,8 +152,11 @@ pub fn macs_for_guest(plan: &mut ImportPlan, options: &ImportOptions, system: Ui
 pub fn spec(plan: &ImportPlan, conversion: &Conversion) -> SystemSpec {
     let mut spec = SystemSpec {
         memory_bytes: plan.memory_bytes,
-        firmware: plan.firmware.or(conversion.firmware),
-        clock: Some(plan.clock).filter(|clock| *clock != Clock::Utc),
+        vm: VmSpec {
+            firmware: plan.firmware.or(conversion.firmware),
+            clock: Some(plan.clock).filter(|clock| *clock != Clock::Utc),
+            ..VmSpec::default()
+        },
         ..SystemSpec::on(plan.node.clone())
     };
     spec.cpus = BoundedU32::new(plan.cpus).unwrap_or(spec.cpus);

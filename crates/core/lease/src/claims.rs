@@ -122,7 +122,7 @@ impl Claims {
             incarnation,
             held: Vec::new(),
             wanted: Vec::new(),
-            resting: Vec::new(),
+            unrenewed: Vec::new(),
             released: Vec::new(),
         };
         for (system, claim) in &self.claims {
@@ -131,7 +131,7 @@ impl Claims {
                 Claim::Wanted { .. } => request.wanted.push(system),
                 Claim::Held { deadlines } => {
                     request.held.push(HeldLease { system, term: deadlines.term });
-                    request.resting.extend(deadlines.rests(now).then_some(system));
+                    request.unrenewed.extend(deadlines.rests(now).then_some(system));
                 }
                 Claim::Released { term } => request.released.push(HeldLease { system, term: *term }),
             }

@@ -165,7 +165,7 @@ impl Sessions {
         for released in &request.released {
             renewal.release(*released, log(released.system));
         }
-        let resting: BTreeSet<Uid> = request.resting.iter().copied().collect();
+        let resting: BTreeSet<Uid> = request.unrenewed.iter().copied().collect();
         let held = |system| if resting.contains(&system) { LeaseHold::Resting } else { LeaseHold::Counting };
         let asked = request.held.iter().map(|lease| (lease.system, held(lease.system)));
         for (system, held) in asked.chain(request.wanted.iter().map(|system| (*system, LeaseHold::Not))) {
@@ -214,7 +214,7 @@ impl Sessions {
     }
 
     fn check(&self, node: Uid, request: &RenewSessionRequest) -> Result<(), RenewError> {
-        let counts = [request.held.len(), request.resting.len(), request.wanted.len(), request.released.len()];
+        let counts = [request.held.len(), request.unrenewed.len(), request.wanted.len(), request.released.len()];
         if counts.into_iter().any(|count| count > LEASES_MAX) {
             return Err(RenewError::TooMany);
         }

@@ -5,8 +5,7 @@ use std::time::Duration;
 use acp_base::{Name, WallTime};
 use acp_core_placement::View;
 use acp_wire_model::{
-    maintenance::{Maintenance, MaintenanceAction, MaintenanceStep},
-    node::NodeSpec,
+    maintenance::{Maintenance, MaintenanceAction, MaintenanceState, MaintenanceStep},
     upgrade::RebootPolicy,
 };
 
@@ -79,7 +78,7 @@ pub struct Facts<'a> {
 #[expect(clippy::large_enum_variant, reason = "there is one value at a time")]
 pub enum Next {
     /// Write this spec to the log.
-    Write(NodeSpec),
+    Write(MaintenanceState),
     /// Fetch the packages and begin to install them. Repeating this does no harm.
     Install,
     /// Migrate the systems that have to leave.
@@ -96,7 +95,7 @@ pub enum Next {
 
 /// Decides the next action for a maintenance.
 pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
-    let failed = |why: &str| Next::Write(fail(maintenance, why, facts.now));
+    let failed = |reason: &str| Next::Write(fail(maintenance, reason, facts.now));
     let enter = |step| Next::Write(advance(maintenance, step, facts.now));
     let boot = match (maintenance.step, maintenance.action, facts.boot) {
         (MaintenanceStep::Restore, ..) => return Next::Restore,
@@ -104,11 +103,11 @@ pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
         (MaintenanceStep::Check, ..) => {
             return match facts.unready {
                 None => enter(MaintenanceStep::Restore),
-                Some(why) if facts.waited >= CHECK_LIMIT => failed(&format!("the host has booted, but {why}")),
-                Some(_why) => Next::Wait,
+                Some(reason) if facts.waited >= CHECK_LIMIT => failed(&format!("the host has booted, but {reason}")),
+                Some(_reason) => Next::Wait,
             };
         }
-        (.., Err(why)) => return failed(why),
+        (.., Err(reason)) => return failed(reason),
         (.., Ok(boot)) => boot,
     };
     let is_down = maintenance.step == MaintenanceStep::Down;
@@ -129,9 +128,9 @@ pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
         Some(_same)
             if !is_down
                 && !maintenance.force
-                && let Some(why) = quorum_obstacle(facts.view, facts.node) =>
+                && let Some(reason) = quorum_obstacle(facts.view, facts.node) =>
         {
-            failed(&why)
+            failed(&reason)
         }
         Some(_same) if maintenance.step == MaintenanceStep::Migrate => match facts.remaining {
             None => Next::Migrate,
@@ -140,7 +139,7 @@ pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
         },
         Some(_same) => match facts.guests {
             Guests::Running => Next::StopGuests,
-            Guests::Stuck(why) => failed(why),
+            Guests::Stuck(reason) => failed(reason),
             Guests::Off if is_down => Next::GoDown,
             Guests::Off => enter(MaintenanceStep::Down),
         },
@@ -150,7 +149,7 @@ pub fn next(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
 fn install(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
     let policy = maintenance.turn.as_ref().map_or(RebootPolicy::Never, |turn| turn.work.reboot);
     match facts.installation {
-        Installation::Failed(why) => Next::Write(fail(maintenance, why, facts.now)),
+        Installation::Failed(reason) => Next::Write(fail(maintenance, reason, facts.now)),
         Installation::Done { needs_reboot }
             if policy == RebootPolicy::Always || (policy == RebootPolicy::Needed && *needs_reboot) =>
         {
@@ -159,8 +158,8 @@ fn install(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
         }
         Installation::Done { .. } => Next::Write(advance(maintenance, MaintenanceStep::Restore, facts.now)),
         _ if facts.waited >= INSTALL_LIMIT => {
-            let why = format!("the installation has not ended after {} hours", INSTALL_LIMIT.as_secs() / 3600);
-            Next::Write(fail(maintenance, &why, facts.now))
+            let reason = format!("the installation has not ended after {} hours", INSTALL_LIMIT.as_secs() / 3600);
+            Next::Write(fail(maintenance, &reason, facts.now))
         }
         Installation::New => Next::Install,
         Installation::Running => Next::Wait,
@@ -168,30 +167,30 @@ fn install(maintenance: &Maintenance, facts: &Facts<'_>) -> Next {
 }
 
 /// Returns the spec with the maintenance in this step.
-pub fn advance(maintenance: &Maintenance, step: MaintenanceStep, now: WallTime) -> NodeSpec {
+pub fn advance(maintenance: &Maintenance, step: MaintenanceStep, now: WallTime) -> MaintenanceState {
     with(Maintenance { step, since_ms: now.0, ..maintenance.clone() })
 }
 
 /// Returns the spec after the maintenance has failed for this reason. The systems return.
-pub fn fail(maintenance: &Maintenance, why: &str, now: WallTime) -> NodeSpec {
-    let maintenance_failure = Some(format!("the {} has failed: {why}", maintenance.action.word()));
-    NodeSpec { maintenance_failure, ..advance(maintenance, MaintenanceStep::Restore, now) }
+pub fn fail(maintenance: &Maintenance, reason: &str, now: WallTime) -> MaintenanceState {
+    let maintenance_failure = Some(format!("the {} has failed: {reason}", maintenance.action.word()));
+    MaintenanceState { maintenance_failure, ..advance(maintenance, MaintenanceStep::Restore, now) }
 }
 
-/// Returns the spec after the step `Restore`. `trouble` says which systems could not be brought back, as sentences.
-pub fn finish(spec: &NodeSpec, trouble: &[String], now: WallTime) -> NodeSpec {
+/// Returns the spec after the step `Restore`. `problem` says which systems could not be brought back, as sentences.
+pub fn finish(spec: &MaintenanceState, problem: &[String], now: WallTime) -> MaintenanceState {
     let drained = spec.maintenance.clone().filter(|ended| ended.stays_drained).map(|ended| Maintenance {
         stopped: ended.stopped,
         ..Maintenance::new(MaintenanceAction::Drain, ended.by, now.0)
     });
-    let failures: Vec<&str> = spec.maintenance_failure.iter().chain(trouble).map(String::as_str).collect();
-    NodeSpec {
+    let failures: Vec<&str> = spec.maintenance_failure.iter().chain(problem).map(String::as_str).collect();
+    MaintenanceState {
         maintenance: drained,
         maintenance_failure: (!failures.is_empty()).then(|| failures.join("; ")),
-        ended_turn: spec.maintenance.as_ref().and_then(|ended| ended.turn.as_ref()).map(|turn| turn.number),
+        last_upgrade_turn: spec.maintenance.as_ref().and_then(|ended| ended.turn.as_ref()).map(|turn| turn.number),
     }
 }
 
-pub(crate) const fn with(maintenance: Maintenance) -> NodeSpec {
-    NodeSpec { maintenance: Some(maintenance), maintenance_failure: None, ended_turn: None }
+pub(crate) const fn with(maintenance: Maintenance) -> MaintenanceState {
+    MaintenanceState { maintenance: Some(maintenance), maintenance_failure: None, last_upgrade_turn: None }
 }

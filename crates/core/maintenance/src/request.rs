@@ -1,10 +1,7 @@
 //! Requests of operators to begin and to end a maintenance.
 
 use acp_base::{Failure, Name, WallTime};
-use acp_wire_model::{
-    maintenance::{Maintenance, MaintenanceAction, MaintenanceStep},
-    node::NodeSpec,
-};
+use acp_wire_model::maintenance::{Maintenance, MaintenanceAction, MaintenanceState, MaintenanceStep};
 
 use crate::procedure::with;
 
@@ -21,7 +18,12 @@ pub fn is_cancellation(failure: &str) -> bool {
 ///
 /// # Errors
 /// `FailedPrecondition` if the node is busy with another maintenance, or is offline and would have to go down.
-pub fn begin(node: &Name, spec: &NodeSpec, is_online: bool, asked: Maintenance) -> Result<NodeSpec, Failure> {
+pub fn begin(
+    node: &Name,
+    spec: &MaintenanceState,
+    is_online: bool,
+    asked: Maintenance,
+) -> Result<MaintenanceState, Failure> {
     let verb = match asked.action {
         MaintenanceAction::Shutdown => "shut down",
         action => action.word(),
@@ -52,11 +54,17 @@ pub fn begin(node: &Name, spec: &NodeSpec, is_online: bool, asked: Maintenance) 
 /// # Errors
 /// `FailedPrecondition` if the host is already going down. Systems must not return to it, and other voters must not count
 /// on it.
-pub fn end(node: &Name, spec: &NodeSpec, is_online: bool, by: &str, now: WallTime) -> Result<NodeSpec, Failure> {
+pub fn end(
+    node: &Name,
+    spec: &MaintenanceState,
+    is_online: bool,
+    by: &str,
+    now: WallTime,
+) -> Result<MaintenanceState, Failure> {
     let Some(maintenance) = spec.maintenance.clone() else {
         // A turn whose failure is dismissed must not look like a success.
-        let ended_turn = spec.ended_turn.filter(|_| spec.maintenance_failure.is_none());
-        return Ok(NodeSpec { ended_turn, ..NodeSpec::default() });
+        let last_upgrade_turn = spec.last_upgrade_turn.filter(|_| spec.maintenance_failure.is_none());
+        return Ok(MaintenanceState { last_upgrade_turn, ..MaintenanceState::default() });
     };
     let word = maintenance.action.word();
     let maintenance_failure = match (maintenance.action, maintenance.step) {
@@ -75,8 +83,8 @@ pub fn end(node: &Name, spec: &NodeSpec, is_online: bool, by: &str, now: WallTim
         _ => Some(format!("{by}{CANCELLED}{word}")),
     };
     let has_work = !maintenance.stopped.is_empty() || !maintenance.moved.is_empty();
-    let ended_turn = maintenance.turn.as_ref().map(|turn| turn.number).filter(|_| !has_work);
+    let last_upgrade_turn = maintenance.turn.as_ref().map(|turn| turn.number).filter(|_| !has_work);
     let since_ms = if maintenance.step == MaintenanceStep::Restore { maintenance.since_ms } else { now.0 };
     let restoring = Maintenance { step: MaintenanceStep::Restore, since_ms, stays_drained: false, ..maintenance };
-    Ok(NodeSpec { maintenance: has_work.then_some(restoring), maintenance_failure, ended_turn })
+    Ok(MaintenanceState { maintenance: has_work.then_some(restoring), maintenance_failure, last_upgrade_turn })
 }

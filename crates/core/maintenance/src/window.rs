@@ -36,8 +36,8 @@ impl OpenWindows {
         for (name, window) in windows {
             let Some(opened_ms) = window.opened_ms(now.0) else { continue };
             for node in nodes.iter().filter(|node| window.nodes.as_ref().is_none_or(|own| own.contains(node))) {
-                open.tasks.extend(window.does.iter().map(|task| (*task, node.clone())));
-                if window.does.iter().any(|task| *task != WindowTask::Balance) {
+                open.tasks.extend(window.tasks.iter().map(|task| (*task, node.clone())));
+                if window.tasks.iter().any(|task| *task != WindowTask::Balance) {
                     open.newest = open.newest.take().max(Some((opened_ms, name.clone())));
                 }
             }

@@ -20,7 +20,7 @@ pub struct Plan {
     /// Whether the root user of the node would get an API key.
     pub root_key: bool,
     /// All conflicts, in order.
-    pub clashes: Vec<Rejection>,
+    pub obstacles: Vec<Rejection>,
 }
 
 impl State {
@@ -39,7 +39,7 @@ impl State {
             return Ok(self.plan_again(member, node));
         }
         let root_key = node.root_key.filter(|_| !known.no_root_key);
-        Ok(Plan { again: false, root_key: root_key.is_some(), clashes: self.clashes(node, root_key) })
+        Ok(Plan { again: false, root_key: root_key.is_some(), obstacles: self.obstacles(node, root_key) })
     }
 
     /// Returns the member with the ID and the key of this node, if the node has already joined.
@@ -68,51 +68,51 @@ impl State {
 
     /// Handles a repeated join request of a member: the reply was lost, or the node was interrupted.
     pub(crate) fn plan_again(&self, member: &Member, node: &NewNode) -> Plan {
-        let mut clashes = Vec::new();
+        let mut obstacles = Vec::new();
         if (&member.name, member.address) != (&node.name, node.address) {
-            clashes.push(Rejection::JoinedAs { name: member.name.clone(), address: member.address });
+            obstacles.push(Rejection::JoinedAs { name: member.name.clone(), address: member.address });
         }
         let renewed = self.keys.get(&root_key_name(&member.name)).zip(node.root_key);
         if let Some((key, wanted)) = renewed
             && key.digest != wanted.digest
             && self.has_secret(&wanted.digest)
         {
-            clashes.push(Rejection::SecretTaken);
+            obstacles.push(Rejection::SecretTaken);
         }
-        Plan { again: true, root_key: renewed.is_some(), clashes }
+        Plan { again: true, root_key: renewed.is_some(), obstacles }
     }
 
-    pub(crate) fn clashes(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
+    pub(crate) fn obstacles(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
         let gone = self.is_gone(node.uid).then_some(Rejection::Gone { uid: node.uid });
-        gone.into_iter().chain(self.clashes_ignoring_removal(node, root_key)).collect()
+        gone.into_iter().chain(self.obstacles_ignoring_removal(node, root_key)).collect()
     }
 
     /// Returns all conflicts, without checking whether the node was a member before.
-    pub(crate) fn clashes_ignoring_removal(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
-        let mut clashes = Vec::new();
+    pub(crate) fn obstacles_ignoring_removal(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
+        let mut obstacles = Vec::new();
         if !is_dialled(node.address) {
-            clashes.push(Rejection::Address { address: node.address });
+            obstacles.push(Rejection::Address { address: node.address });
         }
         if node.systems.len() > SYSTEMS_MAX {
-            clashes.push(Rejection::SystemsMany { node: node.name.clone() });
+            obstacles.push(Rejection::SystemsMany { node: node.name.clone() });
         }
         for (uid, member) in &self.members {
-            clashes.extend(clash(*uid, member, node));
+            obstacles.extend(obstacle(*uid, member, node));
         }
         if self.members.len() >= MEMBERS_MAX {
-            clashes.push(Rejection::MembersFull);
+            obstacles.push(Rejection::MembersFull);
         }
         if self.members.len() + self.removed.len() >= NODES_MAX && !self.removed.contains_key(&node.uid) {
-            clashes.push(Rejection::NodesFull);
+            obstacles.push(Rejection::NodesFull);
         }
         if let Some(root_key) = root_key {
-            clashes.extend(self.key_clash(root_key.uid, &root_key.digest));
+            obstacles.extend(self.key_obstacle(root_key.uid, &root_key.digest));
         }
-        clashes
+        obstacles
     }
 
     /// Returns the conflict of a new API key, if any. Does not check its name.
-    pub(crate) fn key_clash(&self, uid: Uid, digest: &Digest) -> Option<Rejection> {
+    pub(crate) fn key_obstacle(&self, uid: Uid, digest: &Digest) -> Option<Rejection> {
         if self.keys.len() >= KEYS_MAX {
             return Some(Rejection::KeysFull);
         }
@@ -124,8 +124,8 @@ impl State {
 
     pub(crate) fn join(&mut self, token: &Digest, node: NewNode, now_ms: u64) -> Result<Outcome, Rejection> {
         let plan = self.plan_join(token, &node, now_ms)?;
-        if let Some(clash) = plan.clashes.into_iter().next() {
-            return Err(clash);
+        if let Some(obstacle) = plan.obstacles.into_iter().next() {
+            return Err(obstacle);
         }
         if plan.again {
             return Ok(self.renew_root_key(&node));
@@ -143,8 +143,8 @@ impl State {
         if !is_dialled(node.address) {
             return Err(Rejection::Address { address: node.address });
         }
-        if let Some(clash) = node.root_key.as_ref().and_then(|key| self.key_clash(key.uid, &key.digest)) {
-            return Err(clash);
+        if let Some(obstacle) = node.root_key.as_ref().and_then(|key| self.key_obstacle(key.uid, &key.digest)) {
+            return Err(obstacle);
         }
         self.founded = Some(founded);
         let first = node.uid;
@@ -161,8 +161,8 @@ impl State {
         let Some(member) = first.filter(|_| known == asked) else {
             return Err(Rejection::Founded { name: known.clone() });
         };
-        if let Some(clash) = self.plan_again(member, &node).clashes.into_iter().next() {
-            return Err(clash);
+        if let Some(obstacle) = self.plan_again(member, &node).obstacles.into_iter().next() {
+            return Err(obstacle);
         }
         Ok(self.renew_root_key(&node))
     }
@@ -214,7 +214,7 @@ impl State {
 }
 
 /// Returns the conflicts between a member and a new node. If the ID is taken, nothing else is reported.
-fn clash(uid: Uid, member: &Member, node: &NewNode) -> Vec<Rejection> {
+fn obstacle(uid: Uid, member: &Member, node: &NewNode) -> Vec<Rejection> {
     let by = || member.name.clone();
     if uid == node.uid {
         return vec![Rejection::IdTaken { uid, name: by() }];

@@ -42,7 +42,7 @@ impl State {
             Command::Unpark { node } => self.park(node, false),
             Command::SetController { node, checkpoint_key } => self.set_controller(node, checkpoint_key),
             Command::SetLearner { node, is_learner } => self.set_learner(node, is_learner),
-            Command::SetVoters { wanted } => self.set_voters(wanted),
+            Command::SetVoters { max_voters } => self.set_voters(max_voters),
             Command::SetRole { name, units, nodes, requires, bootstrap } => {
                 self.set_role(name, nodes, [units, requires, bootstrap])
             }
@@ -125,8 +125,8 @@ impl State {
         if self.keys.contains_key(new.name.as_str()) {
             return Err(Rejection::KeyNameTaken { name: new.name });
         }
-        if let Some(clash) = self.key_clash(new.uid, &new.digest) {
-            return Err(clash);
+        if let Some(obstacle) = self.key_obstacle(new.uid, &new.digest) {
+            return Err(obstacle);
         }
         let key = Key {
             uid: new.uid,

@@ -113,7 +113,7 @@ pub enum Command {
     /// Sets the desired number of voters.
     SetVoters {
         /// 1, 3 or 5.
-        wanted: u32,
+        max_voters: u32,
     },
     /// Changes a role. A role without units and nodes is deleted, unless it is built in.
     SetRole {

@@ -22,8 +22,8 @@ impl State {
         match self.member_again(node) {
             Some(member) => self.plan_again(member, node),
             None => {
-                let clashes = self.clashes_on_join(node, node.root_key);
-                Plan { again: false, root_key: node.root_key.is_some(), clashes }
+                let obstacles = self.obstacles_on_join(node, node.root_key);
+                Plan { again: false, root_key: node.root_key.is_some(), obstacles }
             }
         }
     }
@@ -32,8 +32,8 @@ impl State {
         self.cluster()?;
         within("wait_ms", wait, REQUEST_WAIT_MAX_MS)?;
         let plan = self.plan_ask(&node);
-        if let Some(clash) = plan.clashes.into_iter().next() {
-            return Err(clash);
+        if let Some(obstacle) = plan.obstacles.into_iter().next() {
+            return Err(obstacle);
         }
         if plan.again {
             return Ok(Outcome::Unchanged);
@@ -51,7 +51,7 @@ impl State {
             return Err(Rejection::RequestsFull);
         }
         self.requests.retain(|_, known| now_ms < known.until_ms);
-        self.requests.insert(request, Request { node, asked_ms: now_ms, until_ms });
+        self.requests.insert(request, Request { node, requested_ms: now_ms, until_ms });
         Ok(Outcome::Changed)
     }
 
@@ -68,8 +68,8 @@ impl State {
     pub(crate) fn approve(&mut self, request: Uid, now_ms: u64) -> Result<Outcome, Rejection> {
         let node = self.asked(request, now_ms)?.clone();
         let plan = self.plan_ask(&node);
-        if let Some(clash) = plan.clashes.into_iter().next() {
-            return Err(clash);
+        if let Some(obstacle) = plan.obstacles.into_iter().next() {
+            return Err(obstacle);
         }
         self.requests.remove(&request);
         if !plan.again {
@@ -96,14 +96,14 @@ impl State {
         self.cluster()?;
         let known = self.good_token(token, now_ms)?;
         let root_key = node.root_key.filter(|_| !known.no_root_key);
-        Ok(Plan { again: false, root_key: root_key.is_some(), clashes: self.clashes_on_join(node, root_key) })
+        Ok(Plan { again: false, root_key: root_key.is_some(), obstacles: self.obstacles_on_join(node, root_key) })
     }
 
     /// Returns the conflicts of a node that joins for the first time or returns.
-    fn clashes_on_join(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
+    fn obstacles_on_join(&self, node: &NewNode, root_key: Option<RootKey>) -> Vec<Rejection> {
         let is_other = self.removed.get(&node.uid).is_some_and(|removed| removed.key != Some(node.key));
         let key = is_other.then_some(Rejection::OtherKey { uid: node.uid });
-        key.into_iter().chain(self.clashes_ignoring_removal(node, root_key)).collect()
+        key.into_iter().chain(self.obstacles_ignoring_removal(node, root_key)).collect()
     }
 
     /// Removes a node from the lists of former members.
@@ -117,8 +117,8 @@ impl State {
             return self.join(token, node, now_ms);
         }
         let plan = self.plan_rejoin(token, &node, now_ms)?;
-        if let Some(clash) = plan.clashes.into_iter().next() {
-            return Err(clash);
+        if let Some(obstacle) = plan.obstacles.into_iter().next() {
+            return Err(obstacle);
         }
         self.use_token(token);
         self.take_back(node.uid);

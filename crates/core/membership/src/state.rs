@@ -114,7 +114,7 @@ pub struct Request {
     /// The node.
     pub node: NewNode,
     /// Time of the request, in milliseconds since the Unix epoch.
-    pub asked_ms: u64,
+    pub requested_ms: u64,
     /// Time when the request expires, in milliseconds since the Unix epoch.
     pub until_ms: u64,
 }
@@ -232,7 +232,7 @@ impl State {
     /// Returns the pending join requests, the oldest first.
     pub fn waiting(&self, now_ms: u64) -> Vec<api::PendingJoinRequest> {
         let mut waiting: Vec<_> = self.requests.iter().filter(|(_, request)| now_ms < request.until_ms).collect();
-        waiting.sort_by_key(|(uid, request)| (request.asked_ms, **uid));
+        waiting.sort_by_key(|(uid, request)| (request.requested_ms, **uid));
         waiting.into_iter().map(|(uid, request)| describe_request(*uid, request)).collect()
     }
 
@@ -346,7 +346,7 @@ fn describe_request(uid: Uid, request: &Request) -> api::PendingJoinRequest {
         name: request.node.name.clone(),
         address: request.node.address.to_string(),
         fingerprint: request.node.key.to_string(),
-        asked_ms: request.asked_ms,
+        requested_ms: request.requested_ms,
         until_ms: request.until_ms,
     }
 }

@@ -215,7 +215,7 @@ impl DesiredState {
         systems: impl IntoIterator<Item = &'a SystemInput>,
     ) -> Self {
         let mut desired = Self::default();
-        for FirewallInput { uid, name, version, spec } in firewalls {
+        for FirewallInput { uid, name, version, spec, .. } in firewalls {
             let (name, version, guests, without_address) = (name.clone(), *version, Vec::new(), Vec::new());
             let spec = spec.clone();
             desired.firewalls.insert(*uid, DesiredFirewall { name, version, spec, guests, without_address });
@@ -302,7 +302,7 @@ impl DesiredState {
     }
 
     fn add_network(&mut self, network: &NetworkInput) {
-        let NetworkInput { uid, name, version, spec } = network;
+        let NetworkInput { uid, name, version, spec, .. } = network;
         match spec.address.as_deref().map(str::parse::<Cidr>).transpose() {
             Ok(address) => {
                 let (link, uplink) = (bridge_link(*uid), spec.uplink.clone());
@@ -378,7 +378,13 @@ mod tests {
 
     fn network(uid: u128, network_name: &str, address: &str, dhcp: bool) -> NetworkInput {
         let spec = NetworkSpec { dhcp, ..NetworkSpec::at(address) };
-        NetworkInput { uid: Uid::from_u128(uid), name: name(network_name), version: 1, spec }
+        NetworkInput {
+            uid: Uid::from_u128(uid),
+            name: name(network_name),
+            version: 1,
+            runtime: Default::default(),
+            spec,
+        }
     }
 
     fn system(uid: u128, nics: &[(&str, &str, &str)]) -> SystemInput {
@@ -394,7 +400,7 @@ mod tests {
             (name(network), nic)
         };
         let spec = SystemSpec { nics: (1..).zip(nics).map(nic).collect(), ..SystemSpec::on(name("here")) };
-        SystemInput { uid: Uid::from_u128(uid), name: name("demo"), version: 1, spec }
+        SystemInput { uid: Uid::from_u128(uid), name: name("demo"), version: 1, runtime: Default::default(), spec }
     }
 
     #[test]
@@ -452,8 +458,13 @@ mod tests {
 
     #[test]
     fn a_firewall_knows_its_guests_and_whom_it_cannot_protect() {
-        let firewall =
-            FirewallInput { uid: Uid::from_u128(3), name: name("web"), version: 1, spec: FirewallSpec::default() };
+        let firewall = FirewallInput {
+            uid: Uid::from_u128(3),
+            name: name("web"),
+            version: 1,
+            runtime: Default::default(),
+            spec: FirewallSpec::default(),
+        };
         let networks = [network(1, "lan", "10.77.0.1/24", true), network(2, "raw", "10.78.0.1/24", false)];
         let systems = [system(7, &[("lan", "52:54:00:00:00:01", "10.77.0.10"), ("raw", "52:54:00:00:00:02", "")])];
         let desired = DesiredState::from_specs(&[firewall], &networks, &systems);

@@ -218,7 +218,7 @@ pub fn plan(desired: &DesiredState, observed: &ObservedState) -> Plan {
         match observed.link(&bridge.link) {
             None => plan.create(bridge, address, observed),
             Some(link) if link.is_bridge_of(bridge.uid) => plan.repair(bridge, address, link, observed),
-            Some(link) => plan.problems.push(clash(bridge, link)),
+            Some(link) => plan.problems.push(obstacle(bridge, link)),
         }
     }
     for tap in desired.taps.values() {
@@ -271,7 +271,7 @@ fn crossed(network: &DesiredNetwork, observed: &ObservedState) -> Option<Problem
     Some(Problem::Crossed { network: network.uid, address: network.address, route, link: link.name.clone() })
 }
 
-fn clash(bridge: &DesiredBridge, link: &ObservedLink) -> Problem {
+fn obstacle(bridge: &DesiredBridge, link: &ObservedLink) -> Problem {
     let kind = match &link.kind {
         LinkKind::Bridge => "type bridge".to_owned(),
         LinkKind::Tap => "type tap".to_owned(),

@@ -31,7 +31,7 @@ pub enum UplinkDecision {
 pub fn turn(node: &Name, version: u64, peers: &[Peer]) -> UplinkDecision {
     let others = || peers.iter().filter(|peer| peer.name != *node);
     let is_done = |status: &NetworkStatus| status.observed >= version;
-    let put_back = |status: &NetworkStatus| is_done(status) && status.uplink == Some(UplinkState::PutBack);
+    let put_back = |status: &NetworkStatus| is_done(status) && status.uplink == Some(UplinkState::RolledBack);
     if let Some(peer) = others().find(|peer| peer.status.as_ref().is_some_and(put_back)) {
         return UplinkDecision::Leave(peer.name.clone());
     }
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn nobody_goes_on_after_one_had_to_go_back() {
-        let back = peer("n1", 7, UplinkState::PutBack);
+        let back = peer("n1", 7, UplinkState::RolledBack);
         assert_eq!(turn(&name("n2"), 7, std::slice::from_ref(&back)), UplinkDecision::Leave(name("n1")));
         assert_eq!(
             turn(&name("n0"), 7, std::slice::from_ref(&back)),

@@ -49,7 +49,7 @@ pub struct Migration {
     /// The target node.
     pub to: Name,
     /// The reason, as a sentence.
-    pub why: String,
+    pub reason: String,
 }
 
 /// Load of a node, in percent of its capacity.
@@ -86,8 +86,8 @@ impl Balancer {
     /// Returns the best migration, or `None` if none is worth it.
     pub fn best(&self) -> Option<Migration> {
         let round = Round::new(self);
-        let for_rule = round.violations().into_iter().find_map(|(system, why)| {
-            Some(Migration { to: round.target_for_rule(system).ok()?, system: system.clone(), why })
+        let for_rule = round.violations().into_iter().find_map(|(system, reason)| {
+            Some(Migration { to: round.target_for_rule(system).ok()?, system: system.clone(), reason })
         });
         for_rule.or_else(|| {
             round.busy().into_iter().find_map(|node| {
@@ -111,14 +111,15 @@ impl Balancer {
     /// Describes the problems that no migration solves, with the reasons.
     pub fn remaining(&self) -> Vec<String> {
         let round = Round::new(self);
-        let rules = round.violations().into_iter().filter_map(|(system, why)| {
-            Some(format!("{why}; {} stays: {}", system.name, round.target_for_rule(system).err()?))
+        let rules = round.violations().into_iter().filter_map(|(system, reason)| {
+            Some(format!("{reason}; {} stays: {}", system.name, round.target_for_rule(system).err()?))
         });
         let busy = round.busy().into_iter().filter_map(|node| {
             let stays =
                 round.running_on(node).map(|system| Some((&system.name, round.migration_for_load(system).err()?)));
             let reasons = by_reason(stays.collect::<Option<Vec<_>>>()?).into_iter().take(NAMES_MAX);
-            let reasons: Vec<_> = reasons.map(|(names, why)| format!("{}: {why}", listed(&names, NAMES_MAX))).collect();
+            let reasons: Vec<_> =
+                reasons.map(|(names, reason)| format!("{}: {reason}", listed(&names, NAMES_MAX))).collect();
             Some(format!("{node} stays at {}. {}", round.nodes[node].percent(), reasons.join(". ")))
         });
         rules.take(PROBLEMS_MAX).chain(busy.take(PROBLEMS_MAX)).collect()
@@ -168,8 +169,10 @@ impl<'a> Round<'a> {
         for system in view.systems() {
             let (node, cpu) = (&system.spec.node, round.cpu(system));
             round.nodes.entry(node).and_modify(|usage| usage.cpu += cpu);
-            for (sizes, group) in [(&mut round.apart, &system.spec.apart), (&mut round.together, &system.spec.together)]
-            {
+            for (sizes, group) in [
+                (&mut round.apart, &system.spec.placement.anti_affinity),
+                (&mut round.together, &system.spec.placement.affinity),
+            ] {
                 if let Some(group) = group {
                     *sizes.entry((group, node)).or_default() += 1;
                 }
@@ -199,7 +202,10 @@ impl<'a> Round<'a> {
             let size = group.as_ref().and_then(|group| sizes.get(&(group, node))).copied().unwrap_or_default();
             size.saturating_sub(usize::from(*node == system.spec.node))
         };
-        (others(&self.apart, &system.spec.apart), Reverse(others(&self.together, &system.spec.together)))
+        (
+            others(&self.apart, &system.spec.placement.anti_affinity),
+            Reverse(others(&self.together, &system.spec.placement.affinity)),
+        )
     }
 
     /// Returns the systems that violate a rule, each with a sentence. Those that violate `only` come first.
@@ -207,17 +213,22 @@ impl<'a> Round<'a> {
         let systems = || self.view.systems().filter(|system| self.nodes.contains_key(&system.spec.node));
         let tags = |system: &System| self.view.mismatch(system, &system.spec.node);
         let only = systems().filter_map(|system| Some((system, format!("{} {}", system.spec.node, tags(system)?))));
-        let groups = systems().filter(|system| system.spec.apart.is_some() || system.spec.together.is_some());
+        let groups = systems()
+            .filter(|system| system.spec.placement.anti_affinity.is_some() || system.spec.placement.affinity.is_some());
         let groups = groups.filter(|system| tags(system).is_none()).filter_map(|system| {
             let (spec, here) = (&system.spec, self.group_rank(system, &system.spec.node));
             let allowed = self.nodes.keys().filter(|node| self.view.mismatch(system, node).is_none());
             let best = allowed.map(|node| self.group_rank(system, node)).min().filter(|best| *best < here)?;
-            let why = if best.0 < here.0 {
-                format!("{} has several systems of the --apart group {}", spec.node, spec.apart.as_ref()?)
+            let reason = if best.0 < here.0 {
+                format!(
+                    "{} has several systems of the --anti-affinity group {}",
+                    spec.node,
+                    spec.placement.anti_affinity.as_ref()?
+                )
             } else {
-                format!("the --together group {} is split across nodes", spec.together.as_ref()?)
+                format!("the --affinity group {} is split across nodes", spec.placement.affinity.as_ref()?)
             };
-            Some((system, why))
+            Some((system, reason))
         });
         only.chain(groups).collect()
     }
@@ -245,8 +256,9 @@ impl<'a> Round<'a> {
             return Err(format!("no migration lowers the higher load of both nodes by {GAIN_MIN} points"));
         };
         let (source, target) = (source.percent(), self.nodes[to].percent());
-        let why = format!("{from} is at {source} and {to} at {target}; expected afterwards: {relieved} and {loaded}");
-        Ok((after, Migration { system: system.clone(), to: to.clone(), why }))
+        let reason =
+            format!("{from} is at {source} and {to} at {target}; expected afterwards: {relieved} and {loaded}");
+        Ok((after, Migration { system: system.clone(), to: to.clone(), reason }))
     }
 
     /// Returns the other nodes that can run a system and whose groups are acceptable, the best one first. The list is
@@ -263,10 +275,10 @@ impl<'a> Round<'a> {
             let usable = self.nodes.get_key_value(&node).map(|(name, _usage)| *name);
             if usable.is_some_and(|node| !accepts(self.group_rank(system, node))) {
                 is_kept_by_group = true;
-            } else if let Err(why) = share {
-                reasons.push(format!("{node} {why}"));
-            } else if let Some(why) = self.facts.refused.get(&(system.name.clone(), node)) {
-                reasons.push(why.clone());
+            } else if let Err(reason) = share {
+                reasons.push(format!("{node} {reason}"));
+            } else if let Some(reason) = self.facts.refused.get(&(system.name.clone(), node)) {
+                reasons.push(reason.clone());
             } else {
                 targets.extend(usable);
             }
@@ -276,7 +288,7 @@ impl<'a> Round<'a> {
             (false, _) => Ok(targets),
             (true, false) => Err(reasons[..reasons.len().min(NAMES_MAX)].join("; ")),
             (true, true) if is_kept_by_group => {
-                Err("other nodes are worse for its --apart or --together group".to_owned())
+                Err("other nodes are worse for its --anti-affinity or --affinity group".to_owned())
             }
             (true, true) => Err("there is no other node".to_owned()),
         }
@@ -285,14 +297,14 @@ impl<'a> Round<'a> {
     /// Returns why a system stays, whatever the target.
     fn obstacle(&self, system: &System, is_urgent: bool) -> Option<String> {
         let (name, spec, facts) = (&system.name, &system.spec, self.facts);
-        let why = match tied(self.view, system) {
-            _ if spec.balance == Some(false) => "it has --balance=no",
-            Some(why) => why,
+        let reason = match tied(self.view, system) {
+            _ if spec.placement.balance == Some(false) => "it has --balance=no",
+            Some(reason) => reason,
             None if !spec.devices.is_empty() => "a migration would unplug its USB devices",
             None if !spec.floating && !facts.with_disks => "it is pinned; --disks migrates it with its disks",
             None if !is_urgent && facts.recent.contains(name) => "rebalancing migrates it only once a day",
             None => return facts.held.get(name).cloned(),
         };
-        Some(why.to_owned())
+        Some(reason.to_owned())
     }
 }

@@ -14,7 +14,7 @@ const PERCENT: u64 = 10_000;
 pub fn explain(ranked: &[RankedNode]) -> Vec<String> {
     let (first, second) = (best(ranked), ranked.get(1..).and_then(best));
     let describe = |(at, (_name, share)): (usize, &RankedNode)| match (share, if at == 0 { second } else { first }) {
-        (Err(why), _) => why.to_string(),
+        (Err(reason), _) => reason.to_string(),
         (Ok(share), None) => format!("is the only node that can run the system; {share}"),
         (Ok(share), Some(other)) => {
             let order = if at == 0 { "before" } else { "behind" };
@@ -29,10 +29,10 @@ fn criterion(own: &Share, (name, other): (&Name, &Share), is_better: bool) -> St
     let word = |better, worse| if is_better { better } else { worse };
     if own.apart != other.apart {
         let (fewer, here, there) = (word("fewer", "more"), own.apart, other.apart);
-        format!("it has {fewer} systems of the same --apart group ({here} against {there})")
+        format!("it has {fewer} systems of the same --anti-affinity group ({here} against {there})")
     } else if own.together != other.together {
         let (more, here, there) = (word("more", "fewer"), own.together, other.together);
-        format!("it has {more} systems of the same --together group ({here} against {there})")
+        format!("it has {more} systems of the same --affinity group ({here} against {there})")
     } else if own.is_emulated != other.is_emulated {
         format!("it has {} and {name} {}", word("KVM", "no KVM"), word("does not", "does"))
     } else if own.fullness() == other.fullness() {
@@ -80,8 +80,8 @@ mod tests {
         assert_eq!(
             reasons(&[Ok(worse), Ok(Share { apart: 1, ..HALF })]),
             [
-                "ranks before n2 because it has fewer systems of the same --apart group (0 against 1)",
-                "ranks behind n1 because it has more systems of the same --apart group (1 against 0)",
+                "ranks before n2 because it has fewer systems of the same --anti-affinity group (0 against 1)",
+                "ranks behind n1 because it has more systems of the same --anti-affinity group (1 against 0)",
             ]
         );
         assert_eq!(

@@ -31,7 +31,10 @@ const REFUSALS_MAX: usize = 16;
 /// counted once.
 pub fn rank(view: &View, system: &System) -> Vec<RankedNode> {
     let needs = system.needs();
-    let (apart, together) = (members(view, system, |spec| &spec.apart), members(view, system, |spec| &spec.together));
+    let (apart, together) = (
+        members(view, system, |spec| &spec.placement.anti_affinity),
+        members(view, system, |spec| &spec.placement.affinity),
+    );
     let there = view.system(&system.name);
     // Disks cannot be copied from a node that is offline.
     let is_away = |node: &&Name| view.node(node).is_some_and(|node| node.standing != NodeStanding::Online);
@@ -89,9 +92,9 @@ pub fn best(ranked: &[RankedNode]) -> Option<(&Name, &Share)> {
 pub fn refusals(ranked: &[RankedNode]) -> Vec<String> {
     let refused: Vec<(&Name, &RejectReason)> =
         ranked.iter().filter_map(|(name, share)| Some((name, share.as_ref().err()?))).collect();
-    let reasons = by_reason(refused.iter().take(REFUSALS_MAX).copied()).into_iter().map(|(names, why)| {
+    let reasons = by_reason(refused.iter().take(REFUSALS_MAX).copied()).into_iter().map(|(names, reason)| {
         let each = if names.len() > 1 { "each of " } else { "" };
-        format!("{each}{} {why}", listed(&names, REFUSALS_MAX))
+        format!("{each}{} {reason}", listed(&names, REFUSALS_MAX))
     });
     let more = refused.len().saturating_sub(REFUSALS_MAX);
     reasons.chain((more > 0).then(|| format!("and {more} more nodes are not suitable"))).collect()
@@ -121,8 +124,8 @@ fn judge(
         Node { drained: true, .. } => return Err(RejectReason::Drained(name.clone())),
         _ => {}
     }
-    if let Some(why) = view.mismatch(system, name) {
-        return Err(RejectReason::Tags(why));
+    if let Some(reason) = view.mismatch(system, name) {
+        return Err(RejectReason::Tags(reason));
     }
     let wants = system.spec.cpu_model();
     if let Some(has) = view.cpu_model(name).filter(|has| *has < wants) {
@@ -138,8 +141,8 @@ fn judge(
             return Err(RejectReason::Lacks(kind, of));
         }
         let full = thing.full.get(name).filter(|_| brings_disks);
-        if let Some(why) = thing.broken.get(name).or(full) {
-            return Err(RejectReason::Broken(kind, of, why.clone()));
+        if let Some(reason) = thing.broken.get(name).or(full) {
+            return Err(RejectReason::Broken(kind, of, reason.clone()));
         }
         if kind == Kind::Mapping {
             let others = view.systems_on(name).filter(|other| system.is_on && other.is_on && other.name != system.name);
@@ -156,7 +159,7 @@ fn judge(
 
 /// Checks whether the node supports the machine type, and has enough processors and free memory.
 fn fits(system: &System, host: Host, load: Load) -> Result<Share, RejectReason> {
-    if let Some((machine, [oldest, newest])) = system.spec.machine.zip(host.machines)
+    if let Some((machine, [oldest, newest])) = system.spec.vm.machine.zip(host.machines)
         && !(oldest..=newest).contains(&machine)
     {
         return Err(RejectReason::Machine(machine));
@@ -181,6 +184,6 @@ fn fits(system: &System, host: Host, load: Load) -> Result<Share, RejectReason> 
     }
     let is_emulated = host.accelerator == Accelerator::Tcg && !system.spec.is_container();
     let (memory, memory_most) =
-        if system.spec.hugepages { (with.huge_asked, host.hugepages) } else { (with.asked, host.memory) };
+        if system.spec.vm.hugepages { (with.huge_asked, host.hugepages) } else { (with.asked, host.memory) };
     Ok(Share { apart: 0, together: 0, is_emulated, memory, memory_most, cpus: with.cpus, cpus_most: host.cpus })
 }

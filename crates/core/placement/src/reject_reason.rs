@@ -46,7 +46,7 @@ impl fmt::Display for Share {
         if *is_emulated {
             f.write_str(", which are emulated")?;
         }
-        for (count, flag) in [(apart, "--apart"), (together, "--together")] {
+        for (count, flag) in [(apart, "--anti-affinity"), (together, "--affinity")] {
             match count {
                 0 => {}
                 1 => write!(f, ", and it has 1 system of the same {flag} group")?,
@@ -136,10 +136,10 @@ impl fmt::Display for RejectReason {
             Self::GoingDown => f.write_str("is being upgraded, rebooted or shut down"),
             Self::Drained(node) => write!(f, "is drained (acpctl node undrain {node})"),
             Self::Disks(node) => write!(f, "does not have its disks, which are on {node}, and {node} is offline"),
-            Self::Tags(why) => f.write_str(why),
+            Self::Tags(reason) => f.write_str(reason),
             Self::Silent => f.write_str("has not reported its resources: its hypervisor is starting or not running"),
             Self::Lacks(kind, name) => write!(f, "has no {kind} {name}"),
-            Self::Broken(kind, name, why) => write!(f, "cannot use {kind} {name}: {why}"),
+            Self::Broken(kind, name, reason) => write!(f, "cannot use {kind} {name}: {reason}"),
             Self::Machine(machine) => write!(f, "has a QEMU version that does not support {machine}"),
             Self::CpuModel { has, wants } => f.write_str(&has.lacks(*wants)),
             Self::CpuFeature(feature) => write!(f, "lacks the CPU feature {feature}"),

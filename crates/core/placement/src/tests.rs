@@ -137,7 +137,7 @@ fn a_node_whose_qemu_does_not_know_the_machine_is_none() {
         let host = view.node_mut(&name(node)).and_then(|node| node.host.as_mut()).expect("it is known");
         host.machines = Some([machine("pc-q35-2.4"), machine(newest)]);
     }
-    let ranked = rank(&view, &with(system("web", "new", 1), |spec| spec.machine = Some(machine("pc-q35-9.2"))));
+    let ranked = rank(&view, &with(system("web", "new", 1), |spec| spec.vm.machine = Some(machine("pc-q35-9.2"))));
     assert_eq!(best(&ranked).expect("one knows it").0, &name("new"));
     assert_eq!(refusals(&ranked), ["old has a QEMU version that does not support pc-q35-9.2"]);
 }
@@ -152,7 +152,7 @@ fn the_cpu_model_suits_every_possible_node_and_excludes_older_ones() {
     for (node, model) in [("n1", V4), ("n2", V3), ("old", V2)] {
         view.set_cpu_model(name(node), model);
     }
-    let ranked = rank(&view, &with(web.clone(), |spec| spec.cpu_model = Some(V3)));
+    let ranked = rank(&view, &with(web.clone(), |spec| spec.vm.cpu_model = Some(V3)));
     assert_eq!(refusals(&ranked), ["old supports CPU models up to x86-64-v2, not x86-64-v3"]);
 
     let old = view.node_mut(&name("old")).expect("it is known");
@@ -180,7 +180,9 @@ fn a_node_without_kvm_is_the_last_resort_of_machines() {
 #[test]
 fn those_that_are_to_be_apart_are_together_only_when_nodes_run_out() {
     let mut view = view(&[("n1", 64), ("n2", 16)]);
-    let shop = |number: u32| with(system(&format!("shop-{number}"), "n1", 1), |spec| spec.apart = Some(name("shop")));
+    let shop = |number: u32| {
+        with(system(&format!("shop-{number}"), "n1", 1), |spec| spec.placement.anti_affinity = Some(name("shop")))
+    };
     let mut chosen = Vec::new();
     for number in 0..3 {
         let node = best(&rank(&view, &shop(number))).expect("there is room").0.clone();
@@ -227,14 +229,14 @@ fn what_would_be_is_said_of_every_system() {
     view.put(system("old", "n2", 4));
     let outcome = |words: &str| what_if(&view, &words.parse().expect("it reads")).expect("its node is there");
     let lost = outcome("lose n1").remove(0);
-    assert_eq!(lost.goes, [(name("web"), name("n3"))]);
-    let stays: Vec<_> = lost.stays.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
+    assert_eq!(lost.migrations, [(name("web"), name("n3"))]);
+    let stays: Vec<_> = lost.unmovable.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
     assert_eq!(stays, [("db", false), ("local", true)]);
-    assert!(lost.stays[0].why.contains("n2 has 3.8GiB free"), "{}", lost.stays[0].why);
+    assert!(lost.unmovable[0].reason.contains("n2 has 3.8GiB free"), "{}", lost.unmovable[0].reason);
     assert_eq!(outcome("lose any").len(), 3);
-    assert_eq!(outcome("drain n1")[0].goes.len(), 2, "the disks of pinned ones go along");
+    assert_eq!(outcome("drain n1")[0].migrations.len(), 2, "the disks of pinned ones go along");
     let made = outcome("create 5 x 1GiB").remove(0);
-    assert_eq!((made.goes.len(), made.stays.len()), (4, 1));
+    assert_eq!((made.migrations.len(), made.unmovable.len()), (4, 1));
     assert!(what_if(&view, &"lose n9".parse().expect("it reads")).is_err());
 }
 
@@ -245,8 +247,8 @@ fn what_leaves_no_node_is_not_said_to_leave_one_that_is_drained() {
     view.put(with(system("db", "n1", 1), |spec| drop(spec.disks.0.insert(name("data"), others()))));
     view.put(system("web", "n1", 1));
     let drained = what_if(&view, &Change::Drain(name("n1"))).expect("it is there").remove(0);
-    assert_eq!(drained.goes, [(name("web"), name("n2"))]);
-    let stays: Vec<_> = drained.stays.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
+    assert_eq!(drained.migrations, [(name("web"), name("n2"))]);
+    let stays: Vec<_> = drained.unmovable.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
     assert_eq!(stays, [("db", false)], "it waits for nothing");
 }
 
@@ -258,7 +260,7 @@ fn nothing_floats_without_a_majority_of_the_control_plane() {
     view.put(system("local", "n2", 1));
     let homeless = |view: &View, lost: &str| {
         let outcome = what_if(view, &Change::Lose(name(lost))).expect("it is there").remove(0);
-        let stays = outcome.stays.into_iter().filter(|stay| !stay.may_wait);
+        let stays = outcome.unmovable.into_iter().filter(|stay| !stay.may_wait);
         stays.map(|stay| stay.system.to_string()).collect::<Vec<_>>()
     };
     view.node_mut(&name("n1")).expect("it is there").is_controller = true;
@@ -276,8 +278,8 @@ fn nothing_floats_without_a_majority_of_the_control_plane() {
 fn what_would_keep_a_system_from_several_nodes_is_said_once() {
     let view = view(&[("n1", 2), ("n2", 2), ("n3", 4)]);
     let made = what_if(&view, &"create 1 x 64GiB".parse().expect("it reads")).expect("it is thought up");
-    let why = &made[0].stays[0].why;
-    assert!(why.starts_with("each of n1, n2 has ") && why.contains("; n3 has "), "{why}");
+    let reason = &made[0].unmovable[0].reason;
+    assert!(reason.starts_with("each of n1, n2 has ") && reason.contains("; n3 has "), "{reason}");
 }
 
 #[test]
@@ -304,11 +306,11 @@ fn a_failover_prefers_high_priority_and_preempts_only_low_priority() {
         view.put(with(system(called, on, gib), |spec| (spec.floating, spec.priority) = (true, Some(priority))));
     }
     let lost = what_if(&view, &Change::Lose(name("n1"))).expect("n1 exists").remove(0);
-    assert_eq!(lost.goes, [(name("db"), name("n2"))]);
-    let stays: Vec<_> = lost.stays.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
+    assert_eq!(lost.migrations, [(name("db"), name("n2"))]);
+    let stays: Vec<_> = lost.unmovable.iter().map(|stay| (stay.system.as_str(), stay.may_wait)).collect();
     assert_eq!(stays, [("build", true), ("web", false), ("test", true)]);
     let drained = what_if(&view, &Change::Drain(name("n1"))).expect("n1 exists").remove(0);
-    assert_eq!(drained.goes, [], "a drain shuts down no other system");
+    assert_eq!(drained.migrations, [], "a drain shuts down no other system");
 }
 
 #[test]
@@ -326,7 +328,7 @@ fn reserved_processor_time_is_not_overcommitted() {
 fn huge_pages_and_normal_memory_do_not_replace_each_other() {
     let mut view = view(&[("huge", 2), ("plain", 64)]);
     view.node_mut(&name("huge")).and_then(|node| node.host.as_mut()).expect("a host").hugepages = ByteSize::gib(16);
-    let huge = |called, gib| with(system(called, "huge", gib), |spec| spec.hugepages = true);
+    let huge = |called, gib| with(system(called, "huge", gib), |spec| spec.vm.hugepages = true);
     view.put(with(huge("first", 10), |spec| spec.priority = Some(Priority::Low)));
     let nodes = |system: System| -> Vec<Name> {
         rank(&view, &system).into_iter().filter(|(_node, share)| share.is_ok()).map(|(node, _share)| node).collect()

@@ -194,7 +194,7 @@ impl View {
     }
 
     pub(crate) fn missing_cpu_feature(&self, system: &System, node: &Name) -> Option<CpuFeature> {
-        CpuFeature::first_missing(&system.spec.cpu_features, self.cpu_features.get(node)?)
+        CpuFeature::first_missing(&system.spec.vm.cpu_features, self.cpu_features.get(node)?)
     }
 
     pub(crate) fn cpu_model(&self, node: &Name) -> Option<CpuModel> {
@@ -203,7 +203,10 @@ impl View {
 
     /// Returns why the tags of a node do not match the field `only` of a system. The text follows the name of the node.
     pub(crate) fn mismatch(&self, system: &System, node: &Name) -> Option<String> {
-        node_filter::mismatch(system.spec.only.as_ref()?, self.tags.get(node).unwrap_or(&Named::default()))
+        node_filter::mismatch(
+            system.spec.placement.node_selector.as_ref()?,
+            self.tags.get(node).unwrap_or(&Named::default()),
+        )
     }
 
     /// Adds or replaces an object that systems refer to. Unknown objects count as present on every node.
@@ -212,8 +215,8 @@ impl View {
     }
 
     /// Records that an object does not work on a node, with the reason.
-    pub fn set_broken(&mut self, kind: Kind, name: &Name, node: Name, why: String) {
-        self.things.entry((kind, name.clone())).or_default().broken.insert(node, why);
+    pub fn set_broken(&mut self, kind: Kind, name: &Name, node: Name, reason: String) {
+        self.things.entry((kind, name.clone())).or_default().broken.insert(node, reason);
     }
 
     /// Adds a system on the node in its spec. It replaces a system with the same name.

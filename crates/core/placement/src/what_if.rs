@@ -72,7 +72,7 @@ pub struct StrandedSystem {
     /// Name of the system.
     pub system: Name,
     /// Reason, as a sentence.
-    pub why: String,
+    pub reason: String,
     /// Whether the system is meant to wait for the lost node, because it is pinned or has low priority.
     pub may_wait: bool,
 }
@@ -83,9 +83,9 @@ pub struct Outcome {
     /// The change.
     pub change: Change,
     /// Systems with their new nodes.
-    pub goes: Vec<(Name, Name)>,
+    pub migrations: Vec<(Name, Name)>,
     /// Systems without a new node.
-    pub stays: Vec<StrandedSystem>,
+    pub unmovable: Vec<StrandedSystem>,
 }
 
 /// Returns the effect of a change. For `lose any`, there is one result for each online node.
@@ -112,8 +112,8 @@ fn lose(mut view: View, name: &Name) -> Result<Outcome, String> {
     let change = Change::Lose(name.clone());
     let mut outcome =
         if has_majority(&view) { place(view, change, floating) } else { outcome_without_quorum(&view, change, name) };
-    outcome.stays.extend(pinned.into_iter().map(|system| StrandedSystem {
-        why: format!("pinned to {name}, available again when {name} is back"),
+    outcome.unmovable.extend(pinned.into_iter().map(|system| StrandedSystem {
+        reason: format!("pinned to {name}, available again when {name} is back"),
         system: system.name,
         may_wait: true,
     }));
@@ -132,12 +132,12 @@ fn outcome_without_quorum(view: &View, change: Change, lost: &Name) -> Outcome {
     let floating = view.systems().filter(|system| system.is_on && system.spec.floating);
     let stays = floating.map(|system| StrandedSystem {
         system: system.name.clone(),
-        why: format!(
+        reason: format!(
             "without {lost} the control plane has no majority, and floating systems do not run until it has one"
         ),
         may_wait: false,
     });
-    Outcome { change, goes: Vec::new(), stays: stays.collect() }
+    Outcome { change, migrations: Vec::new(), unmovable: stays.collect() }
 }
 
 /// Returns the result of draining a node. Pinned systems are moved with their disks.
@@ -146,14 +146,14 @@ fn drain(mut view: View, name: &Name) -> Result<Outcome, String> {
     let (mut leaving, mut staying) = (Vec::new(), Vec::new());
     for system in view.systems_on(name) {
         match tied(&view, system) {
-            Some(why) => {
-                staying.push(StrandedSystem { system: system.name.clone(), why: why.to_owned(), may_wait: false })
+            Some(reason) => {
+                staying.push(StrandedSystem { system: system.name.clone(), reason: reason.to_owned(), may_wait: false })
             }
             None => leaving.push(system.clone()),
         }
     }
     let mut outcome = place(view, Change::Drain(name.clone()), leaving);
-    outcome.stays.append(&mut staying);
+    outcome.unmovable.append(&mut staying);
     Ok(outcome)
 }
 
@@ -187,7 +187,7 @@ fn create(view: View, count: u32, memory: ByteSize) -> Outcome {
 /// Places the systems on the best nodes, one after another.
 fn place(mut view: View, change: Change, mut systems: Vec<System>) -> Outcome {
     systems.sort_by_key(|system| turn(&system.spec));
-    let (mut goes, mut stays) = (Vec::new(), Vec::new());
+    let (mut migrations, mut unmovable) = (Vec::new(), Vec::new());
     let is_failover = matches!(change, Change::Lose(_));
     for system in systems {
         let mut ranked = rank(&view, &system);
@@ -197,18 +197,18 @@ fn place(mut view: View, change: Change, mut systems: Vec<System>) -> Outcome {
         }
         let Some((node, _share)) = best(&ranked) else {
             let may_wait = is_failover && system.spec.priority() == Priority::Low;
-            stays.push(StrandedSystem { system: system.name, why: refusals(&ranked).join("; "), may_wait });
+            unmovable.push(StrandedSystem { system: system.name, reason: refusals(&ranked).join("; "), may_wait });
             continue;
         };
         view.put_on(&system, node);
         for low in if preempts { view.preempted_on(node) } else { Vec::new() } {
-            let why = format!("low priority, shut down on {node} to make room for {}", system.name);
-            stays.push(StrandedSystem { system: low.name.clone(), why, may_wait: true });
+            let reason = format!("low priority, shut down on {node} to make room for {}", system.name);
+            unmovable.push(StrandedSystem { system: low.name.clone(), reason, may_wait: true });
             view.put(System { is_on: false, ..low });
         }
-        goes.push((system.name, node.clone()));
+        migrations.push((system.name, node.clone()));
     }
-    Outcome { change, goes, stays }
+    Outcome { change, migrations, unmovable }
 }
 
 fn unknown(node: &Name) -> String {

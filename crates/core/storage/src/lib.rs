@@ -34,7 +34,9 @@ pub use foreign::unpacker;
 pub use header::{HeaderError, Qcow2};
 pub use inspect::{Content, HEAD_BYTES, InspectError, inspect};
 pub use layer_cleanup::{CleanupStep, above_layer, spare_bases, tidy, tidy_open};
-pub use pool::{PATH_BYTES_MAX, PathError, Verdict, check_path, is_full, judge, lacks_files, overlap, used_percent};
+pub use pool::{
+    PATH_BYTES_MAX, PathError, Verdict, check_path, is_full, is_out_of_inodes, judge, overlap, used_percent,
+};
 pub use pool_file::{LayerId, PoolFile, PoolFileError};
 pub use raw::RawKind;
 pub use size::{DISK_BYTES_MAX, DISK_BYTES_MIN, SECTOR_BYTES, SizeError, check_expansion, check_size};

@@ -48,7 +48,7 @@ const FILES_FREE_MIN: u64 = 16;
 
 /// Returns whether a file system is almost out of inodes, even if it has free space. Existing disks can still grow. `files` is 0 if the
 /// file system has no fixed number of inodes.
-pub const fn lacks_files(files: u64, free: u64) -> bool {
+pub const fn is_out_of_inodes(files: u64, free: u64) -> bool {
     files > 0 && free < FILES_FREE_MIN
 }
 
@@ -131,7 +131,10 @@ mod tests {
         let is_full = |free, was_full| is_full(free, 100, was_full);
         assert_eq!([101, 99, 26, 25, 0].map(|free| is_full(free, false)), [false, false, false, true, true]);
         assert_eq!([101, 100, 99, 26].map(|free| is_full(free, true)), [false, false, true, true]);
-        assert_eq!([(0, 0), (99, 15), (99, 16)].map(|(files, free)| lacks_files(files, free)), [false, true, false]);
+        assert_eq!(
+            [(0, 0), (99, 15), (99, 16)].map(|(files, free)| is_out_of_inodes(files, free)),
+            [false, true, false]
+        );
     }
 
     #[test]

@@ -122,7 +122,8 @@ impl Machine {
 
     /// Creates a unit without a process, with data from before a restart of the supervisor.
     pub fn with_past(policy: Policy, past: UnitHistory) -> Self {
-        let (state, reason) = past.failed.map_or((UnitState::Stopped, String::new()), |why| (UnitState::Failed, why));
+        let (state, reason) =
+            past.failed.map_or((UnitState::Stopped, String::new()), |reason| (UnitState::Failed, reason));
         Self { state, reason, restarts: past.restarts, exit: past.exit, ..Self::new(policy) }
     }
 
@@ -225,7 +226,9 @@ impl Machine {
             Input::Stop => self.end(now, AfterExit::Stop, out),
             Input::Restart => self.end(now, AfterExit::Start, out),
             Input::SpawnDone => self.spawned(now, out),
-            Input::SpawnFailed(why) => self.unplanned(now, Verdict::Bug, format!("could not be started: {why}"), out),
+            Input::SpawnFailed(reason) => {
+                self.unplanned(now, Verdict::Bug, format!("could not be started: {reason}"), out)
+            }
             Input::Ready => self.become_ready(now, out),
             Input::Exited(exit) => self.exited(now, exit, out),
             Input::ShimLost => self.note_lost_shim(out),
@@ -245,7 +248,9 @@ impl Machine {
                 self.process = Process::Running;
                 out.push(Output::Changed);
             }
-            Input::SpawnFailed(why) => self.unplanned(now, Verdict::Bug, format!("could not be started: {why}"), out),
+            Input::SpawnFailed(reason) => {
+                self.unplanned(now, Verdict::Bug, format!("could not be started: {reason}"), out)
+            }
             Input::Exited(exit) => self.exited(now, exit, out),
             Input::ShimLost => self.note_lost_shim(out),
             Input::WatchdogPing => self.feed_watchdog(now),

@@ -81,13 +81,13 @@ impl Additions {
     /// Returns the number of processors at the start, and their maximum. `run` is the spec of the running guest.
     pub(crate) fn cpu_range(&self, run: &SystemSpec) -> (u32, u32) {
         let first = self.cores.first().copied().unwrap_or(run.cpus.get());
-        (first, if run.hotplug { CPUS_MAX.min(first * FACTOR) } else { first })
+        (first, if run.vm.hotplug { CPUS_MAX.min(first * FACTOR) } else { first })
     }
 
     /// Returns the memory at the start, and its maximum.
     pub fn memory_range(&self, run: &SystemSpec) -> (ByteSize, ByteSize) {
         let first = self.modules.keys().next().map_or(run.memory_bytes, |from| ByteSize::mib(*from));
-        (first, if run.hotplug { ByteSize(first.0 * u64::from(FACTOR)) } else { first })
+        (first, if run.vm.hotplug { ByteSize(first.0 * u64::from(FACTOR)) } else { first })
     }
 
     /// Returns the options with which another QEMU has the same devices.
@@ -188,8 +188,11 @@ mod tests {
         let added = Additions::from_ids(ids.iter().rev().chain(&["disk1", "dimm9-2"].map(String::from)));
         assert_eq!(added.ids(), ids);
         for recorded in [256, 896].map(ByteSize::mib) {
-            let run =
-                SystemSpec { hotplug: true, memory_bytes: recorded, ..SystemSpec::on("n1".parse().expect("a name")) };
+            let run = SystemSpec {
+                vm: acp_wire_model::system::VmSpec { hotplug: true, ..Default::default() },
+                memory_bytes: recorded,
+                ..SystemSpec::on("n1".parse().expect("a name"))
+            };
             let memory = |mib| added.add_memory(&run, ByteSize::mib(mib)).map(|steps| steps.len()).ok();
             assert_eq!([512, 896, 900, 1024, 1152].map(memory), [Some(0), Some(0), None, Some(3), None]);
             let cpus = |count| added.add_cpus(&run, Accelerator::Kvm, count).map(|steps| steps.len()).ok();

@@ -85,7 +85,7 @@ pub fn changes(spec: &SystemSpec, has: &Hardware) -> Vec<Change> {
     taken.extend(has.slots("nic").filter(|slot| !nics_kept.contains(slot)).map(Change::TakeNic));
     taken.dedup();
     taken.extend(plugged);
-    if !has_disc(has, spec.cd.as_ref()) {
+    if !has_disc(has, spec.vm.cd.as_ref()) {
         taken.push(Change::ChangeDisc);
     }
     taken

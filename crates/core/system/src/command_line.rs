@@ -257,7 +257,7 @@ pub fn arguments(machine: &Machine<'_>) -> Vec<String> {
     if machine.spec.has_tpm() {
         line.tpm();
     }
-    if machine.spec.watchdog {
+    if machine.spec.vm.watchdog {
         line.option("-device", format!("i6300esb,id=watchdog0,addr={SLOT_WATCHDOG:#04x}"));
     }
     line.disks(machine, &mut fdset);
@@ -338,7 +338,7 @@ impl Line {
         self.option("-object", "rng-builtin,id=rng0");
         self.option("-device", format!("virtio-rng-pci,rng=rng0,addr={SLOT_RNG:#04x}"));
         // Another program could take a huge page that the guest has returned. QEMU would crash when it needs the page again.
-        let reporting = if spec.hugepages { "off" } else { "on" };
+        let reporting = if spec.vm.hugepages { "off" } else { "on" };
         let balloon = "virtio-balloon-pci,id=balloon0,deflate-on-oom=on";
         self.option("-device", format!("{balloon},free-page-reporting={reporting},addr={SLOT_BALLOON:#04x}"));
         for (number, (name, slot)) in (1..).zip(BRIDGES) {
@@ -387,9 +387,9 @@ impl Line {
 
     /// Adds the drive. It always exists, because a drive cannot be hot-plugged, but a disc can be inserted later.
     fn drive(&mut self, spec: &SystemSpec, fdset: usize) {
-        let boot = if spec.boot_from_cd { 0 } else { BOOT_CD };
+        let boot = if spec.vm.boot_from_cd { 0 } else { BOOT_CD };
         let mut device = format!("ide-cd,id={DRIVE},bus=ide.0,bootindex={boot}");
-        if let Some(disc) = &spec.cd {
+        if let Some(disc) = &spec.vm.cd {
             self.read_only(FD_CD, &disc_name(disc), fdset);
             device.push_str(&format!(",drive={FD_CD}"));
         }

@@ -13,7 +13,7 @@ pub fn omissions(spec: &SystemSpec, local_image: Option<&Name>) -> Vec<String> {
     let image = local_image.map(|image| {
         format!("image {image} is not in the backup, and cannot be downloaded again: keep its file elsewhere")
     });
-    let own_files = (spec.is_container() && !spec.has_own_disk() && !spec.read_only)
+    let own_files = (spec.is_container() && !spec.has_own_disk() && !spec.container.read_only)
         .then(|| "files that the container writes outside of its disks are not in the backup".to_owned());
     shares.chain(image).chain(own_files).collect()
 }
@@ -34,13 +34,13 @@ pub fn idle_reason(name: &Name, schedule: &ScheduleSpec, systems: &[(String, Sys
     if systems.iter().any(|(_name, system)| applies_to(schedule, system)) {
         return None;
     }
-    let why = match systems.first() {
+    let reason = match systems.first() {
         None => format!("its filter {} matches no system", schedule.systems),
         Some((system, spec)) if !spec.has_volumes() => format!("{system} has no volumes"),
         Some((system, spec)) if spec.is_container() => format!("{system} is a container, which cannot have replicas"),
         Some((system, _spec)) => format!("{system} is floating, and fails over without a replica"),
     };
-    Some(format!("does nothing: {why}; to change that: acpctl schedule set {name} --systems FILTER"))
+    Some(format!("does nothing: {reason}; to change that: acpctl schedule set {name} --systems FILTER"))
 }
 
 /// Explains which systems of a node a schedule skips, although they have data. `has_repository` says whether the node has

@@ -35,13 +35,16 @@ pub fn readiness(condition: DependencyCondition, spec: &SystemSpec, status: Opti
     let is_met = match condition {
         // Without a check, the program gets a moment to open its ports.
         DependencyCondition::Started => {
-            is_off || is_healthy || status.restarts > 0 || (status.healthy.is_some() && spec.check.is_some())
+            is_off
+                || is_healthy
+                || status.restarts > 0
+                || (status.healthy.is_some() && spec.container.health_check.probe.is_some())
         }
-        DependencyCondition::Healthy => is_healthy && !spec.hold,
+        DependencyCondition::Healthy => is_healthy && !status.is_held,
         DependencyCondition::Completed => is_completed(status),
     };
     let has_failed = is_off
-        || spec.hold
+        || status.is_held
         || (status.restarts >= RESTARTS_MAX && !status.reason.is_empty())
         || (condition == DependencyCondition::Healthy && status.reason.contains(UNHEALTHY));
     match (is_met, has_failed) {
@@ -68,7 +71,7 @@ pub fn obstacle(name: &Name, dependency: &DependencySpec, readiness: &Readiness)
         Readiness::Met => None,
         Readiness::Failed(_) if dependency.optional => None,
         Readiness::Pending => Some(waits),
-        Readiness::Failed(why) => Some(format!("{waits} ({why})")),
+        Readiness::Failed(reason) => Some(format!("{waits} ({reason})")),
     }
 }
 
@@ -108,10 +111,14 @@ mod tests {
             (off("its program has ended with status 1"), "MFF"),
             (off("the guest powered off"), "MFF"),
         ] {
-            assert_eq!(letters(json!({ "check": "true" }), &status), expected, "{status}");
+            assert_eq!(
+                letters(json!({ "container": { "health_check": { "probe": "true" } } }), &status),
+                expected,
+                "{status}"
+            );
         }
         assert_eq!(letters(json!({}), &json!({ "healthy": false })), "PPP");
-        assert_eq!(letters(json!({ "hold": true }), &json!({ "healthy": true })), "MFF", "its program does not run");
+        assert_eq!(letters(json!({}), &json!({ "healthy": true, "is_held": true })), "MFF", "its program does not run");
     }
 
     #[test]

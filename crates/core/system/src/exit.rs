@@ -15,10 +15,10 @@ const SIGNALS_FROM_OUTSIDE: [i32; 4] = [1, 2, 9, 15];
 /// Without a report, QEMU was most likely ended together with its monitor, for example when a whole node is stopped.
 pub fn classify(exit: &UnitExit, last: Option<Guest>) -> ExitReason {
     let by_itself = match last {
-        Some(Guest::Off { why: OffReason::ByGuest } | Guest::Gone { why: OffReason::ByGuest }) => {
+        Some(Guest::Off { reason: OffReason::ByGuest } | Guest::Gone { reason: OffReason::ByGuest }) => {
             Some(ExitReason::GuestPoweroff)
         }
-        Some(Guest::Off { why: OffReason::Reset } | Guest::Gone { why: OffReason::Reset }) => {
+        Some(Guest::Off { reason: OffReason::Reset } | Guest::Gone { reason: OffReason::Reset }) => {
             Some(ExitReason::GuestReset)
         }
         _ => None,
@@ -76,12 +76,12 @@ mod tests {
 
     #[test]
     fn every_exit_reason_is_distinguished() {
-        let guest = Some(Guest::Off { why: OffReason::ByGuest });
-        let host = Some(Guest::Gone { why: OffReason::ByHost });
+        let guest = Some(Guest::Off { reason: OffReason::ByGuest });
+        let host = Some(Guest::Gone { reason: OffReason::ByHost });
         let cases = [
             (exit(Some(0), None), guest, ExitReason::GuestPoweroff),
-            (exit(Some(0), None), Some(Guest::Gone { why: OffReason::ByGuest }), ExitReason::GuestPoweroff),
-            (exit(Some(0), None), Some(Guest::Gone { why: OffReason::Reset }), ExitReason::GuestReset),
+            (exit(Some(0), None), Some(Guest::Gone { reason: OffReason::ByGuest }), ExitReason::GuestPoweroff),
+            (exit(Some(0), None), Some(Guest::Gone { reason: OffReason::Reset }), ExitReason::GuestReset),
             (exit(Some(0), None), host, ExitReason::Killed),
             (exit(Some(0), None), Some(Guest::Running), ExitReason::Killed),
             (exit(Some(0), None), None, ExitReason::Killed),
@@ -103,7 +103,7 @@ mod tests {
     fn the_final_confirmation_is_awaited_only_when_needed() {
         assert!(needs_final_report(&exit(Some(0), None), Some(Guest::Running)));
         assert!(needs_final_report(&exit(None, None), None));
-        assert!(!needs_final_report(&exit(Some(0), None), Some(Guest::Gone { why: OffReason::ByHost })));
+        assert!(!needs_final_report(&exit(Some(0), None), Some(Guest::Gone { reason: OffReason::ByHost })));
         assert!(!needs_final_report(&exit(Some(1), None), Some(Guest::Running)));
         assert!(!needs_final_report(&exit(None, Some(9)), None));
     }

@@ -35,7 +35,7 @@ pub enum Input {
     Machine(Guest),
     /// The declaration of the system was deleted from the cluster database.
     SpecGone,
-    /// The declaration of a floating system has a new power intent. No job waits for the result.
+    /// The log has a new request for a floating system. No job waits for the result.
     Declared(PowerIntent),
     /// The systems that start before this one are running, or have exceeded their time limit.
     Turn,
@@ -82,12 +82,12 @@ pub enum Guest {
     /// The machine is off, and its process is about to end.
     Off {
         /// The reason.
-        why: OffReason,
+        reason: OffReason,
     },
     /// The connection to QEMU is closed.
     Gone {
         /// Reason why the machine was off before, if it was.
-        why: OffReason,
+        reason: OffReason,
     },
 }
 

@@ -50,7 +50,7 @@ impl HugePages {
 
 /// Returns whether the memory is a file (memfd). Huge pages need that, and so do shares and vhost-user.
 pub(crate) fn is_file(spec: &SystemSpec) -> bool {
-    spec.hugepages || !spec.shares.is_empty() || spec.has_vhost_user()
+    spec.vm.hugepages || !spec.shares.is_empty() || spec.has_vhost_user()
 }
 
 /// Returns QEMU's object for a part of the memory.
@@ -59,7 +59,7 @@ pub(crate) fn is_file(spec: &SystemSpec) -> bool {
 pub(crate) fn object(spec: &SystemSpec, id: &str, size: ByteSize) -> Value {
     let kind = if is_file(spec) { "memory-backend-memfd" } else { "memory-backend-ram" };
     let mut object = json!({ "qom-type": kind, "id": id, "size": size.0, "share": is_file(spec) });
-    if spec.hugepages {
+    if spec.vm.hugepages {
         object["hugetlb"] = json!(true);
         object["hugetlbsize"] = json!(SystemSpec::HUGE_PAGE.0);
     }

@@ -22,7 +22,7 @@ pub struct Location {
     /// Version of the system's spec.
     pub version: u64,
     /// Version of the spec with which the system left its previous node; 0 if it has always been on the same node.
-    pub left_version: u64,
+    pub moved_at_version: u64,
 }
 
 /// An action of the driver. There is one at a time: the next one replaces it. An action that has failed and is returned again is repeated after
@@ -163,7 +163,7 @@ impl MigrationSource {
     /// Continues according to the location in the log, which alone is authoritative.
     fn located(&mut self, location: Option<Location>) -> Action {
         match location {
-            Some(at) if at.node == self.here && at.left_version >= self.version => {
+            Some(at) if at.node == self.here && at.moved_at_version >= self.version => {
                 self.remove(false, End::Returned(self.failure.clone()))
             }
             // The target still has everything, and is asked to keep it for an order of the new version.
@@ -174,7 +174,7 @@ impl MigrationSource {
             Some(at) if at.node == self.here => {
                 self.enter(Stage::OrderingToStay, Action::Order { to: self.here, version: at.version })
             }
-            Some(at) if at.node == self.to && at.left_version == self.version => {
+            Some(at) if at.node == self.to && at.moved_at_version == self.version => {
                 self.remove(self.takes_disks, End::Gone)
             }
             // The system is on a third node or was deleted. It is unknown here which node has its disks.

@@ -143,7 +143,7 @@ impl MigrationTarget {
         match location {
             // The source may be lost, and these may be the only disks.
             None => self.end(Action::RemoveUnits),
-            Some(at) if at.node == self.here && at.left_version == self.version => self.end(Action::TakeOver),
+            Some(at) if at.node == self.here && at.moved_at_version == self.version => self.end(Action::TakeOver),
             Some(at) if at.node == self.here => self.end(Action::TakeDisks),
             Some(at) if at.version > self.version && !self.is_held => self.end(Action::RemoveAll),
             Some(_undecided) => Action::Locate,

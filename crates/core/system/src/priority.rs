@@ -33,7 +33,7 @@ pub fn cpu_weights(cpus: u32, running: &[&SystemSpec]) -> Vec<u32> {
 
 /// Returns whether systems of low priority may be shut down for this system. Nothing is shut down to free huge pages.
 pub fn may_preempt(spec: &SystemSpec) -> bool {
-    spec.priority() != Priority::Low && !spec.hugepages
+    spec.priority() != Priority::Low && !spec.vm.hugepages
 }
 
 /// Selects systems of low priority that together free the missing memory. Each candidate comes with the memory that it

@@ -38,7 +38,7 @@ pub fn files(
     spec: &SystemSpec,
     networks: &BTreeMap<u32, GuestNetwork>,
 ) -> [(&'static str, String); 4] {
-    let cloud = spec.cloud.clone().unwrap_or_default();
+    let cloud = spec.vm.cloud_init.clone().unwrap_or_default();
     let about = json!({ "instance-id": uid, "local-hostname": name.host_name(), "public-keys": cloud.keys });
     let mut ours = json!({
         "bootcmd": [["cloud-init-per", "instance", "acp-machine-id", "sh", "-c", NEW_MACHINE_ID]],
@@ -48,7 +48,7 @@ pub fn files(
         // Otherwise the guest would ignore interfaces and addresses that it gets after its first start.
         "updates": { "network": { "when": ["boot"] } },
     });
-    if let Some(commands) = ours["bootcmd"].as_array_mut().filter(|_| spec.hotplug) {
+    if let Some(commands) = ours["bootcmd"].as_array_mut().filter(|_| spec.vm.hotplug) {
         commands.push(json!(["sh", "-c", ENABLE_ADDITIONS]));
     }
     if let Some(password) = &cloud.password {
@@ -228,7 +228,7 @@ mod tests {
         };
         let spec = SystemSpec {
             nics: [("lan".parse().expect("a name"), nic)].into_iter().collect(),
-            cloud: Some(cloud),
+            vm: acp_wire_model::system::VmSpec { cloud_init: Some(cloud), ..Default::default() },
             ..SystemSpec::on("n1".parse().expect("a name"))
         };
         let lan = GuestNetwork { uses_dhcp: true, has_default_route: true, ..GuestNetwork::default() };

@@ -45,7 +45,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
         let told = Arc::clone(&told);
         thread::spawn(move || hook.incoming().flatten().for_each(|caller| take(caller, &told)));
     }
-    cluster.run(1, &["pipeline", "create", "hook", "--takes", "alarm", "--to", &format!("http://{HOOK}/")])?;
+    cluster.run(1, &["pipeline", "create", "hook", "--inputs", "alarm", "--to", &format!("http://{HOOK}/")])?;
     let (mut others, mut acting) = (Vec::new(), Vec::new());
     let mut begun = None;
     for _ in 0..ROUNDS {

@@ -91,8 +91,8 @@ fn cluster_is(cluster: &Cluster, leader: usize, node: usize, wanted: &str, limit
     wait_for(&format!("{name} to be {wanted}"), limit, || {
         let listed = varlink::call(&socket, "acp.hub.ListNodes", json!({})).map_err(|error| format!("{error:#}"))?;
         let found = listed["nodes"].as_array().into_iter().flatten().find(|one| one["node"]["name"] == *name);
-        let judged = found.map_or(Value::Null, |found| found["judged"].clone());
-        if judged["standing"] == wanted { Ok(()) } else { Err(judged.to_string()) }
+        let judged = found.map_or(Value::Null, |found| found["liveness"].clone());
+        if judged["state"] == wanted { Ok(()) } else { Err(judged.to_string()) }
     })
 }
 

@@ -72,7 +72,7 @@ pub fn run(setup: &Setup) -> Result<Report> {
 
 /// Creates a pipeline that appends the messages of a type to a file.
 fn receiver(node: &Node, r#type: &str) -> Result<std::path::PathBuf> {
-    node.run(&["pipeline", "create", r#type, "--takes", r#type, "--run", "cat >> taken"])?;
+    node.run(&["pipeline", "create", r#type, "--inputs", r#type, "--run", "cat >> taken"])?;
     let uid =
         node.json(&["pipeline", "show", r#type])?["uid"].as_str().context("a pipeline has a uid")?.replace('-', "");
     Ok(node.layout().state().join("pipeline").join(uid).join("taken"))

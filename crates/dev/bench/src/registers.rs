@@ -77,7 +77,7 @@ impl Caller {
     /// Writes the value, with a time limit. Returns the log index.
     pub(crate) async fn write_within(&self, value: &str, patience: Duration) -> Result<u64> {
         let patch = json!({ "source": format!("{value} {}", WRITES.fetch_add(1, Ordering::Relaxed)) });
-        let request = UpdateRequest { kind: Kind::Image, uid: self.uid, patch, if_version: None };
+        let request = UpdateRequest { kind: Kind::Image, uid: self.uid, patch, runtime: None, if_version: None };
         let index = self.client.service("cluster").deadline(patience).call::<Update>(request).await?.index;
         ensure!(index > self.index.swap(index, Ordering::Relaxed), "a write has added nothing to the log");
         Ok(index)

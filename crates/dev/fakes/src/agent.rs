@@ -52,7 +52,7 @@ fn status(root_key_path: String) -> AgentStatus {
         address: None,
         certificate_until_ms: None,
         revision: 3,
-        hub_heard_ms: Some(0),
+        hub_contact_age_ms: Some(0),
         root_key_path,
         links: Vec::new(),
     }
@@ -87,11 +87,15 @@ async fn open(
         let node = request.node.as_ref().map_or_else(|| script.hub.clone(), ToString::to_string);
         (script.cut.clone(), Arc::clone(&script.carried), node)
     };
-    let here = node == "n1" && request.key.is_none();
-    let far = if here { None } else { Some(dial(&folder, &node, &request).await?) };
-    let hop =
-        |node: &str, service: &str| Hop { node: node.into(), service: service.into(), how: "link".into(), took_us: 5 };
-    let hops = if here { Vec::new() } else { vec![hop("n1", "agent"), hop(&node, &request.service)] };
+    let local = node == "n1" && request.key.is_none();
+    let far = if local { None } else { Some(dial(&folder, &node, &request).await?) };
+    let hop = |node: &str, service: &str| Hop {
+        node: node.into(),
+        service: service.into(),
+        transport: "link".into(),
+        took_us: 5,
+    };
+    let hops = if local { Vec::new() } else { vec![hop("n1", "agent"), hop(&node, &request.service)] };
     let carry = move |mut near: UpgradedStream| -> CopyTask {
         Box::pin(async move {
             let Some(mut far) = far else { return };
@@ -103,7 +107,7 @@ async fn open(
             drop(carried);
         })
     };
-    Ok((OpenReply { node, here, hops }, carry))
+    Ok((OpenReply { node, local, hops }, carry))
 }
 
 async fn dial(folder: &Path, node: &str, request: &OpenRequest) -> Result<UnixStream, Failure> {

@@ -118,7 +118,9 @@ impl ClusterStandIn {
     /// If the spec is invalid.
     pub fn declare_as(&self, uid: Uid, kind: Kind, called: &str, spec: Value) -> Object {
         let action = match self.find(kind, called) {
-            Some(old) => Action::Update { kind, uid: old.uid, patch: patch(&old.spec, spec), if_version: None },
+            Some(old) => {
+                Action::Update { kind, uid: old.uid, patch: patch(&old.spec, spec), runtime: None, if_version: None }
+            }
             None => Action::Create { kind, name: name(called), uid, spec },
         };
         self.order(action).expect("a valid spec");

@@ -179,10 +179,10 @@ impl FrameworkStandIn {
         self.hook.run::<WatchUnits>("").await?;
         let (mut changes, mut before) = (self.is_ending.subscribe(), Vec::<Unit>::new());
         loop {
-            let (ending, now) = (*changes.borrow_and_update(), self.list());
+            let (is_stopping, now) = (*changes.borrow_and_update(), self.list());
             let units = now.iter().filter(|unit| !before.contains(unit)).cloned().collect();
             let gone = before.into_iter().map(|unit| unit.name).filter(|name| now.iter().all(|it| it.name != *name));
-            let reply = WatchUnitsReply { units, gone: gone.collect(), ending };
+            let reply = WatchUnitsReply { units, removed: gone.collect(), is_stopping };
             sink.send(reply).await?;
             before = now;
             changes.changed().await.map_err(|_ended| Failure::unavailable("the test is over"))?;

@@ -22,8 +22,8 @@ use acp_wire_api::{
     Empty, Interface, Method,
     cluster::{Checkpoint, ControllerKey, FollowReply},
     hub::{
-        Follow, Found, FoundReply, FoundRequest, GetQuorum, ProposalResult, Propose, ProposeReply, QuorumStatus,
-        ReadIndex, ReadIndexReply, Retire,
+        Bootstrap, BootstrapReply, BootstrapRequest, Follow, GetQuorum, ProposalResult, Propose, ProposeReply,
+        QuorumStatus, ReadIndex, ReadIndexReply, Retire,
     },
 };
 use acp_wire_model::entry::Action;
@@ -80,7 +80,7 @@ impl HubStandIn {
     /// Returns the interfaces of the hub.
     pub fn interfaces() -> Vec<Interface> {
         let mut interface = acp_wire_api::hub::interface();
-        let names = [Found::NAME, Retire::NAME, Propose::NAME, ReadIndex::NAME, Follow::NAME, GetQuorum::NAME];
+        let names = [Bootstrap::NAME, Retire::NAME, Propose::NAME, ReadIndex::NAME, Follow::NAME, GetQuorum::NAME];
         interface.methods.retain(|method| names.contains(&method.name));
         vec![interface]
     }
@@ -89,7 +89,7 @@ impl HubStandIn {
     pub fn router(&self) -> Router {
         let mut router = Router::new();
         let mut routes = router.with(self);
-        routes.once::<Found, _>(|hub, call| std::future::ready(hub.found(call.request)));
+        routes.once::<Bootstrap, _>(|hub, call| std::future::ready(hub.found(call.request)));
         routes.once::<Retire, _>(|hub, _call| {
             hub.shared.log.lock().forget();
             hub.shared.is_prepared.store(false, Ordering::Relaxed);
@@ -142,11 +142,11 @@ impl HubStandIn {
         self.shared.is_prepared.store(true, Ordering::Relaxed);
     }
 
-    /// Creates a log, like the method `Found`.
+    /// Creates a log, like the method `Bootstrap`.
     ///
     /// # Errors
     /// The image is invalid.
-    pub fn begin(&self, request: FoundRequest) -> Result<FoundReply, Failure> {
+    pub fn begin(&self, request: BootstrapRequest) -> Result<BootstrapReply, Failure> {
         self.found(request)
     }
 
@@ -191,7 +191,7 @@ impl HubStandIn {
         Checkpoint { signature, ..unsigned }
     }
 
-    fn found(&self, request: FoundRequest) -> Result<FoundReply, Failure> {
+    fn found(&self, request: BootstrapRequest) -> Result<BootstrapReply, Failure> {
         if self.shared.is_prepared.load(Ordering::Relaxed) {
             return Err(Failure::precondition("this hub is about to have a part in another log"));
         }
@@ -209,7 +209,7 @@ impl HubStandIn {
         drop(log);
         self.changed();
         let controllers = vec![self.controller(request.node, &request.name)];
-        Ok(FoundReply { cluster: identity.cluster, epoch, controllers })
+        Ok(BootstrapReply { cluster: identity.cluster, epoch, controllers })
     }
 
     fn quorum(&self) -> Result<QuorumStatus, Failure> {
@@ -222,7 +222,7 @@ impl HubStandIn {
             leader: Some(identity.node_name.clone()),
             degraded: self.reason(),
             applied: log.state().index(),
-            wanted: 1,
+            max_voters: 1,
             voters: Vec::new(),
         })
     }

@@ -101,7 +101,7 @@ fn is_member(member: &Member) -> Result<bool> {
 }
 
 fn hears(status: &Value) -> bool {
-    status["hub_heard_ms"].as_u64().is_some_and(|ms| ms <= HEARD_MS_MAX)
+    status["hub_contact_age_ms"].as_u64().is_some_and(|ms| ms <= HEARD_MS_MAX)
 }
 
 fn wait_heard(member: &Member) -> Result<()> {

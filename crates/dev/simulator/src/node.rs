@@ -237,7 +237,7 @@ impl Node {
         let idle = self.state.objects(Kind::System).filter_map(|record| {
             let lease = self.state.lease(record.uid);
             let node = self.state.find(Kind::Node, record.value["node"].as_str()?)?.uid;
-            let is_idle = record.value["power"] == "on" && lease.is_none_or(|lease| lease.holder.is_none());
+            let is_idle = record.runtime.is_on() && lease.is_none_or(|lease| lease.holder.is_none());
             let term = lease.map_or(0, |lease| lease.term);
             is_idle.then(|| UnleasedSystem { system: record.uid, node, term, is_away: is_away(node) })
         });

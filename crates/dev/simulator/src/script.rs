@@ -8,6 +8,7 @@ use acp_core_membership::{Command, Digest, NewNode, NewToken};
 use acp_wire_model::{
     Kind,
     entry::{Action, ArmingAct},
+    system::PowerIntent,
 };
 use serde_json::json;
 
@@ -67,7 +68,12 @@ pub(crate) fn beginning() -> Vec<Action> {
         kind: Kind::System,
         name: format!("s{number}").parse().expect("a name"),
         uid: system(number),
-        spec: json!({ "node": name_of(usize::try_from(number).unwrap_or_default() % NODES), "cpus": 1, "memory_bytes": 64 << 20, "floating": true, "power": "on" }),
+        spec: json!({ "node": name_of(usize::try_from(number).unwrap_or_default() % NODES), "cpus": 1, "memory_bytes": 64 << 20, "floating": true }),
+    }));
+    actions.extend((0..SYSTEMS).map(|number| Action::Power {
+        system: system(number),
+        intent: PowerIntent::On,
+        report: None,
     }));
     actions
 }
@@ -81,7 +87,7 @@ pub(crate) fn anything(dice: &mut Dice, epoch: EpochId) -> Action {
         0..=2 => {
             let patch = json!({ "node": name_of(node) });
             let uid = system(dice.roll(SYSTEMS));
-            Action::Update { kind: Kind::System, uid, patch, if_version: None }
+            Action::Update { kind: Kind::System, uid, patch, runtime: None, if_version: None }
         }
         3 | 4 => Action::Create {
             kind,
@@ -94,10 +100,10 @@ pub(crate) fn anything(dice: &mut Dice, epoch: EpochId) -> Action {
         7 => membership(&Command::Unpark { node: uid_of(node) }),
         10 => Action::Arming { act: ArmingAct::Disarm { for_ms: 3_600_000 } },
         11 => Action::Arming { act: ArmingAct::Arm },
-        8 => membership(&Command::SetVoters { wanted: if dice.once_in(3) { 3 } else { 5 } }),
+        8 => membership(&Command::SetVoters { max_voters: if dice.once_in(3) { 3 } else { 5 } }),
         _ => {
             let id = Uid::from_u128(4 << 64 | u128::from(dice.roll(1 << 60)));
-            Action::Horizon { epoch: EpochId { number: epoch.number + 1, id }, reason: "horizon".to_owned() }
+            Action::EndEpoch { epoch: EpochId { number: epoch.number + 1, id }, reason: "horizon".to_owned() }
         }
     }
 }

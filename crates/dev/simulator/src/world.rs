@@ -243,7 +243,7 @@ impl World {
         let first_epoch = EpochId { number: 1, id: Uid::from_u128(5 << 64) };
         let mut epoch = self.nodes[number].state.epoch().unwrap_or(first_epoch);
         for (index, action) in (self.nodes[number].state.index() + 1..).zip(actions) {
-            let next = if let Action::Horizon { epoch, .. } = &action { Some(*epoch) } else { None };
+            let next = if let Action::EndEpoch { epoch, .. } = &action { Some(*epoch) } else { None };
             let (actor, request, time) = ("simulator".to_owned(), String::new(), WallTime(self.now));
             self.voters[number].append(Body::Entry(encode(&Entry { index, epoch, time, actor, request, action })));
             epoch = next.unwrap_or(epoch);
@@ -275,8 +275,17 @@ impl World {
             let (Some(to), Some(record)) = (self.dice.pick(&others), self.nodes[leader].state.get(system)) else {
                 continue;
             };
-            let (version, term, why) = (record.version, (term > 0).then_some(term), "its node is gone".to_owned());
-            actions.push(Action::Move { system, from: node, to: uid_of(to), version, term, replica: None, why });
+            let (version, term, reason) = (record.version, (term > 0).then_some(term), "its node is gone".to_owned());
+            actions.push(Action::Move {
+                system,
+                from: node,
+                to: uid_of(to),
+                version,
+                term,
+                replica: None,
+                is_migration: false,
+                reason,
+            });
             self.summary.failovers += 1;
             if let Some(seat) = &mut self.nodes[leader].seat {
                 seat.failover.moved(one, clock);

@@ -3,6 +3,8 @@
 //! `base` <- `wire` <- `core`, `wire` <- `io` <- `client`. Services use all five, but never each other. `services/acp`
 //! combines all daemons. Only tests use `dev`.
 
+mod hypervisor;
+
 use std::fmt::Write as _;
 
 use anyhow::{Result, bail};
@@ -57,7 +59,7 @@ impl Layer {
 
 /// Lists dependencies in the wrong direction, and packages whose name does not match their path.
 pub(crate) fn check(metadata: &Metadata) -> Result<()> {
-    let mut wrong = String::new();
+    let mut wrong = hypervisor::findings()?;
     for package in metadata.own() {
         let path = metadata.folder(package);
         let Some(layer) = Layer::of(&path) else {

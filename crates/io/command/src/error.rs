@@ -2,7 +2,7 @@
 
 use std::{io, process::ExitStatus, time::Duration};
 
-use acp_base::{Blame, Change, Code, Failure};
+use acp_base::{Change, Code, Failure, Party};
 
 /// A tool was not run successfully. It depends on the tool whether anything was changed.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +83,9 @@ impl From<ProcessError> for Failure {
             message = format!("{message}: {source}");
         }
         match error {
-            ProcessError::NotInstalled { .. } => Self::new(Code::FailedPrecondition, message).blame(Blame::Operator),
+            ProcessError::NotInstalled { .. } => {
+                Self::new(Code::FailedPrecondition, message).responsible(Party::Operator)
+            }
             ProcessError::Start { .. } => Self::new(Code::Unavailable, message),
             ProcessError::TimedOut { .. } => Self::new(Code::DeadlineExceeded, message).changed(Change::Unknown),
             ProcessError::TooMuchOutput { .. } => Self::new(Code::ResourceExhausted, message).changed(Change::Unknown),

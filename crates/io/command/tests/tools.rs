@@ -78,7 +78,7 @@ async fn a_missing_program_is_named() {
     assert!(matches!(&error, ProcessError::NotInstalled { program } if program == "no-such-tool"), "{error:?}");
     let failure = acp_base::Failure::from(error);
     assert_eq!(failure.code, acp_base::Code::FailedPrecondition);
-    assert_eq!(failure.blame, acp_base::Blame::Operator);
+    assert_eq!(failure.responsible, acp_base::Party::Operator);
 }
 
 #[tokio::test]

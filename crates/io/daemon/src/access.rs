@@ -179,7 +179,7 @@ fn actor_of(principal: &Principal) -> String {
         PrincipalKind::Key => format!("key {name}{from}"),
         PrincipalKind::User => format!("user {name}{from}"),
         PrincipalKind::Node | PrincipalKind::Renewal => format!("node {name}"),
-        PrincipalKind::Newcomer => "newcomer".to_owned(),
+        PrincipalKind::JoiningNode => "joining_node".to_owned(),
     }
 }
 
@@ -195,7 +195,7 @@ fn allows(principal: &Principal, access: Access) -> bool {
         }
         PrincipalKind::Node => "node",
         PrincipalKind::Renewal => "renewal",
-        PrincipalKind::Newcomer => "newcomer",
+        PrincipalKind::JoiningNode => "joining_node",
     };
     access.callers.contains(&word) && (is_named || access.scope <= Scope::Read)
 }
@@ -253,21 +253,24 @@ mod tests {
             let may = key.check("m", Access { scope: needs, callers: &["hypervisor", "node", "agent"] }).is_ok();
             assert_eq!(may, needs <= has && needs != Scope::Internal, "{has:?} against {needs:?}");
         }
-        let kinds =
-            [("node", PrincipalKind::Node), ("renewal", PrincipalKind::Renewal), ("newcomer", PrincipalKind::Newcomer)];
+        let kinds = [
+            ("node", PrincipalKind::Node),
+            ("renewal", PrincipalKind::Renewal),
+            ("joining_node", PrincipalKind::JoiningNode),
+        ];
         for ((named, _), (word, kind)) in kinds.iter().flat_map(|named| kinds.iter().map(move |kind| (named, kind))) {
             for scope in SCOPES {
                 let callers: &'static [&'static str] = match *named {
                     "node" => &["node"],
                     "renewal" => &["renewal"],
-                    _ => &["newcomer"],
+                    _ => &["joining_node"],
                 };
                 let may = principal(*kind, None).check("m", Access { scope, callers }).is_ok();
                 assert_eq!(may, named == word, "{word} where {named} may, {scope:?}");
             }
         }
         assert!(
-            principal(PrincipalKind::Newcomer, None)
+            principal(PrincipalKind::JoiningNode, None)
                 .act_for(Principal {
                     kind: PrincipalKind::Key,
                     uid: None,

@@ -16,10 +16,10 @@ use tracing_subscriber::{Layer, layer::Context};
 use crate::boot_now;
 
 /// Fields of log messages about invalid requests. Such requests do not affect the health of the daemon.
-const OF_OTHERS: [&str; 3] = ["unsaid", "from", "caller"];
+const OF_OTHERS: [&str; 3] = ["omitted", "from", "caller"];
 
 /// Fields that contain the cause of a failure. All other fields identify the object, and distinguish failures.
-const CAUSES: [&str; 4] = ["failure", "error", "reason", "trouble"];
+const CAUSES: [&str; 4] = ["failure", "error", "reason", "problem"];
 
 /// Maximum number of distinct failures. Beyond that, the least recent one is removed.
 const KNOWN_MAX: usize = 64;
@@ -146,7 +146,7 @@ mod tests {
                 tracing::warn!(system = "web", count, error = %format!("full {count}"), "a snapshot could not be taken");
             }
             tracing::warn!(system = "db", "a snapshot could not be taken");
-            tracing::warn!(unsaid = 0, reason = "no such key", "call refused");
+            tracing::warn!(omitted = 0, reason = "no such key", "call refused");
             tracing::info!("all is well");
         });
         let known = failures.known.lock();

@@ -86,7 +86,7 @@ impl Shared {
         let is_ours = uid == 0 || self.context.identities.daemon(uid).is_some();
         self.places.take(uid, is_ours).map_err(|full| {
             let text = format!("{} already has {full}, the maximum: close some", self.context.noun);
-            Failure::new(Code::ResourceExhausted, text).blame(acp_base::Blame::Caller)
+            Failure::new(Code::ResourceExhausted, text).responsible(acp_base::Party::Caller)
         })
     }
 }

@@ -87,7 +87,7 @@ pub enum Output {
         /// New path.
         mode: Mode,
         /// Reason for the change.
-        why: ModeChangeReason,
+        reason: ModeChangeReason,
     },
 }
 
@@ -164,8 +164,8 @@ impl SelfTest {
             self.next_tick = now.boot + TICK;
         }
         for (uid, peer) in &mut self.peers {
-            let why = peer.sending.expire(now.boot);
-            out.extend(changed(*uid, peer, why));
+            let reason = peer.sending.expire(now.boot);
+            out.extend(changed(*uid, peer, reason));
         }
         self.ticks += 1;
         if self.ticks.is_multiple_of(PROBE_TICKS) && !self.peers.is_empty() {
@@ -234,7 +234,7 @@ impl SelfTest {
         if path == Path::Multicast {
             peer.note_heard(now.boot);
         }
-        let why = match Message::read(payload) {
+        let reason = match Message::read(payload) {
             Some(Message::Probe(probe)) if path == Path::Multicast => {
                 peer.arrivals.push(probe.sequence);
                 let place = self.roster.me.filter(|_| probe.members == self.roster.digest);
@@ -254,12 +254,12 @@ impl SelfTest {
             }
             _ => None,
         };
-        out.extend(changed(from, peer, why));
+        out.extend(changed(from, peer, reason));
     }
 }
 
-fn changed(uid: Uid, peer: &Peer, why: Option<ModeChangeReason>) -> Option<Output> {
-    why.map(|why| Output::Changed { peer: uid, mode: peer.sending.mode(), why })
+fn changed(uid: Uid, peer: &Peer, reason: Option<ModeChangeReason>) -> Option<Output> {
+    reason.map(|reason| Output::Changed { peer: uid, mode: peer.sending.mode(), reason })
 }
 
 #[cfg(test)]

@@ -303,7 +303,7 @@ pub(crate) fn no_job(id: Uid) -> Failure {
 /// A file of a newer version is reported as `FailedPrecondition`, because a retry cannot help.
 fn unusable(error: RecordError) -> Failure {
     let code = if error.is_for_the_operator() { Code::FailedPrecondition } else { Code::Unavailable };
-    Failure::new(code, format!("cannot load the stored jobs: {error}")).blame(acp_base::Blame::Operator)
+    Failure::new(code, format!("cannot load the stored jobs: {error}")).responsible(acp_base::Party::Operator)
 }
 
 fn broken(directory: &Path, error: &std::io::Error) -> Failure {
@@ -312,7 +312,7 @@ fn broken(directory: &Path, error: &std::io::Error) -> Failure {
         _ => Code::Unavailable,
     };
     Failure::new(code, format!("cannot store jobs in {}: {error}", directory.display()))
-        .blame(acp_base::Blame::Operator)
+        .responsible(acp_base::Party::Operator)
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ pub fn once<E: Send + 'static>(
 /// # Errors
 /// A sentence with the reason and the remedy.
 pub fn nfs(source: &str) -> Result<OwnedFd, String> {
-    let refused = |why: &str| format!("{source} cannot be mounted: {why}");
+    let refused = |reason: &str| format!("{source} cannot be mounted: {reason}");
     let (server, _directory) = source.split_once(":/").ok_or_else(|| refused("it contains no server name"))?;
     let address = address(server).map_err(|error| refused(&format!("cannot resolve {server}: {error}")))?;
     let own = own_address(address).map_err(|error| refused(&format!("cannot connect to {server}: {error}")))?;
@@ -78,7 +78,7 @@ pub fn nfs(source: &str) -> Result<OwnedFd, String> {
     let (address, own) = (address.ip().to_string(), own.to_string());
     let options = [("source", source), ("vers", "4.2"), ("proto", transport), ("addr", &address), ("clientaddr", &own)];
     attach("nfs", &options).map_err(|errno| {
-        let why = match errno {
+        let reason = match errno {
             Errno::NODEV => "this node's kernel has no NFS client: boot the distribution's kernel".to_owned(),
             Errno::CONNREFUSED => format!("{server} runs no NFS server: start it on {server}"),
             Errno::NOENT => format!("{server} does not export this directory: add it to the exports"),
@@ -86,7 +86,7 @@ pub fn nfs(source: &str) -> Result<OwnedFd, String> {
             Errno::PROTONOSUPPORT => format!("{server} does not support NFS 4.2: enable it on the server"),
             other => other.to_string(),
         };
-        refused(&why)
+        refused(&reason)
     })
 }
 

@@ -74,7 +74,7 @@ pub enum OpenError {
 
 /// No group was created. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub enum FoundError {
+pub enum BootstrapError {
     /// This node already belongs to a group. This is an error of the caller.
     #[error("this node already belongs to group {0}")]
     Founded(Uid),

@@ -36,7 +36,7 @@ mod transfer;
 mod transport;
 mod types;
 
-pub use error::{ChangeError, FoundError, OpenError, ProposeError, ReadError, TransferError};
+pub use error::{BootstrapError, ChangeError, OpenError, ProposeError, ReadError, TransferError};
 pub use options::Options;
 pub use raft::{Former, Raft};
 pub use state_machine::Machine;

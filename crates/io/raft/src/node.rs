@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::{
     applier::{Applier, Replica},
     elector::Elector,
-    error::{FoundError, OpenError},
+    error::{BootstrapError, OpenError},
     network::{ConnectionFactory, Network},
     options::Options,
     serve::RunningCore,
@@ -47,8 +47,8 @@ const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// Request to the task.
 pub(crate) enum NodeCommand {
-    Found { image: Option<Vec<u8>>, done: oneshot::Sender<Result<(), FoundError>> },
-    Forget { done: oneshot::Sender<Result<(), FoundError>> },
+    Bootstrap { image: Option<Vec<u8>>, done: oneshot::Sender<Result<(), BootstrapError>> },
+    Forget { done: oneshot::Sender<Result<(), BootstrapError>> },
     End { done: oneshot::Sender<()> },
 }
 
@@ -136,8 +136,8 @@ impl<M: Machine> Node<M> {
                 Ok(Some(order)) => order,
             };
             match order {
-                NodeCommand::Found { done, .. } | NodeCommand::Forget { done } => {
-                    send_result(done, Err(FoundError::Failed(reason.clone())));
+                NodeCommand::Bootstrap { done, .. } | NodeCommand::Forget { done } => {
+                    send_result(done, Err(BootstrapError::Failed(reason.clone())));
                 }
                 NodeCommand::End { done } => {
                     send_result(done, ());
@@ -246,9 +246,9 @@ impl<M: Machine> Node<M> {
                 }
                 order = self.orders.recv() => match order {
                     None => break (ControlFlow::Break(()), None),
-                    Some(NodeCommand::Found { done, .. }) if self.network.links.lock().group.is_some() => {
+                    Some(NodeCommand::Bootstrap { done, .. }) if self.network.links.lock().group.is_some() => {
                         let group = self.network.links.lock().group.unwrap_or_else(|| Uid::from_u128(0));
-                        send_result(done, Err(FoundError::Founded(group)));
+                        send_result(done, Err(BootstrapError::Founded(group)));
                     }
                     Some(order) => break (ControlFlow::Continue(None), Some(order)),
                 },
@@ -281,7 +281,7 @@ impl<M: Machine> Node<M> {
     /// Executes the request that required openraft to stop.
     async fn finish(&mut self, store: &Store, order: Option<NodeCommand>) -> Option<ControlFlow<(), Option<String>>> {
         match order? {
-            NodeCommand::Found { image, done } => {
+            NodeCommand::Bootstrap { image, done } => {
                 self.state.send_replace(State::Starting);
                 let founded = self.found(store, image).await;
                 send_result(done, founded);
@@ -294,7 +294,7 @@ impl<M: Machine> Node<M> {
                 {
                     (replica.applied, replica.membership) = (None, Membership::default());
                 }
-                send_result(done, forgotten.map_err(|error| FoundError::Failed(error.to_string())));
+                send_result(done, forgotten.map_err(|error| BootstrapError::Failed(error.to_string())));
             }
             NodeCommand::End { done } => {
                 store.clone().close().await;
@@ -308,8 +308,8 @@ impl<M: Machine> Node<M> {
     /// Writes the first snapshot of a group that consists only of this node. It has index 0, before all entries, and
     /// contains the membership. So nodes that join later always start with a snapshot, and not with the previous state
     /// of their machine.
-    async fn found(&mut self, store: &Store, image: Option<Vec<u8>>) -> Result<(), FoundError> {
-        let replica = self.replica.as_mut().ok_or(FoundError::Ended)?;
+    async fn found(&mut self, store: &Store, image: Option<Vec<u8>>) -> Result<(), BootstrapError> {
+        let replica = self.replica.as_mut().ok_or(BootstrapError::Ended)?;
         let voters = BTreeSet::from([Voter(self.options.node)]);
         let first = LogId::new(CommittedLeaderId::new(0, Voter(self.options.node)), 0);
         let membership = openraft::Membership::<Voter, EmptyNode>::new(vec![voters], ());
@@ -322,12 +322,12 @@ impl<M: Machine> Node<M> {
             Some(image) => image,
             None => replica.machine.image()(),
         };
-        replica.restore(&meta, &image).map_err(FoundError::Image)?;
+        replica.restore(&meta, &image).map_err(BootstrapError::Image)?;
         let group = Uid::from(Uuid::now_v7());
         let written = store.run(move |disk| disk.found(group, &meta, &image)).await;
         if let Err(error) = written {
             (replica.applied, replica.membership) = (None, Membership::default());
-            return Err(FoundError::Failed(error.to_string()));
+            return Err(BootstrapError::Failed(error.to_string()));
         }
         tracing::info!(%group, "created a group");
         Ok(())

@@ -24,7 +24,7 @@ use tokio::{
 
 use crate::{
     applier::Replica,
-    error::{ChangeError, FoundError, OpenError, ProposeError, ReadError, UnavailableReason},
+    error::{BootstrapError, ChangeError, OpenError, ProposeError, ReadError, UnavailableReason},
     links::Links,
     network::Network,
     node::{self, Node, NodeCommand, State},
@@ -171,9 +171,9 @@ impl<M: Machine> Raft<M> {
     /// machine. Returns when the node is the leader.
     ///
     /// # Errors
-    /// [`FoundError::Founded`] if the node already belongs to a group; see [`Raft::forget`].
-    pub async fn found(&self, image: Option<Vec<u8>>) -> Result<(), FoundError> {
-        self.order(|done| NodeCommand::Found { image, done }).await?;
+    /// [`BootstrapError::Founded`] if the node already belongs to a group; see [`Raft::forget`].
+    pub async fn found(&self, image: Option<Vec<u8>>) -> Result<(), BootstrapError> {
+        self.order(|done| NodeCommand::Bootstrap { image, done }).await?;
         let mut status = self.status();
         let leads = status.wait_for(|status| status.is_leader() || matches!(status.role, Role::Failed(_)));
         drop(timeout(FIRST_ELECTION_LIMIT, leads).await);
@@ -185,18 +185,18 @@ impl<M: Machine> Raft<M> {
     /// group that is abandoned. Otherwise, the group can lose confirmed entries.
     ///
     /// # Errors
-    /// [`FoundError::Failed`] if the store fails.
-    pub async fn forget(&self) -> Result<(), FoundError> {
+    /// [`BootstrapError::Failed`] if the store fails.
+    pub async fn forget(&self) -> Result<(), BootstrapError> {
         self.order(|done| NodeCommand::Forget { done }).await
     }
 
     async fn order<T>(
         &self,
-        order: impl FnOnce(oneshot::Sender<Result<T, FoundError>>) -> NodeCommand,
-    ) -> Result<T, FoundError> {
+        order: impl FnOnce(oneshot::Sender<Result<T, BootstrapError>>) -> NodeCommand,
+    ) -> Result<T, BootstrapError> {
         let (done, answer) = oneshot::channel();
-        self.shared.orders.send(order(done)).await.map_err(|_ended| FoundError::Ended)?;
-        let answer = answer.await.map_err(|_ended| FoundError::Ended)?;
+        self.shared.orders.send(order(done)).await.map_err(|_ended| BootstrapError::Ended)?;
+        let answer = answer.await.map_err(|_ended| BootstrapError::Ended)?;
         // Wait until openraft runs again before the result is returned.
         let mut state = self.shared.state.clone();
         drop(state.wait_for(|state| !matches!(state, State::Starting)).await);

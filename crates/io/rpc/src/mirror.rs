@@ -62,7 +62,7 @@ impl Mirror {
     /// Watches all objects of these kinds, without their stats.
     pub fn new(client: Client, kinds: Vec<Kind>) -> Self {
         let request =
-            WatchRequest { kinds, cursor: None, without_stats: true, here: Some(true), on_node: false, uids: false };
+            WatchRequest { kinds, cursor: None, without_stats: true, local: Some(true), on_node: false, uids: false };
         Self {
             client,
             request,
@@ -94,7 +94,7 @@ impl Mirror {
     /// Includes the slots from the services of all nodes.
     #[must_use]
     pub fn of_all_nodes(mut self) -> Self {
-        self.request.here = Some(false);
+        self.request.local = Some(false);
         self
     }
 
@@ -215,7 +215,15 @@ impl Mirror {
         let object = Arc::new(object);
         let Object { kind, uid, version, .. } = *object;
         let kept = if self.is_brief {
-            Arc::new(Object { kind, name: object.name.clone(), uid, version, spec: Value::Null, slots: Vec::new() })
+            Arc::new(Object {
+                kind,
+                name: object.name.clone(),
+                uid,
+                version,
+                spec: Value::Null,
+                runtime: Default::default(),
+                slots: Vec::new(),
+            })
         } else {
             Arc::clone(&object)
         };
@@ -239,6 +247,7 @@ mod tests {
             uid: Uid::from_u128(1),
             version: 1,
             spec: json!({ "address": address }),
+            runtime: Default::default(),
             slots: Vec::new(),
         });
         WatchEvent { change, object }

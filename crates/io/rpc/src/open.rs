@@ -88,7 +88,7 @@ impl ServiceClient {
         let mut conversation = self.connect_agent(begun).await?;
         let answer = conversation.exchange::<Open>(&self.request(key), &[], self.context(begun)).await;
         let (reply, _fds) = answer.map_err(|error| error.into_failure(Verb::of::<Open>()))?;
-        if !reply.here {
+        if !reply.local {
             return Ok(conversation.carried(self.route.peer(Some(&reply.node)), reply.hops));
         }
         // Store this only for a selected node. The node of a service that moves can change.

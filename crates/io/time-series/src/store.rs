@@ -245,7 +245,7 @@ fn roll(writing: &Transaction<'_>, fine: Step, coarse: Step, now: u64) -> Result
 pub(crate) struct Sum {
     total: f64,
     count: u32,
-    largest: f64,
+    max: f64,
 }
 
 impl Sum {
@@ -253,7 +253,7 @@ impl Sum {
         if let [Some(average), Some(largest)] = value {
             self.total += average;
             self.count += 1;
-            self.largest = largest.max(self.largest);
+            self.max = largest.max(self.max);
         }
     }
 
@@ -265,6 +265,6 @@ impl Sum {
     }
 
     pub(crate) fn value(&self) -> [Option<f64>; 2] {
-        if self.count == 0 { [None; 2] } else { [Some(self.total / f64::from(self.count)), Some(self.largest)] }
+        if self.count == 0 { [None; 2] } else { [Some(self.total / f64::from(self.count)), Some(self.max)] }
     }
 }

@@ -70,7 +70,7 @@ pub struct AgentStatus {
     pub revision: u64,
     /// Time since the last message from the control plane, in milliseconds; absent: none since the agent started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hub_heard_ms: Option<u64>,
+    pub hub_contact_age_ms: Option<u64>,
     /// File with root's API key for other nodes.
     pub root_key_path: String,
     /// Open connections to other nodes.
@@ -88,9 +88,9 @@ pub struct LinkStatus {
     /// Purpose: `control`, `calls`, `bulk`, or `reverse` if the other node has opened it.
     pub class: String,
     /// Whether this node has opened it.
-    pub dialled: bool,
+    pub is_outbound: bool,
     /// Streams that use it now.
-    pub conversations: u64,
+    pub streams: u64,
     /// Age of the connection in milliseconds.
     pub for_ms: u64,
 }
@@ -251,7 +251,7 @@ pub struct OpenReply {
     /// Name of the node with the service.
     pub node: String,
     /// Whether the service is on this node and the caller gave no key. The caller then connects to the socket itself.
-    pub here: bool,
+    pub local: bool,
     /// The route, in order.
     pub hops: Vec<Hop>,
 }
@@ -265,7 +265,7 @@ pub struct Hop {
     pub service: String,
     /// Type of the connection: `socket`, `link` (an existing one), `dialled` (a new one) or `relayed` (through the
     /// control plane, over the connection that the node has opened to it).
-    pub how: String,
+    pub transport: String,
     /// Duration in microseconds.
     pub took_us: u64,
 }
@@ -315,7 +315,7 @@ pub struct WatchNodeReply {
     pub name: Name,
     /// Units that belong to roles, but to none of this node's, in the order of their names. None if the node is in no
     /// cluster.
-    pub withheld: Vec<Name>,
+    pub disabled_units: Vec<Name>,
     /// Units of its roles that wait for nodes of other roles, in the order of their names.
     #[serde(default)]
     pub bootstrap: Vec<Bootstrap>,

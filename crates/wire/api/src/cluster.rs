@@ -9,11 +9,12 @@ mod maintenance;
 mod placement;
 mod plan;
 mod replica;
+mod runtime;
 mod upgrade;
 mod watch;
 
 use acp_base::{Name, Uid};
-use acp_wire_model::{Kind, Object, object::Facet};
+use acp_wire_model::{Kind, Object, object::Facet, runtime::Power};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use zlink::introspect::Type;
@@ -35,7 +36,7 @@ pub use maintenance::{
     RemainingSystem, RestoreSystemRequest, UndrainNodeRequest,
 };
 pub use placement::{
-    GiveSystemRequest, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest, RankedNode,
+    AssignSystemRequest, Outcome, PastMove, PlannedMove, RankNodesReply, RankNodesRequest, RankedNode,
     UnplaceableSystems, WhatIfReply, WhatIfRequest,
 };
 pub use plan::{ObjectPlan, PlanAction, PlanReply, PlanRequest, PlanStep, PlannedChange, ReplaceRequest};
@@ -43,6 +44,7 @@ pub use replica::{
     Checkpoint, ControllerKey, FollowReply, FollowRequest, JoinLogReply, JoinLogRequest, Lease, ListLeasesReply,
     SnapshotPiece,
 };
+pub use runtime::{ForgetStaleCopyRequest, ReportPowerRequest, RequestPowerRequest};
 pub use upgrade::{
     PACKAGE_PART_BYTES_MAX, PackagePart, PlannedUpgrade, PrepareUpgradeRequest, ReadPackageRequest,
     SkipUpgradeNodeRequest, UpgradeReply, UpgradeRequest, UploadPackageRequest,
@@ -68,7 +70,15 @@ interface! {
     Once Note(NoteRequest) -> DeleteReply, Internal, ["hypervisor"];
     /// Assigns a system on this node to another node, together with the right to run it. With this node as the target,
     /// the system stays, and earlier calls of this method for it have no effect any more.
-    Once GiveSystem(GiveSystemRequest) -> WriteReply, Internal, ["hypervisor"];
+    Once AssignSystem(AssignSystemRequest) -> WriteReply, Internal, ["hypervisor"];
+    /// Records that a floating system should run or not. Its node follows as soon as it can, or the system fails over.
+    /// `off` cuts the power of the guest.
+    Once RequestPower(RequestPowerRequest) -> Power, Operate, ["hypervisor"], system name;
+    /// Records the power intent that a floating system has on this node.
+    Once ReportPower(ReportPowerRequest) -> Empty, Internal, ["hypervisor"];
+    /// Gives up deleting the unused copy that the move of a disk has left in a lost pool.
+    Once ForgetStaleCopy(ForgetStaleCopyRequest) -> Empty, Write, [], system name
+        => POST forgetStaleCopy "/systems/{name}/disks/{disk}/forget-copy" "system forget-copy";
     /// Returns one object.
     Once Get(GetRequest) -> GetReply, Read, [], rows;
     /// Returns objects in the order of their names, in batches. All replies except the last one are marked as
@@ -203,6 +213,10 @@ pub struct UpdateRequest {
     pub uid: Uid,
     /// JSON merge patch (RFC 7396).
     pub patch: Value,
+    /// Merge patch for the runtime state of a system, in the same entry. Only the hypervisor may change other fields than
+    /// `previous_image`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runtime: Option<Value>,
     /// Expected version of the object. If it differs, the call fails with `Conflict`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_version: Option<u64>,
@@ -285,7 +299,7 @@ pub struct GetRequest {
     /// Whether to include only reports of this node's services, or those of all nodes. Default: only this node for
     /// reported kinds, all nodes for declared kinds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub here: Option<bool>,
+    pub local: Option<bool>,
     /// As in [`WatchRequest`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uids: bool,
@@ -300,8 +314,8 @@ impl GetRequest {
 
     /// Requests an object by its id.
     pub const fn of(kind: Kind, uid: Uid) -> Self {
-        let (node, min_index, here) = (None, None, None);
-        Self { kind, name: None, uid: Some(uid), node, min_index, linearizable: false, here, uids: false }
+        let (node, min_index, local) = (None, None, None);
+        Self { kind, name: None, uid: Some(uid), node, min_index, linearizable: false, local, uids: false }
     }
 }
 
@@ -317,13 +331,13 @@ pub struct GetReply {
     pub node: Option<Uid>,
     /// Of a system: the version of its spec with which it left its previous node; 0 if it has always been on the same one.
     #[serde(default)]
-    pub left_version: u64,
+    pub moved_at_version: u64,
 }
 
 impl GetReply {
     /// Creates a reply without information about migrations.
     pub const fn new(object: Object, index: u64) -> Self {
-        Self { object, index, node: None, left_version: 0 }
+        Self { object, index, node: None, moved_at_version: 0 }
     }
 }
 
@@ -371,7 +385,7 @@ pub struct ListRequest {
     pub min_index: Option<u64>,
     /// As in [`GetRequest`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub here: Option<bool>,
+    pub local: Option<bool>,
 }
 
 /// See [`List`].
@@ -456,7 +470,7 @@ pub struct Status {
     /// Time since the last message from a source with the current log, in milliseconds. This is the maximum age of
     /// reads. Absent: none since the start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub heard_ms: Option<u64>,
+    pub contact_age_ms: Option<u64>,
     /// Why there are no new log entries, as a sentence. Reads return the last known state, and writes fail. Empty if
     /// there is no problem.
     #[serde(default)]

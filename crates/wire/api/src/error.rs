@@ -18,8 +18,8 @@ pub const NAME: &str = "acp.error";
 pub struct Parameters {
     /// Message: what failed, why, and what to do.
     pub message: String,
-    /// The party that must act: `caller`, `operator`, `circumstances` or `acp`.
-    pub blame: String,
+    /// The party that must act: `caller`, `operator`, `transient` or `acp`.
+    pub responsible: String,
     /// Whether anything has changed: `none`, `partial` or `unknown`.
     pub changed: String,
     /// Whether a retry can help: `never` or `later`.
@@ -42,7 +42,7 @@ pub fn to_failure(name: &str, parameters: &serde_json::Value) -> Failure {
         Some(code) => {
             let mut failure = Failure::new(code, message.unwrap_or_default());
             let field = |key: &str| parameters.get(key).cloned().unwrap_or_default();
-            failure.blame = serde_json::from_value(field("blame")).unwrap_or(failure.blame);
+            failure.responsible = serde_json::from_value(field("responsible")).unwrap_or(failure.responsible);
             failure.changed = serde_json::from_value(field("changed")).unwrap_or(failure.changed);
             failure.retry = serde_json::from_value(field("retry")).unwrap_or(failure.retry);
             failure.busy_with = serde_json::from_value(field("busy_with")).unwrap_or_default();
@@ -66,7 +66,7 @@ pub fn to_failure(name: &str, parameters: &serde_json::Value) -> Failure {
 pub fn parameters(failure: &Failure) -> serde_json::Value {
     let mut parameters = serde_json::json!({
         "message": failure.message,
-        "blame": failure.blame,
+        "responsible": failure.responsible,
         "changed": failure.changed,
         "retry": failure.retry,
     });
@@ -83,7 +83,7 @@ const fn text(name: &'static str) -> idl::Field<'static> {
 /// Describes this interface.
 pub fn interface() -> Interface {
     static MESSAGE: idl::Field<'static> = text("message");
-    static BLAME: idl::Field<'static> = text("blame");
+    static BLAME: idl::Field<'static> = text("responsible");
     static CHANGED: idl::Field<'static> = text("changed");
     static RETRY: idl::Field<'static> = text("retry");
     static STRING: idl::Type<'static> = idl::Type::String;

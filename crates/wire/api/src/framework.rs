@@ -18,7 +18,7 @@ interface! {
     Once ListUnits(Empty) -> ListUnitsReply, Read, [], node;
     /// Returns one unit.
     Once GetUnit(UnitRequest) -> UnitReply, Read, [], service name => GET getService "/services/{unit}";
-    /// Sends all units, then each unit that changes. Deleted units are listed in `gone`. Also reports that a shutdown
+    /// Sends all units, then each unit that changes. Deleted units are listed in `removed`. Also reports that a shutdown
     /// begins, while owners can still stop their units cleanly.
     Stream WatchUnits(WatchUnitsRequest) -> WatchUnitsReply, Read, [], node;
     /// Starts a stopped or failed unit. Replies when it is ready or has failed.
@@ -183,10 +183,10 @@ pub struct WatchUnitsReply {
     pub units: Vec<Unit>,
     /// Names of deleted units.
     #[serde(default)]
-    pub gone: Vec<String>,
+    pub removed: Vec<String>,
     /// Whether all units are being stopped, for example because the host shuts down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub ending: bool,
+    pub is_stopping: bool,
 }
 
 /// See [`SpawnUnit`].
@@ -335,7 +335,7 @@ pub struct OutdatedProcess {
     /// Path of the program.
     pub program: String,
     /// Whether it keeps the old program until its unit ends, because a restart would stop it, for example a guest.
-    pub is_kept: bool,
+    pub keeps_program: bool,
 }
 
 /// Role of a process in its unit.

@@ -27,11 +27,11 @@ pub use nodes::{
     PendingJoinRequest, ReaddressRequest, RejoinReply, RenameRequest, RequestJoinRequest, Role, RoleRequest, Verdict,
 };
 pub use quorum::{
-    Backup as BackupReply, BackupRequest, FoundReply, FoundRequest, PrepareReply, PrepareRequest, Proposal,
+    Backup as BackupReply, BackupRequest, BootstrapReply, BootstrapRequest, PrepareReply, PrepareRequest, Proposal,
     ProposalResult, ProposeReply, ProposeRequest, QuorumStatus, RaftRequest, ReadIndexReply, RecoverRequest,
     RestoreRequest, TransferRequest, UpgradePlan, VoterStatus, VotersRequest,
 };
-pub use rings::{Judgement, MemberLiveness, ReportRingRequest, RingState, RingStateKind};
+pub use rings::{Liveness, MemberLiveness, ReportRingRequest, RingState, RingStateKind};
 pub use session::{HeldLease, LeaseAnswer, RenewSessionReply, RenewSessionRequest};
 
 interface! {
@@ -41,7 +41,7 @@ interface! {
     /// Returns the cluster's name, the state of its control plane, and how many nodes are online.
     Once GetStatus(Empty) -> HubStatus, Read, ["node"], cluster => GET getCluster "/cluster";
     /// Starts a log with this node as its only voter, either empty or with the given state. Fails if there is a log.
-    Once Found(FoundRequest) -> FoundReply, Internal, ["cluster"];
+    Once Bootstrap(BootstrapRequest) -> BootstrapReply, Internal, ["cluster"];
     /// Deletes this hub's copy of the log and the authority's private key, because the node has changed or left its
     /// cluster.
     Once Retire(Empty) -> Empty, Internal, ["cluster"];
@@ -90,7 +90,7 @@ interface! {
     Once KeepAlive(Empty) -> Empty, Internal, ["agent", "node"];
     /// Requests membership without a token. The first reply confirms the request, the last one contains the operator's
     /// decision.
-    Stream RequestJoin(RequestJoinRequest) -> JoinAnswer, Internal, ["newcomer"];
+    Stream RequestJoin(RequestJoinRequest) -> JoinAnswer, Internal, ["joining_node"];
     /// Lists pending join requests.
     Once ListRequests(Empty) -> ListRequestsReply, Admin, [], cluster => GET listRequests "/requests" "node requests";
     /// Approves a join request.
@@ -117,9 +117,9 @@ interface! {
     /// Creates a new cluster with this node as its first member. Fails if there is one.
     Once InitCluster(InitClusterRequest) -> AdmissionReply, Internal, ["agent"];
     /// Admits a node with a join token. A repeated call with the same key gets the same answer.
-    Once Join(JoinRequest) -> AdmissionReply, Internal, ["newcomer"];
+    Once Join(JoinRequest) -> AdmissionReply, Internal, ["joining_node"];
     /// Returns what [`Join`] would do. Changes nothing.
-    Once PlanJoin(JoinRequest) -> JoinPlan, Internal, ["newcomer"];
+    Once PlanJoin(JoinRequest) -> JoinPlan, Internal, ["joining_node"];
     /// Renews a member's certificate, for the key that it joined with.
     Once RenewCertificate(RenewCertificateRequest) -> RenewCertificateReply, Internal, ["agent", "node", "renewal"];
     /// Sends the directory, then each new version. A member is online while it has this watch.
@@ -314,7 +314,7 @@ pub struct JoinPlan {
     /// Number of members.
     pub nodes: u64,
     /// Obstacles, as sentences; empty: the node can join.
-    pub clashes: Vec<String>,
+    pub obstacles: Vec<String>,
     /// Whether root of the node would get a key with the scope admin.
     pub root_key: bool,
 }

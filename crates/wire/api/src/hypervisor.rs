@@ -15,7 +15,7 @@ interface! {
     /// Virtual machines and containers of a node. Read them as objects of kind `system`.
     "acp.hypervisor";
     /// Starts a system. It also starts again with its node.
-    Once StartSystem(SystemRequest) -> StartedJob, Operate, ["backup", "cluster"], system name => POST startSystem "/systems/{name}/start" "system start";
+    Once StartSystem(StartSystemRequest) -> StartedJob, Operate, ["backup", "cluster"], system name => POST startSystem "/systems/{name}/start" "system start";
     /// Powers off a system at once, like pulling the plug. Data that the guest has not written to its disks is lost.
     Once StopSystem(SystemRequest) -> StartedJob, Operate, [], system name => POST stopSystem "/systems/{name}/stop" "--yes system stop";
     /// Shuts down a system, by asking its guest to power off.
@@ -40,7 +40,7 @@ interface! {
     /// be read until the caller ends the call, or until the call fails because something else needs the system.
     Stream TakeRestorePoint(TakeRestorePointRequest) -> Empty, Internal, ["backup"], system name;
     /// Records whether a system has a replica on another node, or a backup. Such a system needs a quorum to start by itself.
-    Once NoteReplica(NoteReplicaRequest) -> Empty, Internal, ["backup"];
+    Once RecordReplica(RecordReplicaRequest) -> Empty, Internal, ["backup"];
     /// Makes a running system copy the data that its disks still read from a backup, and reports the progress. The last
     /// reply says that all data is on disk.
     Stream FetchDisks(FetchDisksRequest) -> FetchDisksReply, Internal, ["backup"];
@@ -59,18 +59,18 @@ interface! {
     /// that can take hours.
     Once PlanMove(MoveSystemRequest) -> PlanMoveReply, Read, ["node"], system name => POST planMove "/systems/{name}/move-plan";
     /// Prepares this node for a system that is migrated to it. The first reply lists obstacles. The second one says
-    /// that the disks, and the memory of a running guest, can be sent. If the caller disconnects before [`KeepSystem`]
+    /// that the disks, and the memory of a running guest, can be sent. If the caller disconnects before [`CommitMigration`]
     /// has replied, the received data is deleted.
     Stream ReceiveSystem(ReceiveSystemRequest) -> ReceiveSystemReply, Internal, ["hypervisor", "node"];
     /// Turns this connection into a transfer of one part of a migrated system.
-    Upgrade CarryPart(CarryPartRequest) -> Empty, Internal, ["hypervisor", "node"];
+    Upgrade TransferPart(TransferPartRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Stores the UEFI variables and the TPM state that belong to the data of a disk that is being received.
-    Once CarryFirmware(CarryFirmwareRequest) -> Empty, Internal, ["hypervisor", "node"];
+    Once TransferFirmware(TransferFirmwareRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Marks the data of a disk that has been received so far as a snapshot.
     Once FreezePart(FreezePartRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Confirms that a system was received completely. Replies when it is on disk. Afterwards, the cluster log alone
     /// decides which node owns it.
-    Once KeepSystem(KeepSystemRequest) -> Empty, Internal, ["hypervisor", "node"];
+    Once CommitMigration(CommitMigrationRequest) -> Empty, Internal, ["hypervisor", "node"];
     /// Turns this connection into the usbredir stream of a free USB device of this node. The system must be on the
     /// caller's node, and the mapping of its device must be remote. The stream ends when that no longer holds.
     Upgrade ConnectUsb(ConnectUsbRequest) -> Empty, Internal, ["hypervisor", "node"];
@@ -90,6 +90,42 @@ interface! {
 pub struct SystemRequest {
     /// The system.
     pub name: Name,
+}
+
+/// See [`StartSystem`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct StartSystemRequest {
+    /// The system.
+    pub name: Name,
+    /// Whether to start a container without its program, so that you can copy or repair its files. A restart ends that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hold: bool,
+}
+
+impl From<Name> for SystemRequest {
+    fn from(name: Name) -> Self {
+        Self { name }
+    }
+}
+
+impl AsRef<Name> for SystemRequest {
+    fn as_ref(&self) -> &Name {
+        &self.name
+    }
+}
+
+impl From<Name> for StartSystemRequest {
+    fn from(name: Name) -> Self {
+        Self { name, hold: false }
+    }
+}
+
+impl AsRef<Name> for StartSystemRequest {
+    fn as_ref(&self) -> &Name {
+        &self.name
+    }
 }
 
 /// See [`ShutdownSystem`].
@@ -168,10 +204,10 @@ pub struct TakeRestorePointRequest {
     pub is_scheduled: bool,
 }
 
-/// See [`NoteReplica`].
+/// See [`RecordReplica`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct NoteReplicaRequest {
+pub struct RecordReplicaRequest {
     /// Id of the system.
     pub system: Uid,
     /// Id of the other node; absent: the copy is a backup.
@@ -242,7 +278,7 @@ pub struct MoveSystemRequest {
     pub to: Name,
     /// Reason for the event log, as a sentence; absent: requested by the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
+    pub reason: Option<String>,
 }
 
 /// See [`AdaptSystem`].
@@ -305,6 +341,9 @@ pub struct ReceiveSystemRequest {
     /// Ids of the processors and memory modules that were hot-plugged into the running guest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub additions: Vec<String>,
+    /// Last generation of the power intent that the source has followed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<u64>,
 }
 
 /// Properties of a running QEMU. Only a QEMU with the same ones can take over the guest.
@@ -338,10 +377,10 @@ pub struct ConnectUsbRequest {
     pub device: Name,
 }
 
-/// See [`CarryPart`].
+/// See [`TransferPart`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct CarryPartRequest {
+pub struct TransferPartRequest {
     /// The system.
     pub system: Uid,
     /// The part that is sent.
@@ -361,10 +400,10 @@ pub enum Part {
     Memory,
 }
 
-/// See [`CarryFirmware`].
+/// See [`TransferFirmware`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct CarryFirmwareRequest {
+pub struct TransferFirmwareRequest {
     /// The system.
     pub system: Uid,
     /// The disk, by its name in the spec.
@@ -385,10 +424,10 @@ pub struct FreezePartRequest {
     pub label: Label,
 }
 
-/// See [`KeepSystem`].
+/// See [`CommitMigration`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct KeepSystemRequest {
+pub struct CommitMigrationRequest {
     /// The system.
     pub system: Uid,
     /// Version of the spec with which the log assigns the system to this node. If the spec has changed meanwhile, the call

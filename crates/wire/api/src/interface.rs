@@ -62,7 +62,7 @@ pub struct Access {
     /// Scope that a person or key needs.
     pub scope: Scope,
     /// Callers that need no scope: daemons of this node by name (not needed for read-only methods), and among
-    /// principals without a key `node` (any member), `renewal` and `newcomer`.
+    /// principals without a key `node` (any member), `renewal` and `joining_node`.
     pub callers: &'static [&'static str],
 }
 

@@ -84,7 +84,7 @@ pub struct FieldSeries {
     /// Average of each interval.
     pub average: Vec<Option<f64>>,
     /// Maximum of each interval.
-    pub largest: Vec<Option<f64>>,
+    pub max: Vec<Option<f64>>,
 }
 
 /// See [`GetScore`].
@@ -111,7 +111,7 @@ pub struct Score {
     /// Summary in one or two sentences.
     pub summary: String,
     /// Problems, the ones with most points first: one line for each rule and kind.
-    pub lines: Vec<Line>,
+    pub groups: Vec<ProblemGroup>,
     /// Number of objects of each kind by health.
     pub kinds: Vec<KindHealth>,
 }
@@ -119,7 +119,7 @@ pub struct Score {
 /// Problems of the same rule and kind of object.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Line {
+pub struct ProblemGroup {
     /// The rule, for example `away` or `reason`.
     pub rule: String,
     /// The kind of the objects.
@@ -127,19 +127,19 @@ pub struct Line {
     /// Severity.
     pub severity: Severity,
     /// Points that it costs.
-    pub points: u32,
+    pub penalty: u32,
     /// Number of affected objects.
     pub count: u32,
     /// Total number of objects of this kind.
     pub total: u32,
     /// The affected objects, the longest affected first; at most 20.
-    pub troubles: Vec<Trouble>,
+    pub problems: Vec<Problem>,
 }
 
 /// Problem of one object.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Trouble {
+pub struct Problem {
     /// The object's name.
     pub name: String,
     /// Its identity.
@@ -159,10 +159,10 @@ pub struct Trouble {
     pub cause: Option<Cause>,
     /// Objects that are affected as a consequence.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub with: Vec<AffectedObjects>,
+    pub affected: Vec<AffectedObjects>,
     /// Commands that fix it, in this order; empty: none is known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub remedy: Vec<Step>,
+    pub remedies: Vec<Step>,
 }
 
 /// Objects that are affected by another object's problem.
@@ -226,23 +226,23 @@ impl KindHealth {
 
 impl Score {
     /// Computes the score from lines.
-    pub fn of(lines: Vec<Line>, kinds: Vec<KindHealth>) -> Self {
-        let points = lines.iter().fold(0_u32, |sum, line| sum.saturating_add(line.points));
-        let state = lines.iter().map(|line| line.severity).max().unwrap_or(Severity::Healthy);
-        Self { at_ms: 0, score: 100_u32.saturating_sub(points), state, summary: summary(&lines), lines, kinds }
+    pub fn of(groups: Vec<ProblemGroup>, kinds: Vec<KindHealth>) -> Self {
+        let points = groups.iter().fold(0_u32, |sum, line| sum.saturating_add(line.penalty));
+        let state = groups.iter().map(|line| line.severity).max().unwrap_or(Severity::Healthy);
+        Self { at_ms: 0, score: 100_u32.saturating_sub(points), state, summary: summary(&groups), groups, kinds }
     }
 
     /// Returns the score of one kind.
     #[must_use]
     pub fn of_kind(&self, kind: Kind) -> Self {
-        let lines = self.lines.iter().filter(|line| line.kind == kind).cloned().collect();
+        let lines = self.groups.iter().filter(|line| line.kind == kind).cloned().collect();
         let kinds = self.kinds.iter().filter(|health| health.kind == kind).copied().collect();
         Self { at_ms: self.at_ms, ..Self::of(lines, kinds) }
     }
 }
 
 /// Builds the summary, for example `2 systems and 1 node need attention. 1 problem can wait.`
-fn summary(lines: &[Line]) -> String {
+fn summary(lines: &[ProblemGroup]) -> String {
     let errors = lines.iter().filter(|line| line.severity == Severity::Error);
     let mut counts: Vec<(Kind, u32)> = Vec::new();
     for line in errors {

@@ -34,7 +34,7 @@ pub struct OpenTapRequest {
     pub process: Option<u32>,
     /// Spec of a system that is being migrated to this node, because it is still declared on its old node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub coming: Option<IncomingSystem>,
+    pub incoming: Option<IncomingSystem>,
     /// Number of queues of the tap. The reply has a file descriptor for each. Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queues: Option<QueueCount>,

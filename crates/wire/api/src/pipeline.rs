@@ -41,7 +41,7 @@ pub struct ConfigureRequest {
 #[serde(deny_unknown_fields)]
 pub struct FetchRequest {
     /// The `last` of the reply whose lines are on disk; 0: none yet.
-    pub kept: u64,
+    pub stored: u64,
     /// Maximum time to wait for new output, in milliseconds.
     pub wait_ms: u64,
 }

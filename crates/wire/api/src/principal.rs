@@ -21,7 +21,7 @@ pub enum PrincipalKind {
     /// A member that renews its certificate, which may have expired.
     Renewal,
     /// A node with a join token and without a certificate.
-    Newcomer,
+    JoiningNode,
 }
 
 /// The caller on whose behalf a call is executed. A service accepts it only from the agent of its own node, which has

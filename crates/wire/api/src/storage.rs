@@ -332,11 +332,11 @@ pub struct OpenVolumeRequest {
     /// Whether to open the volume although another process writes to it: for the QEMU that receives a migrated guest
     /// and does not write before the other one has finished, or to inspect the volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_coming: bool,
+    pub is_incoming: bool,
     /// Only checks whether the volume was created for this disk of the system, or was that disk last. If not, the call
     /// fails because the volume exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub made_for: Option<VolumeOwner>,
+    pub created_for: Option<VolumeOwner>,
     /// The system that uses the volume from now on; absent: its recorded owner does not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<VolumeOwner>,
@@ -372,7 +372,7 @@ pub struct FreezeVolumeRequest {
     pub layer: u32,
     /// Snapshot to revert to; absent: the content does not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub back_to: Option<Name>,
+    pub revert_to: Option<Name>,
     /// Label of the frozen layer; absent: it is set later, or never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<Label>,

@@ -34,7 +34,7 @@ pub struct SendRequest {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SendReply {
     /// Number of new messages that were written to disk.
-    pub taken: u32,
+    pub accepted: u32,
     /// Number of messages that were already there.
     pub repeated: u32,
 }
@@ -63,7 +63,7 @@ pub struct Delivery {
     /// The pipeline.
     pub pipeline: Name,
     /// Whether the receiver has confirmed the messages.
-    pub is_taken: bool,
+    pub is_accepted: bool,
     /// Error message; empty if there is no error.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,

@@ -352,7 +352,7 @@ pub struct ExecuteReply {
     pub errors_bytes: u64,
     /// Whether the output was cut off because the agent stores no more.
     #[serde(default)]
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
 /// See [`ReadConsole`].

@@ -110,10 +110,10 @@ pub struct OpenRequest {
     /// Whether to open it although another process writes to it, for a caller that does not write before that one has
     /// finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_coming: bool,
+    pub is_incoming: bool,
     /// Only checks whether the volume belongs to this system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub made_for: Option<VolumeOwner>,
+    pub created_for: Option<VolumeOwner>,
     /// The system that uses the volume from now on; absent: its recorded owner does not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<VolumeOwner>,
@@ -182,7 +182,7 @@ pub struct ScanReply {
     pub is_full: bool,
     /// Whether no new file can be created, although there is free space.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub lacks_files: bool,
+    pub is_out_of_inodes: bool,
     /// Whether the file system is mounted read-only, for example by the kernel after an error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_read_only: bool,
@@ -316,7 +316,7 @@ pub struct KeepRequest {
     pub label: Option<Label>,
     /// Current label, if the new one depends on it. If it has changed meanwhile, the call fails with `Conflict`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub was: Option<Label>,
+    pub if_label: Option<Label>,
 }
 
 /// See [`OpenLayer`].
@@ -397,7 +397,7 @@ pub struct ImportRequest {
     pub file: FileRef,
     /// Length of the file, if the file descriptor sends it in parts, in the format of [`Read`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub in_pieces: Option<ByteSize>,
+    pub sparse_bytes: Option<ByteSize>,
     /// File format if known; otherwise it is detected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<DiskFormat>,

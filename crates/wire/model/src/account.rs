@@ -105,7 +105,7 @@ pub enum AccountChange {
         /// Whether all sessions end.
         signs_out: bool,
         /// Description for the audit log, for example `changed the password`.
-        what: String,
+        description: String,
     },
     /// The provider has confirmed the account.
     Confirmed {

@@ -72,7 +72,7 @@ pub struct AlarmSpec {
     /// The rule, for example `away` or `reason`.
     pub rule: String,
     /// The kind of the object.
-    pub of: Kind,
+    pub object_kind: Kind,
     /// The object's name.
     pub object: String,
     /// The affected node; absent: none in particular.
@@ -97,10 +97,10 @@ pub struct AlarmSpec {
     pub acknowledged: Option<String>,
     /// Pipelines that were notified about its start.
     #[serde(default)]
-    pub told: Vec<Name>,
+    pub notified: Vec<Name>,
     /// Pipelines that were notified about its end.
     #[serde(default)]
-    pub told_end: Vec<Name>,
+    pub notified_resolved: Vec<Name>,
 }
 
 /// Status of an alarm or a mute, as reported by a monitor.
@@ -113,7 +113,7 @@ pub struct AlarmStatus {
     /// Time since which the problem of an active alarm no longer exists. The alarm ends 5 minutes later, unless the
     /// problem returns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gone_ms: Option<u64>,
+    pub resolved_ms: Option<u64>,
 }
 
 impl Resource for AlarmSpec {
@@ -123,14 +123,14 @@ impl Resource for AlarmSpec {
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("SEVERITY", "/spec/severity"),
-        ("OF", "/spec/of"),
+        ("KIND", "/spec/object_kind"),
         ("OBJECT", "/spec/object"),
         ("AT", "/spec/at"),
         ("SINCE", "/spec/since_ms"),
-        ("GONE", "/status/gone_ms"),
+        ("GONE", "/status/resolved_ms"),
         ("ENDED", "/spec/ended_ms"),
         ("TIMES", "/spec/count"),
-        ("TOLD", "/spec/told"),
+        ("NOTIFIED", "/spec/notified"),
         ("SEEN TO", "/spec/acknowledged"),
         ("TEXT", "/spec/text"),
     ];
@@ -144,7 +144,7 @@ impl Resource for AlarmSpec {
 pub struct MuteSpec {
     /// Filter for alarms, for example `at=n3 severity=warning`. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub only: Option<Filter>,
+    pub filter: Option<Filter>,
     /// End time in milliseconds since 1970. Default: until you delete it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
@@ -159,7 +159,7 @@ impl Resource for MuteSpec {
     type Status = AlarmStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] =
-        &[("ONLY", "/spec/only"), ("UNTIL", "/spec/until_ms"), ("NOTE", "/spec/note")];
+        &[("FILTER", "/spec/filter"), ("UNTIL", "/spec/until_ms"), ("NOTE", "/spec/note")];
 }
 
 /// A custom rule that detects problems.
@@ -168,9 +168,9 @@ impl Resource for MuteSpec {
 #[serde(deny_unknown_fields)]
 pub struct RuleSpec {
     /// Kind of the objects that it checks.
-    pub of: Kind,
+    pub object_kind: Kind,
     /// Condition for a problem, in the syntax of `--where`, for example `cpu>=90` or `state=paused tag=prod`.
-    pub when: String,
+    pub condition: String,
     /// How long the condition must be true, for example `5m`.
     #[serde(default = "minute")]
     pub for_s: u32,
@@ -211,8 +211,8 @@ impl Resource for RuleSpec {
     type Status = RuleStatus;
     type Stats = NoStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
-        ("OF", "/spec/of"),
-        ("WHEN", "/spec/when"),
+        ("KIND", "/spec/object_kind"),
+        ("CONDITION", "/spec/condition"),
         ("FOR", "/spec/for_s"),
         ("SEVERITY", "/spec/severity"),
         ("REASON", "/status/reason"),

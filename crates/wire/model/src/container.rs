@@ -6,7 +6,10 @@ use acp_base::{ByteSize, Name};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::{resource::BoundedU32, system::SystemSpec};
+use crate::{
+    resource::BoundedU32,
+    system::{Os, SystemSpec, Workload},
+};
 
 /// A time from one second to one day.
 pub type Seconds = BoundedU32<1, 86_400>;
@@ -16,6 +19,10 @@ pub const FINISHED: &str = "its program has done its work";
 
 /// Part of the reason in the status of a container whose health check has failed too often in a row.
 pub const UNHEALTHY: &str = "its health check fails";
+
+/// Tag of a container whose disks do not have their first content yet; its value lists them. The container starts
+/// without its program meanwhile.
+pub const UNFILLED: &str = "unfilled";
 
 /// Default interval of health checks before the first success, so that a start does not wait for a whole interval.
 const START_EVERY: Duration = Duration::from_millis(500);
@@ -52,6 +59,8 @@ pub struct Container {
     /// Mount points of its disks, in the order of the file descriptors. Those of its shares follow, in the order of the
     /// spec.
     pub mounts: Vec<String>,
+    /// Whether it starts without its program.
+    pub is_held: bool,
 }
 
 /// A file of a container.
@@ -176,7 +185,7 @@ fn seconds(given: Option<Seconds>, default: u32) -> Duration {
 impl SystemSpec {
     /// Whether the snapshots of its disks are copies: it is a container whose disks have no layers.
     pub fn copies_disks(&self) -> bool {
-        self.is_container() && !self.layered_disks
+        self.is_container() && !self.container.layered_disks
     }
 
     /// Whether a container has a disk at `/`, which keeps everything that it writes.
@@ -187,23 +196,28 @@ impl SystemSpec {
     /// Returns the health check of a container.
     pub fn health_check(&self) -> Option<HealthCheck> {
         Some(HealthCheck {
-            probe: Probe::parse(self.check.as_deref()?)?,
-            every: seconds(self.check_every_s, 30),
-            timeout: seconds(self.check_timeout_s, 30),
-            failures: self.check_failures.map_or(3, BoundedU32::get),
-            grace: Duration::from_secs(self.check_grace_s.map_or(60, BoundedU32::get).into()),
-            start_every: self.check_start_every_s.map_or(START_EVERY, |given| Duration::from_secs(given.get().into())),
-            restarts: self.restart_unhealthy,
+            probe: Probe::parse(self.container.health_check.probe.as_deref()?)?,
+            every: seconds(self.container.health_check.interval_s, 30),
+            timeout: seconds(self.container.health_check.timeout_s, 30),
+            failures: self.container.health_check.failures.map_or(3, BoundedU32::get),
+            grace: Duration::from_secs(self.container.health_check.grace_s.map_or(60, BoundedU32::get).into()),
+            start_every: self
+                .container
+                .health_check
+                .start_interval_s
+                .map_or(START_EVERY, |given| Duration::from_secs(given.get().into())),
+            restarts: self.container.restart_unhealthy,
         })
     }
 
     /// Returns how long its guest may take to shut down. Windows installs its updates in that time.
     pub fn stop_time(&self) -> Duration {
-        match (self.is_container(), self.is_windows()) {
-            (true, _) => seconds(self.stop_s, 10),
-            (false, false) => seconds(self.stop_s, 5 * 60),
-            (false, true) => seconds(self.stop_s, 20 * 60),
-        }
+        let default = match self.workload() {
+            Workload::Container(_) => 10,
+            Workload::Vm(vm) if vm.os == Some(Os::Windows) => 20 * 60,
+            Workload::Vm(_) => 5 * 60,
+        };
+        seconds(self.stop_timeout_s, default)
     }
 }
 

@@ -24,7 +24,7 @@ pub struct ElementSpec {
     pub serial: String,
     /// Location, for example `rack 2, unit 40`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub place: String,
+    pub location: String,
     /// Address of its management interface, with `http://` or `https://`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub url: String,
@@ -33,7 +33,7 @@ pub struct ElementSpec {
     pub support_until: String,
     /// The nodes that depend on it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub serves: Vec<Name>,
+    pub dependent_nodes: Vec<Name>,
     /// The source that reports its state, for example `ups@n1`. Problems of this source become problems of the element.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub source: String,
@@ -47,8 +47,8 @@ impl Resource for ElementSpec {
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("TYPE", "/spec/type"),
         ("MODEL", "/spec/model"),
-        ("PLACE", "/spec/place"),
-        ("SERVES", "/spec/serves"),
+        ("LOCATION", "/spec/location"),
+        ("NODES", "/spec/dependent_nodes"),
         ("SUPPORT", "/spec/support_until"),
     ];
 }

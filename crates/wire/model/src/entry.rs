@@ -3,7 +3,7 @@
 use acp_base::{EpochId, Name, Uid, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::{account::AccountChange, object::Kind};
+use crate::{account::AccountChange, object::Kind, system::PowerIntent};
 
 /// An entry of the cluster log. Its hash is SHA-256 of the previous entry's hash and this entry's canonical bytes
 /// (MessagePack with field names, in this order).
@@ -57,6 +57,9 @@ pub enum Action {
         uid: Uid,
         /// The fields to change.
         patch: serde_json::Value,
+        /// Merge patch for the runtime state. If only that changes, the version stays.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        runtime: Option<serde_json::Value>,
         /// Expected version of the object. If it differs, the entry is rejected.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         if_version: Option<u64>,
@@ -90,6 +93,16 @@ pub enum Action {
         /// The change of the lease.
         act: LeaseAct,
     },
+    /// Changes the power intent of a floating system.
+    Power {
+        /// The system.
+        system: Uid,
+        /// The new intent.
+        intent: PowerIntent,
+        /// Origin of a report; absent: the entry is a request.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        report: Option<PowerReport>,
+    },
     /// Assigns a system to another node, together with the right to run it. Rejected if the current node, version or
     /// lease term differ. With the current node as the target, only the version changes, so that earlier orders for
     /// this system are rejected.
@@ -109,8 +122,10 @@ pub enum Action {
         /// the disks were migrated or are shared. With it, the entry is rejected while the current node is online.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         replica: Option<Uid>,
+        /// Whether the current node hands the system over, with its power intent. Otherwise it is a failover.
+        is_migration: bool,
         /// The reason, as a sentence.
-        why: String,
+        reason: String,
     },
     /// Enables or disables failover.
     Arming {
@@ -119,7 +134,7 @@ pub enum Action {
     },
     /// Ends the epoch: the next entry belongs to a new one. A replica that has applied everything up to here continues
     /// with it. One that has applied another entry in this place starts again.
-    Horizon {
+    EndEpoch {
         /// The new epoch, with a higher number.
         epoch: EpochId,
         /// The reason: `recover`, `restore` or `horizon`.
@@ -136,12 +151,12 @@ pub enum Action {
         /// The member.
         node: Uid,
         /// The new verdict.
-        standing: NodeStanding,
+        state: NodeStanding,
         /// The evidence, as a sentence.
         evidence: String,
         /// Number of changes since the last entry about this member that were left out.
         #[serde(default, skip_serializing_if = "is_zero")]
-        unsaid: u32,
+        omitted: u32,
     },
     /// Changes the account of a user.
     Account {
@@ -169,6 +184,7 @@ impl Action {
             Self::Verdict { .. }
             | Self::Note { .. }
             | Self::Move { .. }
+            | Self::Power { .. }
             | Self::Arming { .. }
             | Self::Account { .. } => 1,
             Self::Genesis { .. }
@@ -178,10 +194,19 @@ impl Action {
             | Self::Delete { .. }
             | Self::Membership { .. }
             | Self::Lease { .. }
-            | Self::Horizon { .. }
+            | Self::EndEpoch { .. }
             | Self::FeatureLevel { .. } => 0,
         }
     }
+}
+
+/// Origin of a power intent that has changed without a request, for example because the guest has powered off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PowerReport {
+    /// The node. The report is rejected unless it owns the system.
+    pub node: Uid,
+    /// Last generation that the node has followed. The report is rejected unless it is the current one.
+    pub observed: u64,
 }
 
 /// Verdict about a member in the log.

@@ -128,7 +128,7 @@ pub struct FirewallStatus {
     pub nics: u32,
     /// The traffic that it applies to.
     #[serde(default)]
-    pub holds: Reach,
+    pub applies_to: Reach,
 }
 
 /// Traffic that a firewall applies to on a node.
@@ -139,7 +139,7 @@ pub struct FirewallStatus {
 pub enum Reach {
     /// All traffic.
     #[default]
-    Everybody,
+    All,
     /// Only traffic from and to other networks. The kernel of the node lacks `nf_conntrack_bridge`, so guests of the
     /// same network can always reach each other.
     OtherNetworks,
@@ -154,7 +154,7 @@ impl Resource for FirewallSpec {
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("RULES", "/spec/rules"),
         ("NICS", "/status/nics"),
-        ("HOLDS FOR", "/status/holds"),
+        ("APPLIES TO", "/status/applies_to"),
         ("NODES", "/spec/nodes"),
         ("REASON", "/status/reason"),
     ];

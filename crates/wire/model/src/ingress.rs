@@ -65,7 +65,7 @@ pub struct IngressStatus {
     pub observed: u64,
     /// The systems that this node forwards requests to, also on other nodes; none if it accepts no requests.
     #[serde(default)]
-    pub reached: Vec<Name>,
+    pub backends: Vec<Name>,
     /// The systems of this node to which it passes on the requests that other nodes have taken.
     #[serde(default)]
     pub relayed: Vec<Name>,

@@ -4,7 +4,7 @@ use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use crate::upgrade::UpgradeTurn;
+use crate::{Object, node::NodeSpec, runtime::Runtime, upgrade::UpgradeTurn};
 
 /// Maintenance of a node, with its progress. A node has at most one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -43,6 +43,46 @@ pub struct Maintenance {
     /// The node's turn in an upgrade; absent: the maintenance is not part of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<UpgradeTurn>,
+}
+
+/// Maintenance of a node from its spec, with the result of the last one from its runtime state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MaintenanceState {
+    /// See [`NodeSpec::maintenance`].
+    pub maintenance: Option<Maintenance>,
+    /// See [`Runtime::maintenance_failure`].
+    pub maintenance_failure: Option<String>,
+    /// See [`Runtime::last_upgrade_turn`].
+    pub last_upgrade_turn: Option<u64>,
+}
+
+impl MaintenanceState {
+    /// Combines both parts of a node.
+    pub fn new(NodeSpec { maintenance }: NodeSpec, runtime: &Runtime) -> Self {
+        let (maintenance_failure, last_upgrade_turn) = (runtime.maintenance_failure.clone(), runtime.last_upgrade_turn);
+        Self { maintenance, maintenance_failure, last_upgrade_turn }
+    }
+
+    /// Reads it from a node. Returns `None` if the spec is invalid.
+    pub fn of(node: &Object) -> Option<Self> {
+        Some(Self::new(node.spec_as().ok()?, &node.runtime))
+    }
+
+    /// Splits it into both parts of a node.
+    pub fn into_parts(self) -> (NodeSpec, Runtime) {
+        let Self { maintenance, maintenance_failure, last_upgrade_turn } = self;
+        (NodeSpec { maintenance }, Runtime { maintenance_failure, last_upgrade_turn, ..Runtime::default() })
+    }
+
+    /// See [`Maintenance::is_drained`].
+    pub fn is_drained(&self) -> bool {
+        self.maintenance.as_ref().is_some_and(Maintenance::is_drained)
+    }
+
+    /// See [`Maintenance::is_going_down`].
+    pub fn is_going_down(&self) -> bool {
+        self.maintenance.as_ref().is_some_and(Maintenance::is_going_down)
+    }
 }
 
 /// Purpose of a maintenance.

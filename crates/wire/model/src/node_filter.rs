@@ -74,7 +74,7 @@ pub fn check(only: &str) -> Result<(), String> {
 /// Returns the first condition that these tags do not match. The text follows the name of the node.
 pub fn mismatch(only: &str, tags: &Named<String>) -> Option<String> {
     only.split_whitespace().find_map(|word| {
-        Condition::parse(word).mismatch(tags).map(|why| format!("does not match --only {word} ({why})"))
+        Condition::parse(word).mismatch(tags).map(|reason| format!("does not match --node-selector {word} ({reason})"))
     })
 }
 
@@ -90,7 +90,7 @@ mod tests {
         for only in ["ssd", "tag=ssd", "gpu,ssd", "zone=b,a ssd", "zone!=b", "rack!=2", "tag!=gpu"] {
             assert_eq!((check(only), mismatch(only, &tags)), (Ok(()), None), "{only}");
         }
-        for (word, why) in [
+        for (word, reason) in [
             ("gpu", "it has no tag gpu"),
             ("rack=2", "it has no tag rack"),
             ("ssd=yes", "its tag ssd has no value"),
@@ -98,7 +98,10 @@ mod tests {
             ("zone!=a,b", "it has zone=a"),
             ("tag!=ssd", "it has the tag ssd"),
         ] {
-            assert_eq!(mismatch(&format!("ssd {word}"), &tags), Some(format!("does not match --only {word} ({why})")));
+            assert_eq!(
+                mismatch(&format!("ssd {word}"), &tags),
+                Some(format!("does not match --node-selector {word} ({reason})"))
+            );
         }
     }
 

@@ -18,7 +18,7 @@ pub struct PipelineSpec {
     /// The nodes that run it. Default: every node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<Name>>,
-    /// Command, executed by a shell. With `takes`, it reads messages from its standard input, one per line, and
+    /// Command, executed by a shell. With `inputs`, it reads messages from its standard input, one per line, and
     /// confirms them with exit status 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
@@ -27,16 +27,16 @@ pub struct PipelineSpec {
     pub every_s: Option<BoundedU32<1, 604_800>>,
     /// Type of the messages that the command prints. Each line is a complete message or the body of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gives: Option<Name>,
+    pub output_type: Option<Name>,
     /// Whether to drop output that has not changed.
     #[serde(default)]
     pub changed_only: bool,
     /// Types of the messages that it receives, for example `alarm` or `event`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub takes: Vec<Name>,
+    pub inputs: Vec<Name>,
     /// Filter for these messages, for example `severity=error`. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub only: Option<Filter>,
+    pub filter: Option<Filter>,
     /// Receiver of the messages: `https://...`, `smtp://SERVER:PORT/ADDRESS`, or `dashboard`. On the command line,
     /// `@FILE` reads it from a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -61,13 +61,13 @@ pub struct PipelineSpec {
     pub restarts_max: Option<BoundedU32<1, 1_000_000>>,
     /// Time without messages after which a source on a dashboard counts as silent. Default: 60 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub silent_s: Option<BoundedU32<1, 604_800>>,
+    pub stale_after_s: Option<BoundedU32<1, 604_800>>,
     /// Unit and maximum of numbers on a dashboard, by their names in the messages.
     #[serde(default, skip_serializing_if = "Named::is_empty")]
     pub fields: Named<FieldSpec>,
     /// Interval of heartbeats to an external monitoring service, which alerts you when they stop. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alive_s: Option<BoundedU32<10, 604_800>>,
+    pub heartbeat_s: Option<BoundedU32<10, 604_800>>,
     /// Environment variables of the program. On the command line, `@FILE` reads a value from a file.
     #[serde(default)]
     pub environment: Named<Secret>,
@@ -122,9 +122,9 @@ pub enum Form {
 pub enum Start {
     /// The pipeline starts with the node.
     #[default]
-    WithNode,
+    Automatic,
     /// The pipeline must be started manually after each start of the node.
-    ByHand,
+    Manual,
 }
 
 /// Restart policy of a program.
@@ -132,6 +132,7 @@ pub enum Start {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
+#[cfg_attr(feature = "openapi", schema(as = PipelineRestart))]
 pub enum Restart {
     /// Always.
     #[default]
@@ -145,7 +146,7 @@ pub enum Restart {
 impl PipelineSpec {
     /// Returns whether it takes the entries of the cluster log.
     pub fn takes_events(&self) -> bool {
-        self.takes.iter().any(|r#type| r#type.as_str() == EVENT)
+        self.inputs.iter().any(|r#type| r#type.as_str() == EVENT)
     }
 }
 
@@ -193,9 +194,9 @@ pub struct PipelineStats {
     /// Number of runs of its program.
     pub runs_total: u64,
     /// Messages that it has produced.
-    pub given_total: u64,
+    pub produced_total: u64,
     /// Messages that it has processed.
-    pub taken_total: u64,
+    pub received_total: u64,
     /// Messages that it will never process, because they were dropped from the queue or rejected repeatedly.
     pub lost_total: u64,
     /// Messages in the queue that it has not read yet, including those for other pipelines.
@@ -209,10 +210,10 @@ impl Resource for PipelineSpec {
     type Stats = PipelineStats;
     const COLUMNS: &'static [(&'static str, &'static str)] = &[
         ("STATE", "/status/state"),
-        ("TAKES", "/spec/takes"),
-        ("GIVES", "/spec/gives"),
-        ("TAKEN", "/stats/taken_total"),
-        ("GIVEN", "/stats/given_total"),
+        ("INPUTS", "/spec/inputs"),
+        ("OUTPUT", "/spec/output_type"),
+        ("TAKEN", "/stats/received_total"),
+        ("GIVEN", "/stats/produced_total"),
         ("LOST", "/stats/lost_total"),
         ("NODES", "/spec/nodes"),
         ("REASON", "/status/reason"),

@@ -34,7 +34,7 @@ pub struct ReplicaStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_ms: Option<u64>,
     /// The volumes that it contains, as `POOL/VOLUME` with the id of the pool.
-    pub places: Vec<String>,
+    pub volume_ids: Vec<String>,
     /// The snapshots that it contains.
     pub snapshots: Vec<Name>,
     /// Space that it uses, in bytes.

@@ -61,7 +61,7 @@ impl Resource for RepositorySpec {
     const LEAVES: &'static str = "its backups stay, and can be read with its key";
     const SECRETS: &'static [&'static str] = &["key", "login"];
     const SERVER_SET: &'static [&'static str] = &["key"];
-    const LOSES: &'static str = "its key, without which nobody can read its backups";
+    const DATA_LOSS: &'static str = "its key, without which nobody can read its backups";
 
     fn home(&mut self) -> Home<'_> {
         Home::Nodes(&mut self.nodes)

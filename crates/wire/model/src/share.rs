@@ -53,7 +53,7 @@ impl Resource for ShareSpec {
     const COLUMNS: &'static [(&'static str, &'static str)] =
         &[("POOL", "/spec/pool"), ("SIZE", "/spec/size_bytes"), ("NODES", "/spec/nodes"), ("REASON", "/status/reason")];
     const LEAVES: &'static str = "its files stay in the pool, below `shares`";
-    const LOSES: &'static str = "access to its files, which stay in the pool";
+    const DATA_LOSS: &'static str = "access to its files, which stay in the pool";
 
     fn home(&mut self) -> Home<'_> {
         Home::Nodes(&mut self.nodes)

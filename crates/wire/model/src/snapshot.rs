@@ -61,7 +61,7 @@ pub struct Label {
     /// Time at which labelling began, in milliseconds since 1970, while other disks of the snapshot may lack their
     /// label. As soon as one label lacks this field, all disks have a label.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub begun_ms: Option<u64>,
+    pub started_ms: Option<u64>,
     /// Role in a replica; absent: the layer is no part of one. The snapshots of a replica are not listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaPart>,
@@ -81,7 +81,7 @@ impl Label {
             until_ms: None,
             consistency: Consistency::Crash,
             schedule: None,
-            begun_ms: None,
+            started_ms: None,
             replica: None,
         }
     }
@@ -142,7 +142,7 @@ pub struct SnapshotStatus {
     /// Its volumes, as `pool/volume`.
     pub volumes: Vec<String>,
     /// The same volumes in the same order, with the ids of the pools instead of their names.
-    pub places: Vec<String>,
+    pub volume_ids: Vec<String>,
     /// The schedule that took it; absent: it was taken by a person.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Uid>,

@@ -82,7 +82,7 @@ impl UnitStatus {
     }
 
     /// Returns its problem as a text that follows its name. None: there is no problem, or it waits for others.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn problem(&self) -> Option<String> {
         let what = match self.state {
             UnitState::Failed => "has failed",
             // One that ends again and again fails.

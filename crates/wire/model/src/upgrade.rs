@@ -71,7 +71,7 @@ pub struct UpgradeWork {
     pub sha256: Option<String>,
     /// Whether this is a rollback: a node that has `version` installs its previous package again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub back: bool,
+    pub rollback: bool,
     /// Whether to also install the updates of the host's distribution.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub host: bool,
@@ -161,7 +161,7 @@ impl UpgradeWork {
     /// Returns a noun phrase for messages, for example `upgrade to 1.5.0`.
     pub fn title(&self) -> String {
         match &self.version {
-            Some(version) if self.back => format!("rollback of {version}"),
+            Some(version) if self.rollback => format!("rollback of {version}"),
             Some(version) => format!("upgrade to {version}"),
             None if self.host => "update of the hosts".to_owned(),
             None => "rolling reboot".to_owned(),
@@ -172,7 +172,7 @@ impl UpgradeWork {
 impl UpgradeSpec {
     /// Returns the version of ACP that a rollback would replace.
     pub fn reversible_version(&self) -> Option<&String> {
-        self.work.version.as_ref().or(self.earlier_version.as_ref()).filter(|_| !self.work.back)
+        self.work.version.as_ref().or(self.earlier_version.as_ref()).filter(|_| !self.work.rollback)
     }
 
     /// Returns whether a maintenance window could not start it. `reason` names the obstacles.

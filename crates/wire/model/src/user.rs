@@ -68,7 +68,7 @@ impl Resource for UserSpec {
         ("SIGNED-IN", "/status/signed_in_ms"),
     ];
     const LEAVES: &'static str = "its sessions end, and its API keys are revoked";
-    const LOSES: &'static str = "the password, the second factor and the API keys";
+    const DATA_LOSS: &'static str = "the password, the second factor and the API keys";
 
     fn names(&mut self, each: &mut dyn FnMut(Kind, &mut Name)) {
         self.provider.iter_mut().for_each(|provider| each(Kind::Provider, provider));

@@ -34,7 +34,7 @@ pub struct VolumeStatus {
     pub unused_ms: Option<u64>,
     /// Creation time in milliseconds since the Unix epoch, if its file system stores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub made_ms: Option<u64>,
+    pub created_ms: Option<u64>,
     /// Why it cannot be used, as a sentence; empty if it can.
     #[serde(default)]
     pub reason: String,

@@ -28,7 +28,7 @@ pub struct WindowSpec {
     pub days: Vec<Weekday>,
     /// Tasks: `updates` of the hosts, `reboots` of hosts that need one, `balance` of floating systems. A reboot shuts down
     /// the pinned systems of the host, and starts them again.
-    pub does: Vec<WindowTask>,
+    pub tasks: Vec<WindowTask>,
     /// Nodes for which the window is open. Default: all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<Vec<Name>>,
@@ -104,7 +104,7 @@ impl Resource for WindowSpec {
         ("UTC", "/spec/at"),
         ("FOR", "/spec/for_s"),
         ("DAYS", "/spec/days"),
-        ("DOES", "/spec/does"),
+        ("TASKS", "/spec/tasks"),
         ("NODES", "/spec/nodes"),
         ("PAUSED", "/spec/paused"),
     ];
@@ -120,7 +120,7 @@ mod tests {
     fn a_window_across_midnight_belongs_to_the_day_on_which_it_opens() {
         // 2026-12-26 is a Saturday.
         let hour = |hour: u64| 1_798_243_200_000 + hour * 3_600_000;
-        let spec = json!({"at": "22:00", "days": ["sat"], "does": ["balance"]});
+        let spec = json!({"at": "22:00", "days": ["sat"], "tasks": ["balance"]});
         let window: WindowSpec = serde_json::from_value(spec).expect("a spec");
         let open: Vec<u64> = (0..8 * 24).filter(|at| window.opened_ms(hour(*at)).is_some()).collect();
         assert_eq!(open, [22, 23, 24, 25, 190, 191]);

@@ -9,6 +9,7 @@ use acp_wire_model::{
     Kind,
     notes::{NOTES, Notes},
     resource::KindInfo,
+    section::{FlatField, flat_fields},
 };
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _, error::ErrorKind, value_parser};
 use serde_json::{Map, Value, json};
@@ -29,7 +30,7 @@ pub(super) fn sentence(text: &str) -> String {
 pub(super) fn with_spec(about: &'static KindInfo) -> [Command; 2] {
     let limits = Limits::of(about);
     let flags = |is_new: bool| {
-        fields(about.spec).map(|field| flag(field, is_new, &limits)).chain(notes::flags()).collect::<Vec<_>>()
+        spec_fields(about).map(|field| spec_flag(&field, is_new, &limits)).chain(notes::flags()).collect::<Vec<_>>()
     };
     let no_wait = || {
         let help = "Return at once, without waiting for the nodes to apply it";
@@ -46,7 +47,7 @@ pub(super) fn with_spec(about: &'static KindInfo) -> [Command; 2] {
         Kind::System => {
             let create = create.args(short::forms()).args(short::cloud());
             let set = set.arg(short::newer_image()).args(short::cloud());
-            (create.mut_args(short::with_heading), set.mut_args(short::with_heading))
+            (create, set)
         }
         _ => (create, set),
     };
@@ -79,19 +80,8 @@ fn name_arg() -> Arg {
 }
 
 /// Fields without a generated option, because ACP or other options set them.
-const NOT_GIVEN: [&str; 11] = [
-    "slot",
-    "class",
-    "started_ms",
-    "cloud",
-    "made",
-    "only_check",
-    "maintenance",
-    "maintenance_failure",
-    "ended_turn",
-    "has_files",
-    "system",
-];
+const NOT_GIVEN: [&str; 8] =
+    ["slot", "class", "started_ms", "cloud_init", "only_check", "maintenance", "has_files", "system"];
 
 pub(super) fn is_given(field: &Field<'_>) -> bool {
     !NOT_GIVEN.contains(&field.name().as_ref())
@@ -121,6 +111,22 @@ pub(super) fn fields(ty: &'static Type<'static>) -> impl Iterator<Item = &'stati
     ty.as_object().expect("a spec is a struct").iter().filter(|field| is_given(field))
 }
 
+/// Returns the fields of a spec and of its sections that have an option.
+fn spec_fields(about: &KindInfo) -> impl Iterator<Item = FlatField> + use<> {
+    flat_fields(about.spec).into_iter().filter(|flat| is_given(flat.field))
+}
+
+/// Returns the option for a field of a spec, under the heading of its section.
+fn spec_flag(flat: &FlatField, is_new: bool, limits: &Limits) -> Arg {
+    let arg = named_flag(flat.name.clone(), flat.field, is_new, limits);
+    match flat.path.split_once('.') {
+        Some(("placement", _)) => arg.help_heading("Placement"),
+        Some(("vm", _)) => arg.help_heading("Virtual machines"),
+        Some(_) => arg.help_heading("Containers"),
+        None => arg,
+    }
+}
+
 fn bare<'a>(ty: &'a Type<'a>) -> &'a Type<'a> {
     match ty {
         Type::Optional(inner) => bare(inner.inner()),
@@ -130,14 +136,16 @@ fn bare<'a>(ty: &'a Type<'a>) -> &'a Type<'a> {
 
 /// Returns the name of the option for a field: without its unit, and in the singular for named parts.
 fn flag_name(field: &Field<'_>) -> String {
-    let name = field.name().to_string();
-    let name = ["_bytes", "_s", "_ms"].iter().find_map(|unit| name.strip_suffix(unit)).unwrap_or(&name);
+    long_name(field.name().as_ref(), field)
+}
+
+fn long_name(name: &str, field: &Field<'_>) -> String {
+    let name = ["_bytes", "_s", "_ms"].iter().find_map(|unit| name.strip_suffix(unit)).unwrap_or(name);
     let name =
         if matches!(bare(field.ty()), Type::Map(_)) && name != "tmpfs" { name.trim_end_matches('s') } else { name };
     match name {
         "node" => "on".to_owned(),
         "until" => "for".to_owned(),
-        "stop" => "stop-time".to_owned(),
         "cpu_max_percent" | "cpu_reserve_percent" | "provision_max_percent" => {
             name.trim_end_matches("_percent").replace('_', "-")
         }
@@ -146,6 +154,27 @@ fn flag_name(field: &Field<'_>) -> String {
     }
 }
 
+/// Options that were renamed, with their former names. Those stay as hidden aliases until the first release.
+const RENAMED: [(&str, &str); 17] = [
+    ("affinity", "together"),
+    ("anti-affinity", "apart"),
+    ("check-interval", "check-every"),
+    ("check-start-interval", "check-start-every"),
+    ("condition", "when"),
+    ("dependent-nodes", "serves"),
+    ("filter", "only"),
+    ("heartbeat", "alive"),
+    ("inputs", "takes"),
+    ("location", "place"),
+    ("node-selector", "only"),
+    ("notified", "told"),
+    ("object-kind", "of"),
+    ("output-type", "gives"),
+    ("stale-after", "silent"),
+    ("stop-timeout", "stop-time"),
+    ("tasks", "does"),
+];
+
 /// Returns the help text of a field. Options accept times and sizes with any unit, so it does not name the unit.
 pub(super) fn help(field: &Field<'_>) -> String {
     let about: Vec<&str> = field.comments().map(|comment| comment.text().trim()).collect();
@@ -153,7 +182,10 @@ pub(super) fn help(field: &Field<'_>) -> String {
 }
 
 pub(super) fn flag(field: &'static Field<'static>, is_new: bool, limits: &Limits) -> Arg {
-    let id = field.name().to_string();
+    named_flag(field.name().to_string(), field, is_new, limits)
+}
+
+fn named_flag(id: String, field: &'static Field<'static>, is_new: bool, limits: &Limits) -> Arg {
     let ty = bare(field.ty());
     let mut help = help(field);
     if let Type::Map(part) = ty
@@ -170,7 +202,9 @@ pub(super) fn flag(field: &'static Field<'static>, is_new: bool, limits: &Limits
     if let Some([least, most]) = &words {
         help.push_str(&format!(" [{least} to {most}]"));
     }
-    let arg = Arg::new(id.clone()).long(flag_name(field)).value_name(value_name(&id, ty)).help(help);
+    let long = long_name(&id, field);
+    let former = RENAMED.iter().filter(|(new, _old)| *new == long).map(|(_new, old)| *old);
+    let arg = Arg::new(id.clone()).long(long.clone()).aliases(former).value_name(value_name(&id, ty)).help(help);
     let arg = match ty {
         Type::Bool => arg.num_args(0..=1).require_equals(true).default_missing_value("yes"),
         Type::Array(_) | Type::Map(_) => arg.action(ArgAction::Append),
@@ -346,25 +380,27 @@ pub(super) fn unset_field(about: &'static KindInfo, patch: &mut Value, wanted: &
     let (head, part) = wanted.split_once('.').map_or((wanted, None), |(head, part)| (head, Some(part)));
     let is_note = fields(Notes::TYPE).any(|field| flag_name(field) == head);
     let patch = if is_note { &mut patch[NOTES] } else { patch };
-    let all = || fields(about.spec).chain(fields(Notes::TYPE));
-    let Some(field) = all().find(|field| flag_name(field) == head) else {
-        let known: Vec<String> = all().map(flag_name).collect();
+    let all =
+        || spec_fields(about).chain(flat_fields(Notes::TYPE)).map(|flat| (long_name(&flat.name, flat.field), flat));
+    let Some((_name, flat)) = all().find(|(name, _flat)| name == head) else {
+        let known: Vec<String> = all().map(|(name, _flat)| name).collect();
         let text = format!("--unset {wanted}: {} has no {head:?}; it has {}", about.kind.one(), known.join(", "));
         return Err(wrong(ErrorKind::ValueValidation, text));
     };
-    let (name, is_of_parts) = (field.name().to_string(), matches!(bare(field.ty()), Type::Map(_)));
+    let (field, value) = (flat.field, flat.value_in(patch));
+    let is_of_parts = matches!(bare(field.ty()), Type::Map(_));
     match part {
         Some(part) if is_of_parts => {
             if let Some((part, inner, named)) = inner_part(field, part) {
-                patch[&name][part][inner][named] = Value::Null;
+                value[part][inner][named] = Value::Null;
                 return Ok(());
             }
             match part.rsplit_once('.').and_then(|(part, key)| Some((part, key_of(field, key)?))) {
-                Some((part, key)) => patch[&name][part][key] = Value::Null,
-                None => patch[&name][part] = Value::Null,
+                Some((part, key)) => value[part][key] = Value::Null,
+                None => value[part] = Value::Null,
             }
         }
-        None if !is_of_parts => patch[&name] = Value::Null,
+        None if !is_of_parts => *value = Value::Null,
         Some(_) => return Err(wrong(ErrorKind::ValueValidation, format!("--unset {wanted}: {head} has no parts"))),
         None => {
             let text = format!("--unset {wanted}: say which one, like {head}.NAME");
@@ -413,7 +449,12 @@ fn add(all: &mut Value, more: &Value) {
 
 /// Returns the fields of the spec that were given on the command line.
 fn given(about: &'static KindInfo, matches: &ArgMatches) -> Value {
-    let mut spec = given_fields(fields(about.spec), matches);
+    let mut spec = json!({});
+    for flat in spec_fields(about) {
+        for value in matches.get_many::<Value>(&flat.name).into_iter().flatten() {
+            add(flat.value_in(&mut spec), value);
+        }
+    }
     short::take(&mut spec, matches);
     notes::take(&mut spec, matches);
     spec

@@ -50,8 +50,8 @@ pub struct ImportArgs {
     #[arg(long)]
     pub new_macs: bool,
     /// Do not change the disks [default: a Linux guest gets a udev rule that keeps the names of its interfaces]
-    #[arg(long)]
-    pub untouched: bool,
+    #[arg(long, alias = "untouched")]
+    pub keep_guest_unchanged: bool,
     /// Directory for temporary files, with room for the data of all disks
     #[arg(long, value_name = "DIRECTORY", env = "TMPDIR", default_value = "/var/tmp")]
     pub scratch: PathBuf,
@@ -74,7 +74,7 @@ impl ImportArgs {
             clock: self.clock,
             virtio: self.virtio,
             new_macs: self.new_macs,
-            untouched: self.untouched,
+            keep_guest_unchanged: self.keep_guest_unchanged,
         }
     }
 }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use acp_wire_model::resource::KindInfo;
+use acp_wire_model::{
+    resource::KindInfo,
+    section::{FlatField, flat_fields},
+};
 use serde_json::Value;
 
 /// Limits of a spec that are in its schema, but not in its type.
@@ -21,17 +24,20 @@ impl Limits {
         let schema = to_json(schema);
         let known: BTreeMap<String, Value> = known.into_iter().map(|(name, schema)| (name, to_json(schema))).collect();
         let required = schema["required"].as_array().into_iter().flatten();
-        let bounds = |(name, property): (&String, &Value)| {
+        let referenced = |property: &Value| {
             let reference = property["$ref"].as_str().or_else(|| {
                 let any = property["oneOf"].as_array()?;
                 any.iter().find_map(|one| one["$ref"].as_str())
             })?;
-            let named = known.get(reference.rsplit('/').next()?)?;
-            Some((name.clone(), (named.get("minimum")?.clone(), named.get("maximum")?.clone())))
+            known.get(reference.rsplit('/').next()?)
+        };
+        let bounds = |flat: FlatField| {
+            let named = flat.path.split('.').try_fold(&schema, |outer, key| referenced(&outer["properties"][key]))?;
+            Some((flat.name, (named.get("minimum")?.clone(), named.get("maximum")?.clone())))
         };
         Self {
             required: required.filter_map(|name| name.as_str().map(str::to_owned)).collect(),
-            bounds: schema["properties"].as_object().into_iter().flatten().filter_map(bounds).collect(),
+            bounds: flat_fields(about.spec).into_iter().filter_map(bounds).collect(),
         }
     }
 }

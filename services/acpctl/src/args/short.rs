@@ -7,36 +7,6 @@ use acp_wire_model::forward::Forward;
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use serde_json::{Map, Value, json};
 
-/// Beginnings of the fields of a system that only containers have.
-const OF_CONTAINERS: [&str; 19] = [
-    "command",
-    "arguments",
-    "env",
-    "user",
-    "workdir",
-    "hostname",
-    "hosts",
-    "sysctls",
-    "files",
-    "tmpfs",
-    "read_only",
-    "check",
-    "depends_on",
-    "stop_",
-    "burst_",
-    "hold",
-    "previous_image",
-    "restart",
-    "init",
-];
-
-/// Lists the options that only containers have under their own heading.
-pub(super) fn with_heading(arg: Arg) -> Arg {
-    let id = arg.get_id().as_str();
-    let is_theirs = id != "user_data" && OF_CONTAINERS.iter().any(|field| id.starts_with(field));
-    if is_theirs { arg.help_heading("Containers") } else { arg }
-}
-
 /// Returns the additional options for creating a system.
 pub(super) fn forms() -> [Arg; 5] {
     let image = Arg::new("image").long("image").value_name("IMAGE").value_parser(image);
@@ -116,14 +86,14 @@ pub(super) fn take(spec: &mut Value, matches: &ArgMatches) {
         spec["nics"][nic]["forwards"][format!("{}{}", forward.protocol(), forward.port)] = json!(forward);
     }
     if let Some(keys) = matches.try_get_many::<Vec<String>>("key").ok().flatten() {
-        spec["cloud"]["keys"] = keys.flatten().cloned().collect();
+        spec["vm"]["cloud_init"]["keys"] = keys.flatten().cloned().collect();
     }
     if let Some(file) = matches.try_get_one::<String>("password_file").ok().flatten() {
         // The file is read and hashed later, after the whole command line has been validated.
-        spec["cloud"]["password"] = json!(format!("@{file}"));
+        spec["vm"]["cloud_init"]["password"] = json!(format!("@{file}"));
     }
     if let Some(data) = matches.try_get_one::<String>("user_data").ok().flatten() {
-        spec["cloud"]["user_data"] = json!(data);
+        spec["vm"]["cloud_init"]["user_data"] = json!(data);
     }
 }
 

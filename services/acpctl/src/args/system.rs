@@ -20,8 +20,8 @@ pub struct UpdateArgs {
     #[arg(long, conflicts_with = "conditions")]
     pub image: Option<String>,
     /// Return to the image and the disks from before the last update, within 7 days
-    #[arg(long, conflicts_with = "image")]
-    pub back: bool,
+    #[arg(long, alias = "back", conflicts_with = "image")]
+    pub rollback: bool,
 }
 
 /// Commands for systems.

@@ -37,7 +37,7 @@ fn every_verb_of_the_manual_is_understood() {
         "alarm list --where severity=error",
         "alarm ack a-0011aabb a-2233ccdd --note mine",
         "alarm mute a-0011aabb --for 2h",
-        "mute create maintenance --only at=n3 --note disks",
+        "mute create maintenance --filter at=n3 --note disks",
         "mute create night --for 8h",
         "primary set monitor --on n3",
         "history system web --last 1d --fields cpu_percent,memory_bytes",

@@ -79,7 +79,7 @@ fn common(kind: Kind) -> &'static [&'static str] {
 /// keep their capitals.
 fn described(kind: Kind) -> String {
     let Some(about) = KindInfo::of(kind) else { return format!("Show the {kind}s of all nodes") };
-    let mut text = sentence(about.about);
+    let mut text = sentence(about.description);
     let is_word = !text.get(1..2).is_some_and(|second| second.chars().all(char::is_uppercase));
     if let Some(first) = text.get_mut(..1).filter(|_| is_word) {
         first.make_ascii_lowercase();

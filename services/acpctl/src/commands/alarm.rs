@@ -26,7 +26,7 @@ pub(super) async fn run(session: &mut Session, verb: AlarmVerb) -> Result<u8, Fa
             let silence = async |session: &mut Session, name: &Name| {
                 session.get(Kind::Alarm, name.as_str()).await?;
                 let until_ms = now_ms().saturating_add(span.millis());
-                let spec = json!({ "only": format!("alarm={name}"), "until_ms": until_ms, "note": note });
+                let spec = json!({ "filter": format!("alarm={name}"), "until_ms": until_ms, "note": note });
                 mute(session, name, spec).await?;
                 let done = format!("alarm {name} is muted for {}", age(span.millis()));
                 session.out.done(&done, &json!({ "name": name }))?;

@@ -158,6 +158,7 @@ async fn record(acp: &Connection, name: &Name, old: Option<Object>, spec: &Manif
         uid: written.uid,
         version: written.index,
         spec: written.spec,
+        runtime: Default::default(),
         slots: vec![],
     })
 }
@@ -234,7 +235,7 @@ fn diff(step: &PlanStep, plan: &ObjectPlan) -> String {
         lines.push("exists, and is added to the manifest".to_owned());
     }
     lines.extend((!plan.restart.is_empty()).then(|| format!("needs a restart: {}", plan.restart.join(", "))));
-    lines.extend(plan.loses.iter().map(|data| format!("loses {data}")));
+    lines.extend(plan.data_loss.iter().map(|data| format!("loses {data}")));
     lines.iter().fold(format!("{sign} {} {}\n", step.kind, step.name), |mut text, line| {
         writeln!(text, "    {line}").expect("a string takes any text");
         text

@@ -12,7 +12,7 @@ use acp_core_system::dependency::{self, Readiness};
 use acp_io_rpc::Backoff;
 use acp_wire_api::{
     Method,
-    hypervisor::{ShutdownSystem, ShutdownSystemRequest, StartSystem, SystemRequest},
+    hypervisor::{ShutdownSystem, ShutdownSystemRequest, StartSystem},
     jobs::StartedJob,
 };
 use acp_wire_model::{
@@ -86,7 +86,7 @@ pub(super) async fn start(session: &Session, name: &Name) -> Result<&'static str
 pub(super) async fn launch(session: &Session, name: &Name) -> Result<(), Failure> {
     let (_spec, before) = look(session, name).await?;
     let off_since_ms = before.filter(|status| !is_on(Some(status))).map(|status| status.since_ms);
-    run_job::<StartSystem>(session, name, SystemRequest { name: name.clone() }).await?;
+    run_job::<StartSystem>(session, name, name.clone().into()).await?;
     let is_new = |_spec: &SystemSpec, status: &SystemStatus| match Some(status.since_ms) == off_since_ms {
         true => Readiness::Pending,
         false => Readiness::Met,
@@ -101,14 +101,14 @@ pub(super) async fn wait_until_ready(session: &Session, name: &Name) -> Result<&
         match dependency::is_completed(status) || status.healthy == Some(true) {
             true => Readiness::Met,
             false => {
-                let spec = SystemSpec { hold: false, ..spec.clone() };
-                dependency::readiness(DependencyCondition::Healthy, &spec, Some(status))
+                let status = SystemStatus { is_held: false, ..status.clone() };
+                dependency::readiness(DependencyCondition::Healthy, spec, Some(&status))
             }
         }
     };
     Ok(match wait(session, name, DependencyCondition::Healthy, is_ready).await? {
         (_spec, status) if dependency::is_completed(&status) => "has finished",
-        (spec, _status) if spec.check.is_some() => "is running and healthy",
+        (spec, _status) if spec.container.health_check.probe.is_some() => "is running and healthy",
         _ => "is running",
     })
 }
@@ -128,21 +128,24 @@ async fn wait(
     let (began, goal) = (Instant::now(), dependency::goal(condition));
     let (progress, mut pause) = (Progress::new(), Backoff::new(LOOK_EVERY, LOOK_EVERY));
     progress.say(&format!("waiting for {name} {goal}"));
-    let why = loop {
+    let reason = loop {
         let (spec, status) = look(session, name).await?;
         let limit = session.timeout().unwrap_or_else(|| time_limit(&spec, condition));
         match status.map(|status| (judge(&spec, &status), status)) {
             Some((Readiness::Met, status)) => return Ok((spec, status)),
-            Some((Readiness::Failed(why), _status)) => break why,
+            Some((Readiness::Failed(reason), _status)) => break reason,
             _ if began.elapsed() >= limit => break format!("it has needed more than {} s {goal}", limit.as_secs()),
             _ => progress.tick(),
         }
         pause.wait().await;
     };
-    let slow = if why.contains(UNHEALTHY) { "; if it is only slow, raise --check-grace (start_period)" } else { "" };
-    let log =
-        if why.contains("acpctl ") { String::new() } else { format!("; to see its output: acpctl system log {name}") };
-    Err(Failure::precondition(format!("{name} does not work: {why}{slow}{log}")).changed(Change::Partial))
+    let slow = if reason.contains(UNHEALTHY) { "; if it is only slow, raise --check-grace (start_period)" } else { "" };
+    let log = if reason.contains("acpctl ") {
+        String::new()
+    } else {
+        format!("; to see its output: acpctl system log {name}")
+    };
+    Err(Failure::precondition(format!("{name} does not work: {reason}{slow}{log}")).changed(Change::Partial))
 }
 
 fn time_limit(spec: &SystemSpec, condition: DependencyCondition) -> Duration {

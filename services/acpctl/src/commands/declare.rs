@@ -78,7 +78,7 @@ fn with_secrets(kind: Kind, mut spec: Value) -> Result<Value, Failure> {
             false => {
                 let unreadable = |error| Failure::invalid(format!("a secret cannot be read from {file}: {error}"));
                 let text = std::fs::read_to_string(file).map_err(unreadable)?;
-                if pointer.starts_with("/files/") { text } else { text.trim_end_matches('\n').to_owned() }
+                if pointer.starts_with("/container/files/") { text } else { text.trim_end_matches('\n').to_owned() }
             }
         });
     }
@@ -104,7 +104,7 @@ pub(super) async fn change(
     };
     if kind == Kind::Provider && patch.get("issuer").is_some() {
         let step = PlanStep { spec: Some(patch.clone()), ..PlanStep::new(PlanAction::Update, kind, name.clone()) };
-        for loss in session.acp().objects().plan(vec![step]).await?.iter().flat_map(|plan| &plan.loses) {
+        for loss in session.acp().objects().plan(vec![step]).await?.iter().flat_map(|plan| &plan.data_loss) {
             session.confirm(&format!("change the issuer of provider {name}, which loses {loss}"))?;
         }
     }

@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const COLUMNS: &[Column] = &[
     Column("FROM", "/from", Style::Plain),
     Column("TO", "/node", Style::Plain),
-    Column("SENT BY", "/way", Style::Plain),
+    Column("SENT BY", "/route", Style::Plain),
     Column("RTT MS", "/round_trip_ms", Style::Plain),
     Column("LOSS %", "/loss_percent", Style::Plain),
     Column("MULTICAST LOSS %", "/multicast_loss_percent", Style::Plain),
@@ -47,9 +47,9 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
     for (name, answer) in asked {
         match answer {
             Ok(domain) => {
-                problems += usize::from(!domain.trouble.is_empty());
-                if !domain.trouble.is_empty() {
-                    error::say(&format!("{name}: {}", domain.trouble));
+                problems += usize::from(!domain.problem.is_empty());
+                if !domain.problem.is_empty() {
+                    error::say(&format!("{name}: {}", domain.problem));
                 }
                 rows.extend(domain.peers.iter().map(|peer| row(&name, domain.mtu_bytes, peer)));
             }

@@ -24,23 +24,23 @@ const DOMAINS: &[Column] = &[
     Column("RELAYS", "/relays", Style::Plain),
     Column("BY RELAY", "/via", Style::Plain),
     Column("SEEN FROM", "/node", Style::Plain),
-    Column("TROUBLE", "/trouble", Style::Plain),
+    Column("PROBLEM", "/problem", Style::Plain),
 ];
 
 const PEERS: &[Column] = &[
     Column("NODE", "/node", Style::Plain),
     Column("RING", "/ring", Style::State),
     Column("DOMAIN", "/domain", Style::Plain),
-    Column("SENT BY", "/way", Style::Plain),
+    Column("SENT BY", "/route", Style::Plain),
     Column("VIA", "/via", Style::Plain),
-    Column("HEARS US", "/hears", Style::Plain),
-    Column("HEARD", "/is_heard", Style::Plain),
+    Column("HEARS US", "/receives_multicast", Style::Plain),
+    Column("HEARD", "/is_multicast_received", Style::Plain),
     Column("RTT MS", "/round_trip_ms", Style::Plain),
     Column("LOSS %", "/loss_percent", Style::Plain),
     Column("MULTICAST LOSS %", "/multicast_loss_percent", Style::Plain),
     Column("CLOCK MS", "/clock_offset_ms", Style::Plain),
     Column("SLOTS", "/slots", Style::Plain),
-    Column("WHOLE", "/is_whole", Style::Plain),
+    Column("SYNCED", "/is_synced", Style::Plain),
     Column("HEARD AGO", "/silent_for_ms", Style::Silence),
 ];
 
@@ -60,7 +60,7 @@ pub(super) async fn run(session: &mut Session, verb: DomainVerb) -> Result<u8, F
 
 /// Returns the node's own domain, followed by the others.
 fn summaries(domain: &Domain) -> Vec<Value> {
-    let by = |way| domain.peers.iter().filter(|peer| peer.way == way).count();
+    let by = |way| domain.peers.iter().filter(|peer| peer.route == way).count();
     let own = json!({
         "name": domain.name,
         "nodes": domain.peers.len() - by(DatagramRoute::Relay) + 1,
@@ -68,7 +68,7 @@ fn summaries(domain: &Domain) -> Vec<Value> {
         "unicast": by(DatagramRoute::Unicast),
         "relays": names(&domain.relays),
         "node": domain.node,
-        "trouble": domain.trouble,
+        "problem": domain.problem,
     });
     let mut others: BTreeMap<&str, Vec<&DomainPeer>> = BTreeMap::new();
     for peer in &domain.peers {
@@ -78,13 +78,13 @@ fn summaries(domain: &Domain) -> Vec<Value> {
     }
     let others = others.into_iter().map(|(name, peers)| {
         let via: BTreeSet<&Name> = peers.iter().filter_map(|peer| peer.via.as_ref()).collect();
-        let trouble = if via.is_empty() { "no relay has told of it yet" } else { "" };
+        let problem = if via.is_empty() { "no relay has told of it yet" } else { "" };
         json!({
             "name": name,
             "nodes": peers.len(),
             "via": names(via),
             "node": domain.node,
-            "trouble": trouble,
+            "problem": problem,
         })
     });
     [own].into_iter().chain(others).collect()
@@ -102,12 +102,12 @@ fn heading(domain: &Domain) -> String {
     let facts = [
         ("Domain", format!("{}, seen from {}", domain.name, domain.node)),
         ("Address", domain.address.clone().unwrap_or_else(|| "none".to_owned())),
-        ("Trouble", none(domain.trouble.clone())),
+        ("Trouble", none(domain.problem.clone())),
         ("Group key", domain.key.map_or_else(|| "none".to_owned(), |key| key.to_string())),
         ("Relays", none(names(&domain.relays))),
         ("Hears", none(domain.links.iter().map(link).collect::<Vec<_>>().join(", "))),
         ("Own slots", domain.own_slots.to_string()),
-        ("Others' slots", format!("{}, {} bytes", domain.heard_slots, domain.heard_bytes)),
+        ("Others' slots", format!("{}, {} bytes", domain.remote_slots, domain.remote_bytes)),
         ("Refused", none(refused.join(", "))),
     ];
     facts.map(|(name, fact)| format!("{:<15}{fact}\n", format!("{name}:"))).concat()

@@ -18,7 +18,7 @@ const COLUMNS: &[Column] = &[
     Column("INDEX", "/index", Style::Plain),
     Column("TIME", "/time_ms", Style::Instant),
     Column("ACTOR", "/actor", Style::Plain),
-    Column("WHAT", "/what", Style::Plain),
+    Column("WHAT", "/description", Style::Plain),
     Column("REFUSED", "/refused", Style::Plain),
 ];
 
@@ -132,7 +132,7 @@ fn row(event: &Event, what: &str) -> Result<Value, Failure> {
         "time_ms": entry.map(|entry| entry.time.0),
         "actor": entry.map(|entry| entry.actor.clone()),
         "request": entry.map(|entry| entry.request.clone()),
-        "what": what,
+        "description": what,
         "action": entry.map(|entry| to_value(&entry.action)).transpose()?,
         "refused": event.refused,
         "hash": event.hash,
@@ -144,16 +144,16 @@ fn line(event: &Event, what: &str) -> String {
     let entry = event.entry.as_ref();
     let time = entry.map_or_else(|| "-".to_owned(), |entry| entry.time.to_string());
     let actor = entry.map_or("-", |entry| entry.actor.as_str());
-    let refused = event.refused.as_ref().map(|why| format!(" -- REFUSED: {why}")).unwrap_or_default();
+    let refused = event.refused.as_ref().map(|reason| format!(" -- REFUSED: {reason}")).unwrap_or_default();
     format!("{:>8}  {time}  {actor}  {what}{refused}", event.index)
 }
 
 async fn undo(session: &mut Session, index: u64) -> Result<u8, Failure> {
     let event = session.acp().events().get(index).await?;
     let what = EventFormatter::new(session.acp()).describe_event(&event).await;
-    if let Some(why) = &event.refused {
+    if let Some(reason) = &event.refused {
         return Err(Failure::precondition(format!(
-            "event {index} ({what}) was refused, so there is nothing to undo: {why}"
+            "event {index} ({what}) was refused, so there is nothing to undo: {reason}"
         )));
     }
     let deed = match event.entry.as_ref().map(|entry| &entry.action) {

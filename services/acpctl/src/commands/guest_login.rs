@@ -14,8 +14,8 @@ use crate::{args::key_lines, error, secret, session::Session};
 
 /// Adds the login data to the spec of a new system, and prints a note if nobody could log in.
 pub(super) async fn prepare(session: &Session, name: &Name, spec: &mut Value) -> Result<(), Failure> {
-    if let Some(file) = spec["cloud"]["password"].as_str().and_then(|text| text.strip_prefix('@')) {
-        spec["cloud"]["password"] = json!(password::hash(&secret::password(Path::new(file))?)?);
+    if let Some(file) = spec["vm"]["cloud_init"]["password"].as_str().and_then(|text| text.strip_prefix('@')) {
+        spec["vm"]["cloud_init"]["password"] = json!(password::hash(&secret::password(Path::new(file))?)?);
     }
     if !allow_caller(spec) && session.out.is_for_people() && is_from_elsewhere(session, spec).await {
         error::say(&no_login_warning(name));
@@ -46,14 +46,17 @@ async fn is_from_elsewhere(session: &Session, spec: &Value) -> bool {
 fn allow_caller(spec: &mut Value) -> bool {
     let disks = spec["disks"].as_object();
     let is_made_from_image = disks.is_some_and(|disks| disks.values().any(|disk| disk["image"].is_string()));
-    if !is_made_from_image || !spec["cloud"]["keys"].is_null() || !spec["cloud"]["user_data"].is_null() {
+    if !is_made_from_image
+        || !spec["vm"]["cloud_init"]["keys"].is_null()
+        || !spec["vm"]["cloud_init"]["user_data"].is_null()
+    {
         return true;
     }
     let keys = own_keys();
     if keys.is_empty() {
-        return !spec["cloud"]["password"].is_null();
+        return !spec["vm"]["cloud_init"]["password"].is_null();
     }
-    spec["cloud"]["keys"] = json!(keys);
+    spec["vm"]["cloud_init"]["keys"] = json!(keys);
     true
 }
 

@@ -22,8 +22,8 @@ const HUB_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
     let status = session.call::<GetFailover>(CLUSTER, Empty {}).await?;
-    if let Some(why) = failover_obstacle(session).await? {
-        error::say(&format!("failover does not work at the moment, and this information may be outdated: {why}"));
+    if let Some(reason) = failover_obstacle(session).await? {
+        error::say(&format!("failover does not work at the moment, and this information may be outdated: {reason}"));
     }
     session.out.done(&describe_failover(&status), &to_value(&status)?)?;
     Ok(crate::DONE)
@@ -33,7 +33,7 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, Failure> {
 async fn failover_obstacle(session: &Session) -> Result<Option<String>, Failure> {
     let hub = session.acp().on(None).service(HUB)?.deadline(HUB_LIMIT);
     Ok(match hub.call::<hub::GetStatus>(Empty {}).await {
-        Ok(status) => Some(status.degraded).filter(|why| !why.is_empty()),
+        Ok(status) => Some(status.degraded).filter(|reason| !reason.is_empty()),
         Err(failure) => Some(failure.message),
     })
 }
@@ -65,7 +65,7 @@ fn describe_failover(status: &Failover) -> String {
 
 /// Describes the nodes that may not have learned yet that leases are enforced again, and the consequence.
 fn describe_unreachable(status: &Failover) -> Vec<String> {
-    let lines = status.unheard.iter().map(|UnheardNode { node, systems }| {
+    let lines = status.unreachable.iter().map(|UnheardNode { node, systems }| {
         let what = if *systems == 1 { "its system starts".to_owned() } else { format!("its {systems} systems start") };
         format!(
             "{node} has not been heard since: {what} elsewhere when it is back, or when you say that it is off: \

@@ -5,7 +5,7 @@ mod local_fallback;
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_base::{Code, Failure, by_reason, listed};
-use acp_wire_api::monitor::{AffectedObjects, GetScore, Line, Score, ScoreRequest, Severity, Step, Trouble};
+use acp_wire_api::monitor::{AffectedObjects, GetScore, Problem, ProblemGroup, Score, ScoreRequest, Severity, Step};
 
 use crate::{
     args::HealthArgs,
@@ -28,21 +28,21 @@ pub(super) async fn run(session: &mut Session, args: HealthArgs) -> Result<u8, F
     let monitor = session.service(MONITOR)?.deadline(session.timeout().unwrap_or(PATIENCE));
     let asked = monitor.call::<GetScore>(ScoreRequest { kind: args.kind }).await;
     let alone = match &asked {
-        Err(why) if matches!(why.code, Code::Unavailable | Code::DeadlineExceeded) => {
+        Err(reason) if matches!(reason.code, Code::Unavailable | Code::DeadlineExceeded) => {
             local_fallback::ask(session, args.kind).await.ok()
         }
         _ => None,
     };
     if args.check {
-        let (status, line) = check(asked, alone.as_ref().and_then(|alone| alone.troubles.first()));
+        let (status, line) = check(asked, alone.as_ref().and_then(|alone| alone.problems.first()));
         session.out.writer().text(&format!("{line}\n"))?;
         return Ok(status);
     }
-    if let (Err(why), Some(alone)) = (&asked, &alone)
+    if let (Err(reason), Some(alone)) = (&asked, &alone)
         && session.out.is_for_people()
     {
-        session.out.writer().text(&alone.render(why))?;
-        return Ok(why.code.exit_status());
+        session.out.writer().text(&alone.render(reason))?;
+        return Ok(reason.code.exit_status());
     }
     let score = asked?;
     if session.out.is_for_people() {
@@ -70,8 +70,8 @@ fn check(asked: Result<Score, Failure>, found: Option<&String>) -> (u8, String) 
         Severity::Warning => (1, "WARNING"),
         Severity::Error => (2, "CRITICAL"),
     };
-    let first = score.lines.first().and_then(|line| Some((line, line.troubles.first()?)));
-    let first = first.map(|(line, trouble)| format!(" {}: {}", place(line, &[trouble]), trouble.text));
+    let first = score.groups.first().and_then(|line| Some((line, line.problems.first()?)));
+    let first = first.map(|(line, problem)| format!(" {}: {}", place(line, &[problem]), problem.text));
     let text = format!("{}{}", score.summary, first.unwrap_or_default()).replace('|', "/");
     (status, format!("ACP {word} - {text} | score={};;;0;100", score.score))
 }
@@ -79,25 +79,25 @@ fn check(asked: Result<Score, Failure>, found: Option<&String>) -> (u8, String) 
 /// Renders the bill. The remedy of each problem is on a line of its own, so that it can be copied.
 fn render(score: &Score, now_ms: u64) -> String {
     let mut text = format!("{} of 100. {}\n", score.score, score.summary);
-    for line in &score.lines {
+    for line in &score.groups {
         let mark = if line.severity == Severity::Error { 'x' } else { '!' };
         // Show a problem with several objects or nodes only once.
-        let told = line.troubles.iter();
-        let told = by_reason(told.map(|one| (one, (&one.text, &one.with, &one.cause, remedy(&one.remedy)))));
+        let told = line.problems.iter();
+        let told = by_reason(told.map(|one| (one, (&one.text, &one.affected, &one.cause, remedy(&one.remedies)))));
         for (at, (alike, (.., remedy))) in told.iter().enumerate() {
-            let trouble = alike[0];
-            let points = if at == 0 { format!("-{}", line.points) } else { String::new() };
-            let since = since(trouble, now_ms);
-            let with = trouble.with.iter().map(affected).collect::<Vec<_>>();
+            let problem = alike[0];
+            let points = if at == 0 { format!("-{}", line.penalty) } else { String::new() };
+            let since = since(problem, now_ms);
+            let with = problem.affected.iter().map(affected).collect::<Vec<_>>();
             let with = if with.is_empty() { String::new() } else { format!("; {} with it", with.join(", ")) };
             // Nothing follows the text, because it can end with a command.
-            text.push_str(&format!("{points:>4} {mark} {} ({since}{with}): {}\n", place(line, alike), trouble.text));
-            if let Some(cause) = &trouble.cause {
+            text.push_str(&format!("{points:>4} {mark} {} ({since}{with}): {}\n", place(line, alike), problem.text));
+            if let Some(cause) = &problem.cause {
                 text.push_str(&format!("       {} (event {})\n", cause.text, cause.index));
             }
             text.push_str(remedy);
         }
-        let told = u32::try_from(line.troubles.len()).unwrap_or(u32::MAX);
+        let told = u32::try_from(line.problems.len()).unwrap_or(u32::MAX);
         if line.count > told {
             text.push_str(&format!("       and {} more\n", line.count - told));
         }
@@ -107,10 +107,10 @@ fn render(score: &Score, now_ms: u64) -> String {
 
 /// Returns the time since the start of the problem, such as `12s ago`. For a recurring problem, returns for how long it
 /// has been recurring.
-fn since(trouble: &Trouble, now_ms: u64) -> String {
-    let since = ago(now_ms.saturating_sub(trouble.since_ms));
-    match trouble.first_ms {
-        Some(first) if first < trouble.since_ms => {
+fn since(problem: &Problem, now_ms: u64) -> String {
+    let since = ago(now_ms.saturating_sub(problem.since_ms));
+    match problem.first_ms {
+        Some(first) if first < problem.since_ms => {
             format!("{since}, off and on for {}", age(now_ms.saturating_sub(first)))
         }
         _ => since,
@@ -122,9 +122,9 @@ fn affected(AffectedObjects { kind, count }: &AffectedObjects) -> String {
 }
 
 /// Returns the affected objects, such as `system web` or `pool default on n3, n4`.
-fn place(line: &Line, alike: &[&Trouble]) -> String {
-    let names: BTreeSet<&str> = alike.iter().map(|trouble| trouble.name.as_str()).collect();
-    let nodes: BTreeSet<&str> = alike.iter().filter_map(|trouble| Some(trouble.node.as_ref()?.as_str())).collect();
+fn place(line: &ProblemGroup, alike: &[&Problem]) -> String {
+    let names: BTreeSet<&str> = alike.iter().map(|problem| problem.name.as_str()).collect();
+    let nodes: BTreeSet<&str> = alike.iter().filter_map(|problem| Some(problem.node.as_ref()?.as_str())).collect();
     let all = |names: &BTreeSet<&str>| listed(&names.iter().collect::<Vec<_>>(), NAMED_MAX);
     let place = if nodes.is_subset(&names) { String::new() } else { format!(" on {}", all(&nodes)) };
     format!("{} {}{place}", line.kind, all(&names))
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     fn score() -> Score {
-        let trouble = |name: &str, node: &str, text: &str| Trouble {
+        let problem = |name: &str, node: &str, text: &str| Problem {
             name: name.to_owned(),
             uid: Uid::from_u128(1),
             node: node.parse().ok(),
@@ -160,32 +160,32 @@ mod tests {
             since_ms: 40_000,
             first_ms: None,
             cause: None,
-            with: Vec::new(),
-            remedy: Vec::new(),
+            affected: Vec::new(),
+            remedies: Vec::new(),
         };
         let step = |command: &str| Step { command: command.to_owned(), host: None, post: None };
-        let away = Trouble {
-            with: vec![AffectedObjects { kind: Kind::System, count: 41 }],
-            remedy: vec![step("acpctl node park n3")],
-            ..trouble("n3", "n3", "it is down: no session")
+        let away = Problem {
+            affected: vec![AffectedObjects { kind: Kind::System, count: 41 }],
+            remedies: vec![step("acpctl node park n3")],
+            ..problem("n3", "n3", "it is down: no session")
         };
-        let clock = Trouble {
+        let clock = Problem {
             first_ms: Some(20_000),
-            remedy: vec![Step { host: "n7".parse().ok(), ..step("chronyc makestep") }],
-            ..trouble("n7", "n7", "its clock is 61 ms ahead")
+            remedies: vec![Step { host: "n7".parse().ok(), ..step("chronyc makestep") }],
+            ..problem("n7", "n7", "its clock is 61 ms ahead")
         };
-        let line = |severity, points, troubles: Vec<Trouble>| Line {
+        let line = |severity, penalty, problems: Vec<Problem>| ProblemGroup {
             rule: String::new(),
             kind: Kind::Node,
             severity,
-            points,
+            penalty,
             count: 1,
             total: 7,
-            troubles,
+            problems,
         };
-        let of_server = |name, node| trouble(name, node, "10.0.0.5 does not answer");
+        let of_server = |name, node| problem(name, node, "10.0.0.5 does not answer");
         let pools = vec![of_server("nas", "n1"), of_server("nas", "n2"), of_server("iso", "n1")];
-        let nas = Line { kind: Kind::Pool, ..line(Severity::Error, 5, pools) };
+        let nas = ProblemGroup { kind: Kind::Pool, ..line(Severity::Error, 5, pools) };
         let lines = vec![line(Severity::Error, 10, vec![away]), nas, line(Severity::Warning, 2, vec![clock])];
         Score::of(lines, Vec::new())
     }

@@ -20,7 +20,7 @@ const COLUMNS: &[Column] = &[
     Column("FIELD", "/name", Style::Plain),
     Column("LAST", "/last", Style::Plain),
     Column("AVERAGE", "/average", Style::Plain),
-    Column("LARGEST", "/largest", Style::Plain),
+    Column("MAX", "/max", Style::Plain),
     Column("OVER TIME", "/bars", Style::Plain),
 ];
 
@@ -40,7 +40,7 @@ pub(super) async fn run(session: &mut Session, args: HistoryArgs) -> Result<u8, 
 }
 
 fn row(field: &FieldSeries) -> Value {
-    let largest = field.largest.iter().flatten().copied().fold(0.0, f64::max);
+    let largest = field.max.iter().flatten().copied().fold(0.0, f64::max);
     let known: Vec<f64> = field.average.iter().flatten().copied().collect();
     let count = u32::try_from(known.len()).map_or(f64::INFINITY, f64::from);
     let average = if known.is_empty() { None } else { Some(known.iter().sum::<f64>() / count) };
@@ -49,7 +49,7 @@ fn row(field: &FieldSeries) -> Value {
         "name": field.name,
         "last": text(known.last().copied()),
         "average": text(average),
-        "largest": text((!known.is_empty()).then_some(largest)),
+        "max": text((!known.is_empty()).then_some(largest)),
         "bars": bars(&field.average, largest),
     })
 }
@@ -81,11 +81,11 @@ mod tests {
     #[test]
     fn a_field_is_drawn_with_its_gaps() {
         let average = vec![Some(0.0), None, Some(50.0), Some(100.0)];
-        let field = FieldSeries { name: "cpu_percent".into(), largest: average.clone(), average };
+        let field = FieldSeries { name: "cpu_percent".into(), max: average.clone(), average };
         let row = row(&field);
         assert_eq!(row["bars"], "▁ ▄█");
         assert_eq!((&row["last"], &row["average"]), (&json!("100.0%"), &json!("50.0%")));
-        let none = FieldSeries { name: "x".into(), largest: vec![None], average: vec![None] };
-        assert_eq!(super::row(&none)["largest"], "-");
+        let none = FieldSeries { name: "x".into(), max: vec![None], average: vec![None] };
+        assert_eq!(super::row(&none)["max"], "-");
     }
 }

@@ -21,8 +21,8 @@ const NOT_WELL: u8 = Code::Unavailable.exit_status();
 const COLUMNS: &[Column] = &[
     Column("VOTER", "/name", Style::Plain),
     Column("ROLE", "/role", Style::Plain),
-    Column("BEHIND", "/behind", Style::Plain),
-    Column("HEARD", "/heard_ms", Style::Silence),
+    Column("BEHIND", "/lag_entries", Style::Plain),
+    Column("HEARD", "/contact_age_ms", Style::Silence),
     Column("ID", "/uid", Style::Plain),
 ];
 
@@ -104,7 +104,7 @@ fn summary(status: &QuorumStatus) -> String {
         status.applied,
         status.node,
         status.voters.len() - learners,
-        status.wanted,
+        status.max_voters,
     );
     if !status.degraded.is_empty() {
         out.push_str(&format!("Degraded:    {}\n", status.degraded));

@@ -94,8 +94,8 @@ async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
     let all = listed(names, usize::MAX);
     let mut effects = Vec::new();
     for name in names {
-        if let Some(clash) = super::replica::stranded_by_removal(session, name).await {
-            return Err(Failure::precondition(format!("cannot remove node {name}: {clash}")));
+        if let Some(obstacle) = super::replica::stranded_by_removal(session, name).await {
+            return Err(Failure::precondition(format!("cannot remove node {name}: {obstacle}")));
         }
         effects.extend(session.call::<PlanRemove>(HUB, NodeRequest { name: name.clone() }).await?.effects);
     }
@@ -112,16 +112,16 @@ async fn remove(session: &mut Session, names: &[Name]) -> Result<u8, Failure> {
 
 async fn plan_remove(session: &mut Session, name: &Name) -> Result<u8, Failure> {
     let mut plan = session.call::<PlanRemove>(HUB, NodeRequest { name: name.clone() }).await?;
-    plan.clashes.extend(super::replica::stranded_by_removal(session, name).await);
+    plan.obstacles.extend(super::replica::stranded_by_removal(session, name).await);
     session.out.done(render(name, &plan).trim_end(), &to_value(&plan)?)?;
-    Ok(if plan.clashes.is_empty() { crate::DONE } else { CANNOT })
+    Ok(if plan.obstacles.is_empty() { crate::DONE } else { CANNOT })
 }
 
 /// Renders the plan of a removal, with the obstacles first.
 fn render(name: &Name, plan: &NodePlan) -> String {
-    let clashes = plan.clashes.iter().map(|clash| format!("cannot remove {name}: {clash}\n"));
+    let obstacles = plan.obstacles.iter().map(|obstacle| format!("cannot remove {name}: {obstacle}\n"));
     let effects = plan.effects.iter().map(|effect| format!("{effect}\n"));
-    let text: String = clashes.chain(effects).collect();
+    let text: String = obstacles.chain(effects).collect();
     if text.is_empty() { format!("node {name} would be removed, and nothing else would change\n") } else { text }
 }
 

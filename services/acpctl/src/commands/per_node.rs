@@ -23,7 +23,7 @@ const POOL: &[(&str, &str)] = &[
     ("CAPACITY", "/stats/capacity_bytes"),
     ("FREE", "/stats/free_bytes"),
     ("USED", "/stats/used_percent"),
-    ("PROMISED", "/stats/promised_bytes"),
+    ("PROMISED", "/stats/provisioned_bytes"),
     ("PROVISIONED", "/stats/provisioned_percent"),
     ("VOLUMES", "/stats/volumes"),
 ];
@@ -98,8 +98,8 @@ fn total(rows: &[Value]) -> Value {
     let used = capacity.saturating_sub(free).saturating_mul(100).checked_div(capacity);
     let stats = json!({
         "capacity_bytes": capacity, "free_bytes": free, "used_percent": used,
-        "promised_bytes": sum("promised_bytes"), "volumes": sum("volumes"),
-        "provisioned_percent": provisioned_percent(sum("promised_bytes"), capacity),
+        "provisioned_bytes": sum("provisioned_bytes"), "volumes": sum("volumes"),
+        "provisioned_percent": provisioned_percent(sum("provisioned_bytes"), capacity),
     });
     json!({ "node": "total", "status": {}, "stats": stats, "age_ms": 0 })
 }

@@ -103,8 +103,8 @@ async fn ask(session: &Session) -> Result<Node, Failure> {
         unless_withheld(units.clone(), "hypervisor", call::<GetNode>(session, "hypervisor")),
         count(session),
     );
-    if let Some(why) = cause::of_silence(&healths, session.is_elsewhere()) {
-        return Err(why);
+    if let Some(reason) = cause::of_silence(&healths, session.is_elsewhere()) {
+        return Err(reason);
     }
     let cause = cause::find(&units, &agent, &healths);
     let units = units.unwrap_or_default();
@@ -231,18 +231,18 @@ fn daemon(
 }
 
 /// Describes the problem of a daemon that does not answer. Its unit usually knows the reason.
-fn silence(noun: &str, unit: Option<&Unit>, why: &str) -> String {
+fn silence(noun: &str, unit: Option<&Unit>, reason: &str) -> String {
     match unit {
         Some(unit) if unit.status.state == UnitState::Waiting => format!("{noun} {}", unit.status.reason),
-        unit => unit.and_then(of_unit).unwrap_or_else(|| format!("{noun} does not answer: {why}")),
+        unit => unit.and_then(of_unit).unwrap_or_else(|| format!("{noun} does not answer: {reason}")),
     }
 }
 
 /// Returns why a unit is not running, with the same text as `acpctl health`. Running daemons report their problems
 /// themselves.
 fn of_unit(unit: &Unit) -> Option<String> {
-    let trouble = unit.status.trouble().filter(|_| unit.status.state != UnitState::Ready);
-    trouble.map(|trouble| format!("{} {trouble}", unit.name))
+    let problem = unit.status.problem().filter(|_| unit.status.state != UnitState::Ready);
+    problem.map(|problem| format!("{} {problem}", unit.name))
 }
 
 /// Same as [`of_unit`], for units that belong to an object. Stopped ones are not needed and therefore no problem.

@@ -67,7 +67,7 @@ pub(super) async fn lost_keys(session: &Session, names: &[Name]) -> Result<Strin
     Ok(format!(" ({})", if lost.is_empty() { "there are none".to_owned() } else { lost.join(", ") }))
 }
 
-pub(super) async fn why(session: &mut Session, name: Name, object: Option<String>) -> Result<u8, Failure> {
+pub(super) async fn reason(session: &mut Session, name: Name, object: Option<String>) -> Result<u8, Failure> {
     let (mut on, mut kind) = ("the cluster".to_owned(), None);
     if let Some(object) = &object {
         let parts = object.split_once('/').and_then(|(kind, name)| Some((kind.parse::<Kind>().ok()?, name)));

@@ -35,14 +35,14 @@ fn describe_ranking(name: &Name, RankNodesReply { node, moves, nodes, failover_l
     let mut lines = vec![format!("system {name} is on {node}")];
     let now = now_ms();
     lines.extend(moves.iter().map(|one| {
-        format!("  {}, from {} to {}: {}", ago(now.saturating_sub(one.time_ms)), one.from, one.to, one.why)
+        format!("  {}, from {} to {}: {}", ago(now.saturating_sub(one.time_ms)), one.from, one.to, one.reason)
     }));
     lines.extend(failover_limit.clone());
     lines.push("nodes that can run it, the best first:".to_owned());
     lines.extend(nodes.iter().map(|ranked| {
         let mark = if ranked.fits { "can" } else { "cannot" };
         let joint = if ranked.fits { ": " } else { " " };
-        format!("  {mark:<6}  {}{joint}{}", ranked.name, ranked.why)
+        format!("  {mark:<6}  {}{joint}{}", ranked.name, ranked.reason)
     }));
     lines.join("\n")
 }
@@ -51,30 +51,31 @@ fn describe_ranking(name: &Name, RankNodesReply { node, moves, nodes, failover_l
 pub(super) async fn what_if(session: &mut Session, change: String) -> Result<u8, Failure> {
     let reply = session.call::<WhatIf>(CLUSTER, WhatIfRequest { change }).await?;
     let WhatIfReply { outcomes } = &reply;
-    let is_alright = outcomes.iter().flat_map(|outcome| &outcome.stays).all(|stay| stay.may_wait);
+    let is_alright = outcomes.iter().flat_map(|outcome| &outcome.unmovable).all(|stay| stay.may_wait);
     session.out.done(&outcomes.iter().map(describe_outcome).collect::<Vec<_>>().join("\n"), &to_value(&reply)?)?;
     Ok(if is_alright { crate::DONE } else { NO_PLACE })
 }
 
 /// Renders the result of a simulation. Systems with the same new node, or with the same reason to stay, are on one
 /// line.
-fn describe_outcome(Outcome { change, goes, stays }: &Outcome) -> String {
+fn describe_outcome(Outcome { change, migrations, unmovable }: &Outcome) -> String {
     let mut lines = vec![format!("{change}:")];
-    let mut nodes: Vec<&Name> = goes.iter().map(|going| &going.to).collect();
+    let mut nodes: Vec<&Name> = migrations.iter().map(|going| &going.to).collect();
     nodes.sort_unstable();
     nodes.dedup();
     for node in nodes {
-        let there: Vec<&Name> = goes.iter().filter(|going| going.to == *node).map(|going| &going.system).collect();
+        let there: Vec<&Name> =
+            migrations.iter().filter(|going| going.to == *node).map(|going| &going.system).collect();
         lines.push(format!("  {} on {node}: {}", there.len(), listed(&there, NAMED_MAX)));
     }
-    lines.extend(stays.iter().map(|UnplaceableSystems { systems, why, may_wait }| {
+    lines.extend(unmovable.iter().map(|UnplaceableSystems { systems, reason, may_wait }| {
         let how = match (may_wait, systems.len()) {
             (true, 1) => "waits",
             (true, _) => "wait",
             (false, 1) => "has no place",
             (false, _) => "have no place",
         };
-        format!("  {} {how}: {why}", listed(systems, NAMED_MAX))
+        format!("  {} {how}: {reason}", listed(systems, NAMED_MAX))
     }));
     if lines.len() == 1 {
         lines.push("  nothing would change for any system".to_owned());
@@ -88,13 +89,13 @@ mod tests {
 
     #[test]
     fn what_keeps_systems_away_is_said_with_them() {
-        let stay = |systems: [&str; 2], why: &str, may_wait| UnplaceableSystems {
+        let stay = |systems: [&str; 2], reason: &str, may_wait| UnplaceableSystems {
             systems: systems.iter().filter_map(|name| name.parse().ok()).collect(),
-            why: why.to_owned(),
+            reason: reason.to_owned(),
             may_wait,
         };
-        let stays = vec![stay(["new-1", "new-2"], "n1 is drained", false), stay(["web", ""], "pinned to n2", true)];
-        let outcome = Outcome { change: "lose n2".to_owned(), goes: Vec::new(), stays };
+        let unmovable = vec![stay(["new-1", "new-2"], "n1 is drained", false), stay(["web", ""], "pinned to n2", true)];
+        let outcome = Outcome { change: "lose n2".to_owned(), migrations: Vec::new(), unmovable };
         let expected = "lose n2:\n  new-1, new-2 have no place: n1 is drained\n  web waits: pinned to n2";
         assert_eq!(describe_outcome(&outcome), expected);
     }

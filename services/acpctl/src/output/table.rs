@@ -28,8 +28,8 @@ impl Column {
             _ if path.starts_with("/spec/notes/") => Style::Plain,
             "state" => Style::State,
             "nodes" => Style::Nodes,
-            "replicate" | "told" | "takes" | "served_by" | "units" | "requires" | "bootstrap" => Style::Joined,
-            "groups" | "users" | "servers" | "serves" | "days" | "does" | "pools" => Style::Joined,
+            "replicate" | "notified" | "inputs" | "served_by" | "units" | "requires" | "bootstrap" => Style::Joined,
+            "groups" | "users" | "servers" | "dependent_nodes" | "days" | "tasks" | "pools" => Style::Joined,
             "until_ms" | "expires_ms" => Style::Until,
             "sha256" => Style::Digest,
             "age_ms" => Style::Age,
@@ -57,7 +57,7 @@ impl Column {
     /// moved.
     fn below(&self) -> Option<&'static str> {
         match self.0 {
-            "REASON" | "ERROR" | "TEXT" | "TROUBLE" | "MODEL" => Some(""),
+            "REASON" | "ERROR" | "TEXT" | "PROBLEM" | "MODEL" => Some(""),
             "REFUSED" => Some("refused: "),
             _ => None,
         }
@@ -108,7 +108,7 @@ pub(super) fn render(rows: &[Value], columns: &[Column], paper: OutputDevice) ->
         let all = widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1);
         paper.width.is_some_and(|width| all > width)
     };
-    let mut why = Vec::new();
+    let mut reason = Vec::new();
     if is_too_wide(&widths(&columns, &cells)) && !rows.is_empty() {
         let says = |at: usize| at == 0 || cells.iter().any(|line| ![NOTHING, "0"].contains(&line[at].text.as_str()));
         let says: Vec<bool> = (0..columns.len()).map(says).collect();
@@ -119,7 +119,7 @@ pub(super) fn render(rows: &[Value], columns: &[Column], paper: OutputDevice) ->
         {
             columns.pop();
             let said = |cell: Cell| (cell.text != NOTHING).then(|| format!("{begin}{}", cell.text));
-            why = cells.iter_mut().map(|line| line.pop().and_then(said)).collect();
+            reason = cells.iter_mut().map(|line| line.pop().and_then(said)).collect();
         }
     }
     let widths = widths(&columns, &cells);
@@ -137,8 +137,8 @@ pub(super) fn render(rows: &[Value], columns: &[Column], paper: OutputDevice) ->
     for (at, line) in cells.iter().enumerate() {
         let painted = line.iter().map(|cell| (cell.text.as_str(), cell.tone.colour().filter(|_| paper.has_colour)));
         write_line(&mut text, painted, &widths);
-        if let (Some(Some(why)), Some(width)) = (why.get(at), paper.width) {
-            text.push_str(&format!("{:BELOW$}{}\n", "", wrapped(why, BELOW, width)));
+        if let (Some(Some(reason)), Some(width)) = (reason.get(at), paper.width) {
+            text.push_str(&format!("{:BELOW$}{}\n", "", wrapped(reason, BELOW, width)));
         }
     }
     text

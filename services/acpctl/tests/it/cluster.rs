@@ -135,7 +135,7 @@ async fn a_plan_says_first_what_stands_against_it() {
     assert!(run.out.starts_with("cannot join: n1 is taken\nthis node would join cluster lab"), "{}", run.out);
     let run = bench.run(&format!("{clashing} -o json")).await;
     let plan: Value = serde_json::from_str(&run.out).expect("JSON");
-    assert_eq!((run.status, &plan["clashes"]), (Some(4), &json!(["n1 is taken"])));
+    assert_eq!((run.status, &plan["obstacles"]), (Some(4), &json!(["n1 is taken"])));
     assert!(!bench.root_key().exists(), "a plan changes nothing");
     let hashes = bench.heard.take().into_iter().map(|(_plan, request)| request["root_key_hash"].is_string());
     assert_eq!(hashes.collect::<Vec<_>>(), [is_root(); 3], "whether root would get a key is part of the plan");
@@ -175,8 +175,8 @@ async fn members_are_listed_with_and_without_the_control_plane() {
     assert_eq!(lines[3][..2], ["n3", "parked"]);
     let shown = bench.run("node show n2 -o json").await.json();
     assert_eq!((&shown["status"]["state"], &shown["status"]["links"][0]["class"]), (&json!("down"), &json!("calls")));
-    let why = "no session for 9000 ms; reported down by n1, n3 for 9000 ms; it does not answer";
-    assert_eq!(shown["status"]["reason"], why);
+    let reason = "no session for 9000 ms; reported down by n1, n3 for 9000 ms; it does not answer";
+    assert_eq!(shown["status"]["reason"], reason);
     let run = bench.run("node show n9").await;
     assert_eq!((run.status, run.err.as_str()), (Some(2), "error: there is no node n9; see: acpctl node list\n"));
 

@@ -130,7 +130,7 @@ async fn every_step_of_a_call_is_said() {
     let run = pair.here.run("--trace -o json system show near").await;
     let trace: Value = serde_json::from_str(&run.err).expect("one line of JSON");
     assert_eq!(trace["trace"]["method"], "acp.cluster.Get");
-    assert_eq!(trace["trace"]["steps"][0]["how"], "answered");
+    assert_eq!(trace["trace"]["steps"][0]["transport"], "answered");
     assert!(trace["trace"]["total_us"].as_u64() >= trace["trace"]["steps"][0]["took_us"].as_u64(), "{trace}");
     assert_eq!(serde_json::from_str::<Value>(&run.out).expect("JSON")["name"], "near");
 }

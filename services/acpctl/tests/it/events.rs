@@ -168,7 +168,7 @@ async fn events_are_told_in_words_with_a_cursor_to_go_on_with() {
     let rows = node.run("event list --from 1-0000000a:42 --limit 1 -o json").await.json();
     assert_eq!(rows.as_array().map(Vec::len), Some(1));
     assert_eq!(
-        (&rows[0]["index"], &rows[0]["what"]),
+        (&rows[0]["index"], &rows[0]["description"]),
         (&json!(43), &json!("granted the lease of system web to node n2"))
     );
     assert_eq!((&rows[0]["cursor"], &rows[0]["epoch"]), (&json!("1-0000000a:43"), &json!("1-0000000a")));

@@ -189,7 +189,7 @@ pub(crate) fn database(node: &str) -> Status {
         store_bytes: 0,
         stalled: String::new(),
         source: "hub".into(),
-        heard_ms: Some(100),
+        contact_age_ms: Some(100),
         degraded: String::new(),
         feature_level: 0,
         anchor: 1,
@@ -204,13 +204,21 @@ fn declared(request: CreateRequest) -> Object {
     let data = json!({ "state": "up", "reason": reason, "observed": 7 });
     let reporter = format!("{}@n1", kind.owner().expect("it is declared"));
     let slot = Slot { reporter, ..slot(Facet::Status, 0, data) };
-    Object { kind, name: name.to_string(), uid: Uid::from_u128(70), version: 7, spec, slots: vec![slot] }
+    Object {
+        kind,
+        name: name.to_string(),
+        uid: Uid::from_u128(70),
+        version: 7,
+        spec,
+        runtime: Default::default(),
+        slots: vec![slot],
+    }
 }
 
 /// Returns a node as stored in the cluster.
 pub(crate) fn member(name: &str) -> Object {
     let (kind, uid, spec) = (Kind::Node, Uid::from_u128(1), json!({}));
-    Object { kind, name: name.into(), uid, version: 1, spec, slots: vec![] }
+    Object { kind, name: name.into(), uid, version: 1, spec, runtime: Default::default(), slots: vec![] }
 }
 
 /// Returns a system as reported by its own node.
@@ -235,6 +243,7 @@ pub(crate) fn system(number: u128, name: &str, state: &str) -> Object {
         uid: Uid::from_u128(number),
         version: 5,
         spec: json!({"node": "n1", "cpus": 2, "memory_bytes": 268_435_456, "nics": {"default": {"network": "default", "address": "10.77.0.5"}}}),
+        runtime: Default::default(),
         slots: vec![
             slot(Facet::Status, 90_000, status),
             slot(Facet::Stats, 1_000, json!({"cpu_percent": 3.0, "memory_bytes": 1})),

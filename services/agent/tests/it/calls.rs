@@ -26,9 +26,9 @@ async fn a_call_with_a_key_passes_both_agents_and_reports_its_path() {
         assert_eq!(to.service.done.load(Ordering::SeqCst), 2);
         let (reply, _io) = from.open(wanted("network", Some(to), Some(&key))).await.expect("opened");
         let way: Vec<(&str, &str, &str)> =
-            reply.hops.iter().map(|hop| (hop.node.as_str(), hop.service.as_str(), hop.how.as_str())).collect();
+            reply.hops.iter().map(|hop| (hop.node.as_str(), hop.service.as_str(), hop.transport.as_str())).collect();
         let (node, name) = (to.name.as_str(), reply.node.as_str());
-        assert_eq!((name, reply.here), (node, false));
+        assert_eq!((name, reply.local), (node, false));
         assert_eq!(way, [(node, "agent", "link"), (node, "network", "socket")]);
     }
 }
@@ -48,9 +48,9 @@ async fn without_a_key_a_node_can_only_call_methods_that_allow_it() {
 async fn local_callers_connect_directly_and_keys_are_checked() {
     let (n1, _others) = cluster(&[]).await;
     let (reply, _io) = n1.open(wanted("network", Some(&n1), None)).await.expect("here");
-    assert!(reply.here && reply.node == "n1" && reply.hops.len() == 1, "{reply:?}");
+    assert!(reply.local && reply.node == "n1" && reply.hops.len() == 1, "{reply:?}");
     let (reply, _io) = n1.open(wanted("hub", None, None)).await.expect("the hub is here");
-    assert!(reply.here, "{reply:?}");
+    assert!(reply.local, "{reply:?}");
     let weak = n1.hub.key("weak", Scope::Read, None);
     let strong = n1.hub.key("strong", Scope::Admin, None);
     n1.knows(&n1.hub).await;
@@ -64,7 +64,7 @@ async fn local_callers_connect_directly_and_keys_are_checked() {
 async fn a_single_node_reports_that() {
     let alone = Host::started("n9").await;
     let (reply, _io) = alone.open(wanted("network", None, None)).await.expect("here");
-    assert!(reply.here && reply.node == "n9", "{reply:?}");
+    assert!(reply.local && reply.node == "n9", "{reply:?}");
     let status = alone.status().await;
     assert!(status.cluster.is_none() && status.address.is_none() && status.revision == 0, "{status:?}");
     let members = alone.agent().call::<api::ListMembers>(Empty {}).await.expect("itself");
@@ -126,8 +126,8 @@ async fn consoles_work_and_bulk_data_has_its_own_connection() {
 
     let bulk = api::OpenRequest { bulk: true, ..wanted("agent", Some(n2), Some(&key)) };
     let (reply, io) = n1.open(bulk).await.expect("a bulk stream");
-    assert_eq!(reply.hops[0].how, "dialled");
-    n2.has_links("a bulk link", |links| links.iter().any(|link| link.class == "bulk" && link.conversations == 1)).await;
+    assert_eq!(reply.hops[0].transport, "dialled");
+    n2.has_links("a bulk link", |links| links.iter().any(|link| link.class == "bulk" && link.streams == 1)).await;
     drop(io);
     n2.has_links("its end", |links| links.iter().all(|link| link.class != "bulk")).await;
     let measured = MeasureRequest { send_bytes: 100_000, receive_bytes: 300_000 };

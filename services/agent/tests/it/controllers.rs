@@ -46,7 +46,7 @@ async fn the_next_controller_takes_over_and_returns_the_session() {
     for host in &controllers {
         is_in_session_with(&host.hub, host).await;
         let (own, _io) = host.open(wanted("hub", None, None)).await.expect("its own");
-        assert!(own.here && own.node == host.name.as_str(), "{own:?}");
+        assert!(own.local && own.node == host.name.as_str(), "{own:?}");
     }
     // The session moves to the controller that the node's calls use.
     let (opened, _io) = n4.open(wanted("hub", None, None)).await.expect("its controller");
@@ -101,9 +101,9 @@ async fn a_named_hub_is_called_directly_or_over_a_reverse_link() {
     let (controllers, n4) = three().await;
     for host in &controllers {
         let (opened, _io) = n4.open(wanted("hub", Some(host), None)).await.expect("that one's");
-        assert!(opened.node == host.name.as_str() && !opened.here, "{opened:?}");
+        assert!(opened.node == host.name.as_str() && !opened.local, "{opened:?}");
         let (own, _io) = host.open(wanted("hub", Some(host), None)).await.expect("its own");
-        assert!(own.here, "{own:?}");
+        assert!(own.local, "{own:?}");
     }
     n4.has_links("keyless conversations with hubs to be of the control class", |links| {
         controllers

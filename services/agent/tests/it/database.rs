@@ -89,7 +89,7 @@ impl Database {
             store_bytes: 0,
             stalled: String::new(),
             source: "hub".to_owned(),
-            heard_ms: None,
+            contact_age_ms: None,
             degraded: String::new(),
             feature_level: 1,
             anchor: 1,
@@ -109,17 +109,25 @@ impl Database {
         }
         assert_eq!(request.node, state.node_uid, "a node enters as itself");
         state.entered.push(request);
-        Ok(JoinLogReply { index: 7, taken: 1, orphans: vec!["system old: the name is taken".to_owned()] })
+        Ok(JoinLogReply { index: 7, accepted: 1, orphans: vec!["system old: the name is taken".to_owned()] })
     }
 
     fn part(&self) -> Result<JoinLogReply, Failure> {
         let mut state = self.lock();
         state.parted += 1;
         state.node_uid = new_uid();
-        Ok(JoinLogReply { index: 1, taken: 1, orphans: vec![] })
+        Ok(JoinLogReply { index: 1, accepted: 1, orphans: vec![] })
     }
 }
 
 fn object(kind: Kind, name: &str, uid: Uid) -> Object {
-    Object { kind, name: name.to_owned(), uid, version: 1, spec: serde_json::Value::Null, slots: vec![] }
+    Object {
+        kind,
+        name: name.to_owned(),
+        uid,
+        version: 1,
+        spec: serde_json::Value::Null,
+        runtime: Default::default(),
+        slots: vec![],
+    }
 }

@@ -132,8 +132,8 @@ impl Hub {
     }
 
     /// Sets the reason why the hub cannot make changes.
-    pub(crate) fn degrade(&self, why: &str) {
-        why.clone_into(&mut self.1.degraded.lock());
+    pub(crate) fn degrade(&self, reason: &str) {
+        reason.clone_into(&mut self.1.degraded.lock());
         self.0.news.send_modify(|_news| {});
     }
 
@@ -219,7 +219,7 @@ impl Hub {
             node,
             online: false,
             verdict: api::Verdict::Offline,
-            judged: Some(api::Judgement { standing: api::MemberLiveness::Down, for_ms, evidence: String::new() }),
+            liveness: Some(api::Liveness { state: api::MemberLiveness::Down, for_ms, evidence: String::new() }),
             for_ms: Some(for_ms),
         };
         let nodes = members.map(presence).collect();
@@ -321,7 +321,7 @@ impl Hub {
 
     fn join(&self, call: &Call<api::Join>) -> Result<AdmissionReply, Failure> {
         let kind = call.caller.principal().map(|principal| principal.kind);
-        assert_eq!(kind, Some(PrincipalKind::Newcomer), "a newcomer calls");
+        assert_eq!(kind, Some(PrincipalKind::JoiningNode), "a newcomer calls");
         if !self.0.state.lock().tokens.contains(&call.request.token) {
             return Err(Failure::new(acp_base::Code::PermissionDenied, "the token is not known"));
         }
@@ -331,9 +331,9 @@ impl Hub {
     fn plan(&self, request: &api::JoinRequest) -> Result<JoinPlan, Failure> {
         let directory = self.directory();
         let is_taken = directory.nodes.iter().any(|member| member.name == request.node.name);
-        let clashes = if is_taken { vec![format!("there is a node {}", request.node.name)] } else { vec![] };
+        let obstacles = if is_taken { vec![format!("there is a node {}", request.node.name)] } else { vec![] };
         let nodes = u64::try_from(directory.nodes.len()).expect("few");
-        Ok(JoinPlan { cluster: directory.cluster, nodes, clashes, root_key: request.node.root_key_hash.is_some() })
+        Ok(JoinPlan { cluster: directory.cluster, nodes, obstacles, root_key: request.node.root_key_hash.is_some() })
     }
 
     fn admit(&self, node: &Newcomer, controller: bool) -> Result<AdmissionReply, Failure> {
@@ -429,7 +429,7 @@ impl Hub {
 
     async fn request(self, call: Call<api::RequestJoin>, sink: Sink<api::RequestJoin>) -> Result<JoinAnswer, Failure> {
         let kind = call.caller.principal().map(|principal| principal.kind);
-        assert_eq!(kind, Some(PrincipalKind::Newcomer), "a newcomer calls");
+        assert_eq!(kind, Some(PrincipalKind::JoiningNode), "a newcomer calls");
         let request = call.request.node.uid;
         let answer = |outcome, admitted| JoinAnswer { outcome, request, admitted };
         sink.send(answer(JoinOutcome::Waiting, None)).await?;
@@ -448,7 +448,7 @@ impl Hub {
             }
         };
         let wait = Duration::from_millis(call.request.wait_ms);
-        let outcome = tokio::time::timeout(wait, deciding).await.unwrap_or(Ok(JoinOutcome::Unanswered))?;
+        let outcome = tokio::time::timeout(wait, deciding).await.unwrap_or(Ok(JoinOutcome::TimedOut))?;
         let admitted = match outcome {
             JoinOutcome::Admitted | JoinOutcome::AlreadyJoined => Some(self.admit(&call.request.node, false)?),
             _ => None,

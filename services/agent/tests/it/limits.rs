@@ -21,11 +21,11 @@ async fn one_connection_too_many_is_rejected_without_affecting_others() {
     let full = n1.open(wanted("network", Some(n2), Some(&key))).await.expect_err("one more");
     assert_eq!((full.code, full.retry), (Code::ResourceExhausted, Retry::Later));
     assert!(full.message.contains(&max.to_string()), "{full}");
-    n2.has_links("all of them", |links| links.iter().any(|link| link.conversations == u64::from(max))).await;
+    n2.has_links("all of them", |links| links.iter().any(|link| link.streams == u64::from(max))).await;
     // Open connections are not affected, and a free place can be used again.
     drop(open.pop());
     let free = async || n1.open(wanted("network", Some(n2), Some(&key))).await.map_err(|failure| failure.to_string());
     acp_dev_wait::wait_for_async("a free place", LIMIT, free).await.expect("it is found");
     drop(open);
-    n2.has_links("none", |links| links.iter().all(|link| link.class != "calls" || link.conversations <= 1)).await;
+    n2.has_links("none", |links| links.iter().all(|link| link.class != "calls" || link.streams <= 1)).await;
 }

@@ -103,7 +103,7 @@ async fn each_connection_class_has_its_own_purpose() {
     }
     let link = somebody.link(&n1, Class::Calls).await.expect("in");
     assert_eq!(
-        denied(link.open(&opening("network", json!({ "newcomer": true })), LIMIT).await),
+        denied(link.open(&opening("network", json!({ "is_joining": true })), LIMIT).await),
         Code::PermissionDenied
     );
     assert_eq!(denied(link.open(&opening("network", json!({ "relayed": true })), LIMIT).await), Code::PermissionDenied);

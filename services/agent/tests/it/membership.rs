@@ -20,7 +20,7 @@ async fn nodes_join_through_any_member_and_are_online_and_the_same_after_a_resta
     let hash = Fingerprint::of(b"a secret").to_string();
     let asked = JoinClusterRequest { root_key_hash: Some(hash), ..n3.joining(&others[0], &token) };
     let plan = n3.agent().call::<api::PlanJoin>(asked.clone()).await.expect("a plan");
-    assert!(plan.nodes == 2 && plan.clashes.is_empty() && plan.root_key, "{plan:?}");
+    assert!(plan.nodes == 2 && plan.obstacles.is_empty() && plan.root_key, "{plan:?}");
     assert!(n3.status().await.cluster.is_none(), "a plan changes nothing");
     let joined = n3.agent().call::<api::JoinCluster>(asked.clone()).await.expect("joined through n2");
     assert!(joined.root_key && joined.node.name.as_str() == "n3" && !joined.node.controller, "{joined:?}");
@@ -31,7 +31,7 @@ async fn nodes_join_through_any_member_and_are_online_and_the_same_after_a_resta
         let look = async || if n1.hub.is_watching(uid) { Ok(()) } else { Err("it does not watch") };
         wait_for_async("a node to be online", LIMIT, look).await.expect("it is");
         host.knows(&n1.hub).await;
-        let heard = async || seen(host.status().await.hub_heard_ms, |heard| heard.is_some_and(|ago| ago < 6_000));
+        let heard = async || seen(host.status().await.hub_contact_age_ms, |heard| heard.is_some_and(|ago| ago < 6_000));
         wait_for_async("the control plane to be heard", LIMIT, heard).await.expect("it is");
         let status = host.status().await;
         assert!(status.certificate_until_ms.is_some());
@@ -80,7 +80,7 @@ async fn a_second_membership_and_bad_tokens_are_refused() {
     assert_eq!(gone.expect_err("in none").code, Code::FailedPrecondition);
     assert!(alone.status().await.cluster.is_none());
     let named = |name: &str| JoinClusterRequest { name: name.parse().ok(), ..alone.joining(&n1, &good) };
-    let taken = alone.agent().call::<api::PlanJoin>(named("n2")).await.expect("a plan").clashes;
+    let taken = alone.agent().call::<api::PlanJoin>(named("n2")).await.expect("a plan").obstacles;
     assert_eq!(taken, ["there is a node n2"]);
     let joined = alone.agent().call::<api::JoinCluster>(named("west")).await.expect("a refusal leaves nothing behind");
     assert_eq!((joined.node.name.as_str(), alone.status().await.name.as_str()), ("west", "west"));
@@ -138,7 +138,7 @@ async fn wait_told(told: &mut acp_io_rpc::Replies<api::WatchNode>, name: &str, w
     let waiting = async {
         loop {
             let reply = told.next().await.expect("it goes on").expect("it answers");
-            let units: Vec<&str> = reply.withheld.iter().map(|unit| unit.as_str()).collect();
+            let units: Vec<&str> = reply.disabled_units.iter().map(|unit| unit.as_str()).collect();
             if (reply.name.as_str(), units.as_slice()) == (name, withheld) {
                 return;
             }

@@ -26,7 +26,7 @@ async fn an_unreachable_node_is_called_over_its_own_link_with_a_key() {
     n1.delete(&hidden, &key, "a").await.expect("over the reverse link");
     n2.delete(&hidden, &key, "b").await.expect("through n1");
     let (reply, _io) = n2.open(wanted("network", Some(&hidden), Some(&key))).await.expect("opened");
-    let way: Vec<(&str, &str)> = reply.hops.iter().map(|hop| (hop.node.as_str(), hop.how.as_str())).collect();
+    let way: Vec<(&str, &str)> = reply.hops.iter().map(|hop| (hop.node.as_str(), hop.transport.as_str())).collect();
     assert_eq!(way, [("n1", "link"), ("n3", "relayed"), ("n3", "socket")]);
 
     let brief = n2.agent().deadline(LIMIT);

@@ -46,7 +46,7 @@ async fn a_join_request_reports_its_result_and_an_approved_node_joins() {
     n1.hub.decide(None);
     let mut replies = asking(&host, &n1, None, Duration::from_millis(300)).await;
     next(&mut replies).await.expect("it waits");
-    assert_eq!(next(&mut replies).await.expect("answered").outcome, JoinOutcome::Unanswered);
+    assert_eq!(next(&mut replies).await.expect("answered").outcome, JoinOutcome::TimedOut);
     assert!(host.status().await.cluster.is_none() && host.database.lock().entered.is_empty());
 
     // The request goes through a member that is not a controller, with a known fingerprint, while the leader changes.

@@ -95,7 +95,7 @@ async fn turn(call: Call, on: bool) -> Result<NoContent, Failure> {
     let (name, wait): (Name, _) = (call.path("name")?, call.wait()?);
     let pipeline = super::views::read(&call, Kind::Pipeline, name.as_str(), None).await?;
     let patch = pipeline_patch(&pipeline, on, wall_now().0);
-    let request = UpdateRequest { kind: Kind::Pipeline, uid: pipeline.uid, patch, if_version: None };
+    let request = UpdateRequest { kind: Kind::Pipeline, uid: pipeline.uid, patch, runtime: None, if_version: None };
     let index = call.order::<Update>(request).await?.index;
     written(&call, Kind::Pipeline, name, index, wait).await.map(|_pipeline| NoContent)
 }

@@ -7,7 +7,7 @@ use acp_wire_api::{
     Empty,
     agent::{LeaveCluster, LeaveClusterRequest, ListMembers},
     cluster::{self, GetDrain, GetDrainRequest, PlanReboot, PlanRebootRequest},
-    hub::{Judgement, ListNodes, Member, NodeFilter, NodePresence, RoleRequest, SetRole, Verdict},
+    hub::{ListNodes, Liveness, Member, NodeFilter, NodePresence, RoleRequest, SetRole, Verdict},
 };
 use acp_wire_model::{
     Kind,
@@ -86,7 +86,7 @@ struct Node {
     /// Result of the leader's failure detection, with its reasons; absent: the node is parked, or there is no result
     /// yet.
     #[serde(skip_serializing_if = "Option::is_none")]
-    judged: Option<Judgement>,
+    liveness: Option<Liveness>,
     /// How long the node has been online or offline, in milliseconds; absent: it was not online since the control plane
     /// has started.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,7 +127,7 @@ struct NodeConnections {
     /// Name of its domain: the nodes that receive each other's datagrams.
     domain: String,
     /// Reason why the node receives no datagrams, or no multicast; empty if there is no problem.
-    trouble: String,
+    problem: String,
     /// The other nodes, in the order of their names.
     to: Vec<NodeConnection>,
 }
@@ -144,10 +144,10 @@ struct NodeConnection {
 }
 
 async fn domain(call: Call) -> Result<OkResponse<NodeConnections>, Failure> {
-    let cluster::Domain { node, name, trouble, mtu_bytes, peers, .. } =
+    let cluster::Domain { node, name, problem, mtu_bytes, peers, .. } =
         call.ask::<cluster::GetDomain>(Empty {}).await?;
     let to = peers.into_iter().map(|peer| NodeConnection { problem: acp_client::path_problem(&peer, mtu_bytes), peer });
-    Ok(OkResponse(NodeConnections { node, domain: name, trouble, to: to.collect() }))
+    Ok(OkResponse(NodeConnections { node, domain: name, problem, to: to.collect() }))
 }
 
 /// Returns the members from this node's agent, with their state from the control plane if that answers.
@@ -165,7 +165,7 @@ async fn nodes(call: &Call) -> Result<Vec<Node>, Failure> {
             online: said.as_ref().map(|said| said.online),
             verdict: said.as_ref().map(|said| said.verdict),
             for_ms: said.as_ref().and_then(|said| said.for_ms),
-            judged: said.and_then(|said| said.judged),
+            liveness: said.and_then(|said| said.liveness),
             notes: node.and_then(|node| Notes::deserialize(&node.spec[NOTES]).ok()).unwrap_or_default(),
             member,
         }

@@ -66,7 +66,7 @@ async fn list(call: Call) -> Result<OkResponse<List<Object>>, Failure> {
 async fn show(call: Call) -> Result<OkResponse<Object>, Failure> {
     let (kind, name, uid) = named(&call)?;
     let linearizable = call.query("consistent")?.unwrap_or(false);
-    let request = GetRequest { kind, name, uid, node: None, min_index: None, linearizable, here: None, uids: false };
+    let request = GetRequest { kind, name, uid, node: None, min_index: None, linearizable, local: None, uids: false };
     Ok(OkResponse(call.ask::<Get>(request).await?.object))
 }
 
@@ -99,13 +99,15 @@ async fn change(call: Call, SpecPatch(patch): SpecPatch) -> Result<OkResponse<Ch
                 node: None,
                 min_index: None,
                 linearizable: false,
-                here: None,
+                local: None,
                 uids: false,
             };
             call.ask::<Get>(request).await.map_err(|failure| failure.changed(Change::None))?.object.uid
         }
     };
-    let written = call.order::<Update>(UpdateRequest { kind, uid, patch: Value::Object(patch), if_version }).await?;
+    let written = call
+        .order::<Update>(UpdateRequest { kind, uid, patch: Value::Object(patch), runtime: None, if_version })
+        .await?;
     if wait {
         let request = GetRequest { min_index: Some(written.index), ..GetRequest::of(kind, uid) };
         let object = call.ask::<Get>(request).await.map_err(|failure| failure.changed(Change::Partial))?.object;

@@ -41,7 +41,7 @@ const SCORE_LIMIT: Duration = Duration::from_secs(1);
 
 pub(super) fn operations() -> Vec<Operation> {
     let about = "Returns the metrics of the cluster in the Prometheus text format.";
-    vec![Operation::get(METRICS_PATH, "getMetrics", about, scrape).takes(&[&parameter::OF]).calls::<List>()]
+    vec![Operation::get(METRICS_PATH, "getMetrics", about, scrape).takes(&[&parameter::SCOPE]).calls::<List>()]
 }
 
 /// Timeout for a daemon to return its metrics, so that stopped daemons do not delay the response.
@@ -67,17 +67,17 @@ impl ApiResponse for MetricsText {
 }
 
 async fn scrape(call: Call) -> Result<MetricsText, Failure> {
-    match call.query::<String>("of")?.as_deref() {
+    match call.query::<String>("scope")?.as_deref() {
         None | Some("cluster") => of_cluster(&call).await,
         Some("node") => Ok(of_node(&call).await),
-        Some(other) => Err(Failure::invalid(format!("of: {other:?} must be `cluster` or `node`"))),
+        Some(other) => Err(Failure::invalid(format!("scope: {other:?} must be `cluster` or `node`"))),
     }
 }
 
 async fn of_cluster(call: &Call) -> Result<MetricsText, Failure> {
     let mut lines = Lines::default();
     for kind in Kind::ALL.iter().copied().filter(|kind| *kind != Kind::Job) {
-        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, here: Some(false) };
+        let request = ListRequest { kind: Some(kind), selectors: Vec::new(), min_index: None, local: Some(false) };
         let mut replies = call.service("cluster").stream::<List>(request).await?.bounded();
         while let Some(reply) = replies.next().await {
             reply?.objects.iter().for_each(|object| lines.take(object));

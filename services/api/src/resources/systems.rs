@@ -80,16 +80,16 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 /// Starts or stops a system. If it is floating and its node does not answer, the cluster does so on another node.
-async fn power<M>(call: Call, request: SystemRequest) -> Result<AcceptedResponse, Failure>
+async fn power<M>(call: Call, request: M::Request) -> Result<AcceptedResponse, Failure>
 where
-    M: Method<Request = SystemRequest, Reply = StartedJob>,
+    M: Method<Request: AsRef<Name> + Clone + Sync, Reply = StartedJob>,
 {
-    let (cluster, name) = (call.acp(), request.name.clone());
+    let (cluster, name) = (call.acp(), request.as_ref().clone());
     let (call, started) = call.ask_of_system::<M>(&name, request).await;
     let started = match started {
         Ok(started) => started,
         Err(failure) => {
-            cluster.systems().act_elsewhere(&name, M::NAME, ELSEWHERE_MAX, failure).await?;
+            cluster.systems().request_power_in_log(&name, M::NAME, ELSEWHERE_MAX, failure).await?;
             StartedJob::default()
         }
     };

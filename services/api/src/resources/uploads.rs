@@ -152,7 +152,7 @@ async fn send<T: DeserializeOwned>(call: &Call, mut stream: UpgradedStream) -> R
         stream.flush().await?;
         stream.read_to_end(&mut said).await
     };
-    let broken = |why: String| Failure::unavailable(format!("the part did not arrive: {why}"));
+    let broken = |reason: String| Failure::unavailable(format!("the part did not arrive: {reason}"));
     let answered = timeout_at(call.until, answered).await;
     answered.map_err(|elapsed| broken(elapsed.to_string()))?.map_err(|error| broken(error.to_string()))?;
     serde_json::from_slice(&said).map_err(|error| broken(error.to_string()))

@@ -9,6 +9,7 @@ use acp_wire_model::{
     Kind, Object,
     device::DeviceStatus,
     resource::{NoStats, Resource},
+    runtime::Runtime,
     snapshot::SnapshotStatus,
     volume::VolumeStatus,
 };
@@ -139,6 +140,7 @@ impl<K: DocumentedKind> PartialSchema for ObjectView<K> {
                 object
                     .property("nodes", ArrayBuilder::new().items(report).description(Some("The report of each node.")))
             }
+            Kind::System | Kind::Node => object.property("runtime", reference::<Runtime>()),
             kind if kind.is_per_node() => object.property("node", or_null(String::schema(), "Node of the reporter.")),
             _ => object,
         };
@@ -153,6 +155,7 @@ impl<K: DocumentedKind> ToSchema for ObjectView<K> {
 
     fn schemas(schemas: &mut Schemas) {
         collect::<Uid>(schemas);
+        collect::<Runtime>(schemas);
         drop(K::spec(schemas));
         collect::<K::Status>(schemas);
         collect::<K::Stats>(schemas);
@@ -187,7 +190,7 @@ pub(crate) async fn read(call: &Call, kind: Kind, name: &str, min_index: Option<
 pub(crate) async fn part(call: &Call, kind: Option<Kind>, here: Option<bool>) -> Result<List<Object>, Failure> {
     let mut part = PageBuilder::new(call, |object: &Object| (object.name.as_str(), object.uid))?;
     let request =
-        ListRequest { kind, selectors: call.conditions(kind)?, min_index: None, here: call.query("here")?.or(here) };
+        ListRequest { kind, selectors: call.conditions(kind)?, min_index: None, local: call.query("local")?.or(here) };
     let mut replies = call.service("cluster").stream::<ListObjects>(request).await?.bounded();
     while let Some(reply) = replies.next().await {
         if part.take(reply?.objects) {

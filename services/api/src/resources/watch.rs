@@ -14,7 +14,7 @@ pub(super) fn operations() -> Vec<Operation> {
     let about = "Streams the state of all objects, then each change, as server-sent events.";
     vec![
         Operation::get("/watch", "watchObjects", about, watch)
-            .takes(&[&parameter::KINDS, &parameter::STATS, &parameter::HERE])
+            .takes(&[&parameter::KINDS, &parameter::STATS, &parameter::LOCAL])
             .watch()
             .calls::<Watch>()
             .of_node(),
@@ -27,7 +27,7 @@ async fn watch(call: Call) -> Result<Events, Failure> {
         kinds: call.kinds()?,
         cursor: call.last_event_id.clone(),
         without_stats: !call.query("stats")?.unwrap_or(false),
-        here: call.query("here")?,
+        local: call.query("local")?,
         on_node: false,
         uids: false,
     };

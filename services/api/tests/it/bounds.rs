@@ -15,7 +15,7 @@ async fn heads_and_bodies_have_an_end() {
     let post = world.request("POST", "/v1/systems").key(&admin());
     let large = format!("{{\"name\":\"{}\"}}", "a".repeat(64 * 1024));
     let answer = post.clone().body(large.clone()).send().await;
-    assert_eq!(problem(&answer, 413, "ResourceExhausted")["blame"], "caller");
+    assert_eq!(problem(&answer, 413, "ResourceExhausted")["responsible"], "caller");
     let fits = format!("{{\"name\":\"{}\"}}", "a".repeat(63 * 1024));
     problem(&post.body(fits).send().await, 400, "InvalidArgument");
     let head = world.request("GET", "/v1/health").header("X-Long", &"a".repeat(20 * 1024)).send().await;

@@ -109,7 +109,7 @@ pub(crate) fn problem(answer: &Answer, status: u16, code: &str) -> Value {
     assert_eq!(answer.header("content-type"), "application/problem+json", "{answer:?}");
     let problem = answer.json();
     assert_eq!((problem["status"].as_u64(), problem["code"].as_str()), (Some(status.into()), Some(code)), "{problem}");
-    for field in ["type", "title", "detail", "blame", "changed", "retry", "request_id"] {
+    for field in ["type", "title", "detail", "responsible", "changed", "retry", "request_id"] {
         assert!(problem[field].as_str().is_some_and(|text| !text.is_empty()), "{field}: {problem}");
     }
     assert_eq!(problem["request_id"], answer.header("x-request-id"));

@@ -82,7 +82,7 @@ async fn what_was_is_answered_and_undone() {
 #[tokio::test]
 async fn the_quorum_and_its_members_are_seen_and_changed() {
     let world = World::start().await;
-    assert_eq!(world.get("/v1/quorum").await.json()["voters"][0]["behind"], 7);
+    assert_eq!(world.get("/v1/quorum").await.json()["voters"][0]["lag_entries"], 7);
     assert_eq!(world.post("/v1/quorum/transfer", &json!({ "to": "n2" })).await.json()["leader"], "n2");
     let act = async |target: &str| world.request("POST", target).key(&admin()).send().await.status;
     assert_eq!(act("/v1/nodes/n2/park").await, 204);

@@ -73,7 +73,7 @@ async fn a_secret_is_said_once_and_written_nowhere() {
     assert_eq!((made.status, made.json()["secret"].as_str()), (201, Some(secret('5').as_str())));
     let again = request.send().await;
     assert_eq!(problem(&again, 409, "FailedPrecondition")["type"], "urn:acp:error:IdempotencyAnswerNotKept");
-    let pipeline = json!({ "name": "ops", "spec": { "takes": ["alarm"], "to": "https://chat.example.org/acpk" } });
+    let pipeline = json!({ "name": "ops", "spec": { "inputs": ["alarm"], "to": "https://chat.example.org/acpk" } });
     let request = world.request("POST", "/v1/pipelines?wait=false").key(&admin()).body(pipeline.to_string());
     let request = request.header("Idempotency-Key", "k2");
     let made = request.clone().send().await;

@@ -127,7 +127,7 @@ async fn what_a_request_says_wrongly_is_named() {
         let answer = world.post("/v1/systems", &body).await;
         let problem = problem(&answer, 400, "InvalidArgument");
         assert!(problem["detail"].as_str().is_some_and(|text| text.contains(place)), "{problem}");
-        assert_eq!((problem["blame"].as_str(), problem["changed"].as_str()), (Some("caller"), Some("none")));
+        assert_eq!((problem["responsible"].as_str(), problem["changed"].as_str()), (Some("caller"), Some("none")));
     }
     let bare = world.request("POST", "/v1/systems").key(&crate::harness::admin());
     let typed = bare.clone().body("{}").header("Content-Type", "text/plain").send().await;
@@ -199,6 +199,7 @@ async fn objects_and_logs_are_read_as_they_are() {
         uid: acp_base::Uid::from_u128(77),
         version: 0,
         spec: json!(null),
+        runtime: Default::default(),
         slots: Vec::new(),
     };
     world.here.state().objects.push(volume);

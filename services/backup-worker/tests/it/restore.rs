@@ -16,7 +16,7 @@ async fn an_increment_reads_only_changes_and_restic_restores_it() {
     let data = [rig.write(512, 2 * CHUNK), rig.write(5 * CHUNK, 100), rig.write(DISK - 512, 512)];
     let first = rig.back_up(None, &data).await.expect("a full backup");
     // Chunks 0 to 2, 5, and the short one at the end.
-    assert_eq!(first.effort.read_bytes, ByteSize(4 * CHUNK + 512));
+    assert_eq!(first.statistics.read_bytes, ByteSize(4 * CHUNK + 512));
     rig.compare_with_restic(&first);
 
     let change = rig.write(CHUNK, 4096);
@@ -28,8 +28,8 @@ async fn an_increment_reads_only_changes_and_restic_restores_it() {
         .write_all_at(&[0; 100], 5 * CHUNK)
         .expect("zeros");
     let second = rig.back_up(Some(&first), &[change, zeros]).await.expect("an increment");
-    assert_eq!(second.effort.read_bytes, ByteSize(CHUNK));
-    assert!(second.effort.stored_bytes < ByteSize(3 * CHUNK), "{second:?}");
+    assert_eq!(second.statistics.read_bytes, ByteSize(CHUNK));
+    assert!(second.statistics.stored_bytes < ByteSize(3 * CHUNK), "{second:?}");
     rig.compare_with_restic(&second);
     rig.check_with_restic();
     assert_eq!(rig.list().await, [first.clone(), second.clone()]);
@@ -147,7 +147,7 @@ mod slow {
         let found = check(&rig).await;
         assert_eq!((found.damaged.as_slice(), found.errors.len()), (std::slice::from_ref(&first.id), 1), "{found:?}");
         let second = rig.back_up(Some(&first), &[]).await.expect("an increment");
-        assert_eq!(second.effort.read_bytes, ByteSize(CHUNK), "only the damaged chunk is read");
+        assert_eq!(second.statistics.read_bytes, ByteSize(CHUNK), "only the damaged chunk is read");
         assert_eq!(check(&rig).await, api::CheckReply::default());
         rig.check_with_restic();
         rig.compare_with_restic(&first);

@@ -111,7 +111,7 @@ fn store(api: &Api, request: &ImportPartRequest, part: &[u8]) -> Result<UploadPr
     let (directory, ImportPartRequest { upload, offset, .. }) = (directory(api), request);
     let path = directory.join(upload.as_str());
     let received = path.metadata().map_or(0, |found| found.len());
-    let conflict = |why: String| Failure::new(Code::Conflict, format!("upload {upload}: {why}"));
+    let conflict = |reason: String| Failure::new(Code::Conflict, format!("upload {upload}: {reason}"));
     if *offset > received {
         return Err(conflict(format!("the node has only {received} bytes; continue at that offset")));
     }

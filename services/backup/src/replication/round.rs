@@ -93,14 +93,14 @@ async fn check(api: &Api, system: &Object, disks: &[Disk], target: &Name) -> Res
     for disk in disks {
         let Some(pool) = api.find(Kind::Pool, disk.pool.as_str()).await? else { continue };
         let lacks = |nodes: &Vec<serde_json::Value>| !nodes.iter().any(|node| node == target.as_str());
-        let why = if pool.spec["shared"] == true {
+        let reason = if pool.spec["shared"] == true {
             "which is shared: make the system floating instead".to_owned()
         } else if pool.spec["nodes"].as_array().is_some_and(lacks) {
             format!("which {target} does not have: add the node to the pool")
         } else {
             continue;
         };
-        return Err(Failure::precondition(format!("disk {} is in pool {}, {why}", disk.name, pool.name)));
+        return Err(Failure::precondition(format!("disk {} is in pool {}, {reason}", disk.name, pool.name)));
     }
     Ok(())
 }
@@ -219,7 +219,7 @@ fn below<'a>(disk: &Disk, layers: &'a [FrozenLayer], restore_point: Uid) -> Vec<
     let mut chain: Vec<_> = layers.iter().filter(|layer| disk.has(layer) && layer.depth.is_some()).collect();
     chain.sort_by_key(|layer| std::cmp::Reverse(layer.depth));
     chain.truncate(chain.iter().position(|layer| layer.label.restore_point == restore_point).map_or(0, |at| at + 1));
-    chain.retain(|layer| layer.label.begun_ms.is_none() || layer.label.restore_point == restore_point);
+    chain.retain(|layer| layer.label.started_ms.is_none() || layer.label.restore_point == restore_point);
     chain
 }
 

@@ -55,7 +55,7 @@ async fn start_due(
     if schedules.is_empty() && api.shared.transfers.known.lock().is_empty() {
         return Ok(statuses);
     }
-    let request = ListRequest { kind: Some(Kind::Replica), selectors: Vec::new(), min_index: None, here: Some(false) };
+    let request = ListRequest { kind: Some(Kind::Replica), selectors: Vec::new(), min_index: None, local: Some(false) };
     let replicas: Vec<ReplicaStatus> =
         api.service("cluster").list(request).await?.iter().filter_map(Object::status_as).collect();
     let (here, mut scheduled) = (api.context.node(), BTreeSet::new());

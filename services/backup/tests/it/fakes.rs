@@ -7,7 +7,7 @@ use acp_io_daemon::{Context, Router};
 use acp_wire_api::{
     Empty, Interface, Method,
     backup::worker::{self, BackupReply, BackupRequest, ListReply, OpenReply, StoredBackup},
-    hypervisor::{self, NoteReplica, RevertSystem, TakeRestorePoint},
+    hypervisor::{self, RecordReplica, RevertSystem, TakeRestorePoint},
     jobs::StartedJob,
     storage::{
         self, FrozenLayer, ListLayers, ListLayersReply, NameSnapshot, NameSnapshotReply, OpenLayer, OpenLayerReply,
@@ -136,10 +136,10 @@ fn start_storage(run: &Path, state: &Arc<Mutex<State>>) -> Context {
 }
 
 fn start_hypervisor(run: &Path, state: &Arc<Mutex<State>>) -> Context {
-    let methods = [TakeRestorePoint::NAME, RevertSystem::NAME, NoteReplica::NAME];
+    let methods = [TakeRestorePoint::NAME, RevertSystem::NAME, RecordReplica::NAME];
     let context = Context::for_test("hypervisor", run, played(hypervisor::interface(), &methods));
     let mut router = Router::new();
-    router.once::<NoteReplica, _, _>(|_call| std::future::ready(Ok(Empty {})));
+    router.once::<RecordReplica, _, _>(|_call| std::future::ready(Ok(Empty {})));
     router.once::<RevertSystem, _, _>(|_call| std::future::ready(Ok(StartedJob::default())));
     let own = Arc::clone(state);
     router.stream::<TakeRestorePoint, _, _>(move |_call, sink| {
@@ -202,8 +202,8 @@ fn back_up(state: &mut State, request: BackupRequest) -> BackupReply {
     }
     let disks: Named<ByteSize> = request.disks.iter().map(|disk| (disk.name.clone(), ByteSize(1 << 20))).collect();
     let id = request.state.restore_point.to_string();
-    let (node, effort) = ("test".to_owned(), worker::BackupEffort::default());
-    let done = StoredBackup { id, state: request.state, disks, node, effort, warning: String::new() };
+    let (node, statistics) = ("test".to_owned(), worker::BackupEffort::default());
+    let done = StoredBackup { id, state: request.state, disks, node, statistics, warning: String::new() };
     state.backups.push(done.clone());
     BackupReply { percent: 100, done: Some(done), error: None }
 }

@@ -6,7 +6,7 @@ use acp_base::{Code, Failure, Name, Uid};
 use acp_io_rpc::Client;
 use acp_wire_api::{
     Empty,
-    hub::{Found, FoundReply, FoundRequest, GetQuorum, Retire},
+    hub::{Bootstrap, BootstrapReply, BootstrapRequest, GetQuorum, Retire},
 };
 
 use crate::epoch::Epoch;
@@ -32,9 +32,9 @@ pub(crate) async fn found(
     node: Uid,
     name: &Name,
     image: Option<String>,
-) -> Result<FoundReply, Failure> {
-    let request = FoundRequest { node, name: name.clone(), image };
-    client.own("hub").deadline(ANSWER_MAX).call::<Found>(request).await
+) -> Result<BootstrapReply, Failure> {
+    let request = BootstrapRequest { node, name: name.clone(), image };
+    client.own("hub").deadline(ANSWER_MAX).call::<Bootstrap>(request).await
 }
 
 /// Starts a log of this epoch with an image, and replaces any other log.

@@ -87,8 +87,8 @@ fn key(key: &SyncKey) -> Result<GroupKey, Failure> {
     }
 }
 
-fn malformed(why: &str) -> Failure {
-    Failure::internal(format!("the datagram keys from the hub are not valid: {why}"))
+fn malformed(reason: &str) -> Failure {
+    Failure::internal(format!("the datagram keys from the hub are not valid: {reason}"))
 }
 
 /// Task that fetches the keys and distributes them within the daemon.

@@ -35,7 +35,7 @@ pub(super) struct Sockets {
     endpoint: Option<Endpoint>,
     bind_at: BootInstant,
     /// Reason why there are no sockets, or none for multicast.
-    trouble: Option<String>,
+    problem: Option<String>,
     seals: Option<Ciphers>,
     sealed: Vec<u8>,
 }
@@ -50,7 +50,7 @@ impl Sockets {
             wanted: None,
             endpoint: None,
             bind_at: BootInstant::from_nanos(0),
-            trouble: None,
+            problem: None,
             seals: None,
             sealed: Vec::new(),
         }
@@ -64,7 +64,7 @@ impl Sockets {
         if (self.cluster, self.wanted) != (cluster, address) {
             // Each cluster has its own multicast group, even at the same address.
             (self.cluster, self.wanted) = (cluster, address);
-            (self.endpoint, self.trouble, self.bind_at) = (None, None, now);
+            (self.endpoint, self.problem, self.bind_at) = (None, None, now);
         }
         self.bind(now);
     }
@@ -106,19 +106,19 @@ impl Sockets {
     /// Opens the sockets if they are needed and closed.
     pub(super) fn bind(&mut self, now: BootInstant) {
         let Some(at) = self.wanted.filter(|_| self.endpoint.is_none() && self.bind_at <= now) else { return };
-        let before = self.trouble.take();
+        let before = self.problem.take();
         match Endpoint::bind(at) {
             Ok(mut endpoint) => {
                 let joined = self.cluster.map(|cluster| endpoint.join(cluster, Loopback::Off));
-                self.trouble = joined.and_then(Result::err).map(|error| said(&error));
+                self.problem = joined.and_then(Result::err).map(|error| said(&error));
                 self.endpoint = Some(endpoint);
-                tracing::info!(%at, without_multicast = self.trouble, "listening for datagrams");
+                tracing::info!(%at, without_multicast = self.problem, "listening for datagrams");
             }
             Err(error) => {
-                self.trouble = Some(said(&error));
+                self.problem = Some(said(&error));
                 self.bind_at = now + BIND_PAUSE;
-                if before != self.trouble {
-                    tracing::warn!(%at, reason = self.trouble, "cannot listen for datagrams yet");
+                if before != self.problem {
+                    tracing::warn!(%at, reason = self.problem, "cannot listen for datagrams yet");
                 }
             }
         }
@@ -135,7 +135,7 @@ impl Sockets {
     /// Closes the sockets after an error. They are opened again after a pause.
     pub(super) fn broke(&mut self, error: &io::Error) {
         tracing::warn!(%error, "the sockets for datagrams have failed; opening them again");
-        self.trouble = Some(error.to_string());
+        self.problem = Some(error.to_string());
         (self.endpoint, self.bind_at) = (None, boot_now() + BIND_PAUSE);
     }
 
@@ -146,7 +146,7 @@ impl Sockets {
 
     /// Sends to the multicast group.
     pub(super) fn multicast(&mut self, channel: Channel, payload: &[u8]) {
-        if self.trouble.is_none() && self.seal(Path::Multicast, channel, payload) {
+        if self.problem.is_none() && self.seal(Path::Multicast, channel, payload) {
             // Errors are counted. For the protocols, they are the same as lost packets.
             drop(self.endpoint.as_ref().map(|endpoint| endpoint.multicast(&self.sealed)));
         }
@@ -197,9 +197,9 @@ impl Sockets {
     }
 
     /// Returns why there are no sockets, or none for multicast. `None` means that there is no problem.
-    pub(super) fn trouble(&self) -> Option<String> {
-        match (&self.trouble, &self.seals) {
-            (Some(trouble), _) => Some(trouble.clone()),
+    pub(super) fn problem(&self) -> Option<String> {
+        match (&self.problem, &self.seals) {
+            (Some(problem), _) => Some(problem.clone()),
             (None, None) if self.wanted.is_some() => {
                 Some("the control plane has not provided a key for datagrams yet".to_owned())
             }

@@ -292,7 +292,7 @@ fn missing_mixed_or_excess_parts_are_rejected() {
 fn a_horizon_entry_starts_a_new_epoch() {
     let mut world = World::new();
     let next = EpochId { number: 4, id: Uid::from_u128(44) };
-    world.enter(Action::Horizon { epoch: next, reason: "recover".into() });
+    world.enter(Action::EndEpoch { epoch: next, reason: "recover".into() });
     world.epoch = next;
     world.enter(Action::Delete { kind: Kind::System, uid: Uid::from_u128(100) });
     let keys = world.keys();

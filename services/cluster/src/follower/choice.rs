@@ -49,7 +49,7 @@ pub(crate) async fn first(
     for round in [hubs, neighbours] {
         match race(client, &round, request, &mut without_quorum).await {
             Ok(opened) => return Ok(opened),
-            Err(why) => reasons.extend(why),
+            Err(reason) => reasons.extend(reason),
         }
     }
     // Sorts by preference, not by the time of the answer.

@@ -66,13 +66,13 @@ impl Follower {
                 let reason = sentence(&error);
                 tracing::error!(reason, "cannot store log entries; retrying");
                 let reason = format!("the last write to the cluster database failed: {reason}");
-                self.around.following.trouble(reason);
+                self.around.following.problem(reason);
                 sleep(DISK_PAUSE).await;
                 None
             }
             written => {
                 if written.is_ok() {
-                    self.around.following.trouble(String::new());
+                    self.around.following.problem(String::new());
                 }
                 Some(written)
             }

@@ -84,7 +84,7 @@ pub(super) async fn migrate(app: Arc<App>, call: Call<BalanceSystem>) -> Result<
         let system = state.find(Kind::System, name.as_str()).map(|record| &record.spec);
         caller.is_none_or(|caller| state.is_controller(caller))
             && open_windows(state).does_on(WindowTask::Balance, &here)
-            && matches!(system, Some(Spec::System(spec)) if spec.floating && spec.balance != Some(false))
+            && matches!(system, Some(Spec::System(spec)) if spec.floating && spec.placement.balance != Some(false))
     };
     app.reach(Some(app.hubs.read_index().await?)).await?;
     if !app.database.look(is_allowed).await? {
@@ -102,11 +102,11 @@ async fn compute<T: Send + 'static>(balancer: &Arc<Balancer>, work: fn(&Balancer
     computed.map_err(|error| Failure::internal(format!("the plan has failed: {error}")))
 }
 
-fn describe(Migration { system, to, why }: Migration, reply: &PlanMoveReply) -> BalanceMove {
+fn describe(Migration { system, to, reason }: Migration, reply: &PlanMoveReply) -> BalanceMove {
     BalanceMove {
         from: system.spec.node.clone(),
         to,
-        why: format!("{BALANCE_REASON}{why}"),
+        reason: format!("{BALANCE_REASON}{reason}"),
         memory_bytes: if reply.is_running { system.spec.memory_bytes } else { ByteSize(0) },
         disk_bytes: if system.spec.floating { ByteSize(0) } else { reply.disk_bytes },
         system: system.name,
@@ -118,7 +118,7 @@ impl App {
     async fn confirm(&self, Migration { system, to, .. }: &Migration) -> Result<PlanMoveReply, Failure> {
         let from = Some(&system.spec.node).filter(|from| **from != self.here());
         let hypervisor = self.maintainer.client.on(from).service("hypervisor").deadline(ANSWER_LIMIT);
-        hypervisor.call::<PlanMove>(MoveSystemRequest { name: system.name.clone(), to: to.clone(), why: None }).await
+        hypervisor.call::<PlanMove>(MoveSystemRequest { name: system.name.clone(), to: to.clone(), reason: None }).await
     }
 
     /// Returns the processor time of the running systems in the last hour, in percent of one processor.
@@ -144,7 +144,7 @@ impl App {
         let since_ms = wall_now().0.saturating_sub(REST_MS);
         let moves = self.logged_moves().await?.into_iter().filter(|entry| entry.time.0 >= since_ms);
         let moved = moves.filter_map(|entry| match entry.action {
-            Action::Move { system, why, .. } if why.contains(BALANCE_REASON) => Some(system),
+            Action::Move { system, reason, .. } if reason.contains(BALANCE_REASON) => Some(system),
             _ => None,
         });
         let moved: Vec<Uid> = moved.collect();

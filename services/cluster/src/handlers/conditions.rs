@@ -12,7 +12,7 @@ use serde_json::Value;
 /// found when the entry is applied.
 pub(super) fn check_conditions(kind: Kind, spec: &Value) -> Result<(), Failure> {
     let (field, of) = match kind {
-        Kind::Rule => ("when", spec["of"].as_str().and_then(|of| of.parse().ok())),
+        Kind::Rule => ("condition", spec["object_kind"].as_str().and_then(|of| of.parse().ok())),
         Kind::Schedule => ("systems", Some(Kind::System)),
         _ => return Ok(()),
     };
@@ -22,7 +22,9 @@ pub(super) fn check_conditions(kind: Kind, spec: &Value) -> Result<(), Failure> 
         return Err(Failure::invalid(format!("{field}: the condition is empty; to select every {of}, write '*'")));
     }
     if conditions.iter().any(|condition| is_password(&condition.path)) {
-        return Err(Failure::invalid(format!("{field}: a condition cannot test cloud.password; use a tag instead")));
+        return Err(Failure::invalid(format!(
+            "{field}: a condition cannot test vm.cloud_init.password; use a tag instead"
+        )));
     }
     Ok(())
 }
@@ -30,7 +32,7 @@ pub(super) fn check_conditions(kind: Kind, spec: &Value) -> Result<(), Failure> 
 /// Whether a path leads to the password hash of a system. The services that evaluate a condition see that hash, so the
 /// selected systems would reveal it letter by letter.
 fn is_password(path: &str) -> bool {
-    matches!(path.split('.').collect::<Vec<_>>()[..], ["spec", "cloud" | "*", "password" | "*"])
+    matches!(path.split('.').collect::<Vec<_>>()[..], ["spec", "vm" | "*", "cloud_init" | "*", "password" | "*"])
 }
 
 #[cfg(test)]
@@ -42,17 +44,17 @@ mod tests {
     #[test]
     fn an_invalid_condition_is_rejected_before_it_is_declared() {
         let refused = |kind, spec| check_conditions(kind, &spec).expect_err("refused").message;
-        let said = refused(Kind::Rule, json!({"of": "system", "when": "memry>=1GiB"}));
-        assert!(said.starts_with("when: a system has no \"memry\"; it has name"), "{said}");
+        let said = refused(Kind::Rule, json!({"object_kind": "system", "condition": "memry>=1GiB"}));
+        assert!(said.starts_with("condition: a system has no \"memry\"; it has name"), "{said}");
         assert!(refused(Kind::Schedule, json!({"systems": " "})).contains("write '*'"));
-        for path in ["spec.cloud.password", "spec.*.password", "spec.*.*"] {
+        for path in ["spec.vm.cloud_init.password", "spec.vm.*.password", "spec.*.*.*"] {
             assert!(refused(Kind::Schedule, json!({"systems": format!("{path}=$6$a*")})).contains("cannot test"));
         }
         for (kind, spec) in [
-            (Kind::Rule, json!({"of": "node", "when": "cpu>=90"})),
+            (Kind::Rule, json!({"object_kind": "node", "condition": "cpu>=90"})),
             (Kind::Schedule, json!({"systems": "*"})),
-            (Kind::Rule, json!({"of": "nothing", "when": "x=1"})),
-            (Kind::Network, json!({"when": "x=1"})),
+            (Kind::Rule, json!({"object_kind": "nothing", "condition": "x=1"})),
+            (Kind::Network, json!({"condition": "x=1"})),
         ] {
             check_conditions(kind, &spec).expect("no matter of conditions");
         }

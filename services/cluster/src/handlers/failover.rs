@@ -53,14 +53,14 @@ impl App {
 }
 
 fn failover(state: &State) -> Failover {
-    let (arming, mut unheard) = (state.arming(), BTreeMap::<Name, u32>::new());
+    let (arming, mut unreachable) = (state.arming(), BTreeMap::<Name, u32>::new());
     let name = |uid| state.get(uid).map(|node| node.name.clone());
     let resting = state.leases().values().filter(|lease| arming.disarmed_until.is_none() && lease.term <= arming.floor);
     for node in resting.filter_map(|lease| name(lease.holder?)) {
-        *unheard.entry(node).or_default() += 1;
+        *unreachable.entry(node).or_default() += 1;
     }
     let systems = state.objects(Kind::System).filter_map(|record| match &record.spec {
-        Spec::System(spec) if spec.is_to_run_anywhere() => Some(FloatingSystem {
+        Spec::System(spec) if record.runtime.is_on() => Some(FloatingSystem {
             name: record.name.clone(),
             node: spec.node.clone(),
             has_lease: state.lease(record.uid).is_some_and(|lease| lease.holder.is_some()),
@@ -70,6 +70,6 @@ fn failover(state: &State) -> Failover {
     });
     let mut systems: Vec<FloatingSystem> = systems.collect();
     systems.sort_by(|a, b| a.name.cmp(&b.name));
-    let unheard = unheard.into_iter().map(|(node, systems)| UnheardNode { node, systems }).collect();
-    Failover { disarmed_until_ms: arming.disarmed_until.map(|until| until.0), systems, unheard }
+    let unreachable = unreachable.into_iter().map(|(node, systems)| UnheardNode { node, systems }).collect();
+    Failover { disarmed_until_ms: arming.disarmed_until.map(|until| until.0), systems, unreachable }
 }

@@ -26,7 +26,7 @@ pub(super) async fn list(app: Arc<App>, call: Call<List>, sink: Sink<List>) -> R
     let share = app.shares.of(&call.caller);
     let _listing = share.listing().await?;
     let (mut views, index) = app.database.list(call.request.kind.into_iter().collect()).await?;
-    let here = call.request.here;
+    let here = call.request.local;
     let viewer = Viewer::new(&call.caller);
     views = views.into_iter().filter_map(|view| viewer.show(view).within(here)).collect();
     views.retain(|view| selectors.iter().all(|selector| selector.matches(view)));

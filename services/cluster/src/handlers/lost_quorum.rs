@@ -56,7 +56,7 @@ pub(super) async fn record_down<M: Method>(app: &App, call: &Call<M>, name: &Nam
         return Ok(());
     }
     let evidence = "it does not answer, and an operator has confirmed that it is off".to_owned();
-    let verdict = Action::Verdict { node, standing: NodeStanding::Down, evidence, unsaid: 0 };
+    let verdict = Action::Verdict { node, state: NodeStanding::Down, evidence, omitted: 0 };
     let by = (app.actor(&call.caller, &call.context), call.context.id.clone());
     let outcome = crate::failover::order(&app.proposals, &app.database, by, &verdict).await?;
     // After a conflict, the leader has recorded the same.

@@ -13,10 +13,7 @@ use acp_wire_api::{
         RestoreSystem, ShutdownNode, UndrainNode,
     },
 };
-use acp_wire_model::{
-    maintenance::{Maintenance, MaintenanceAction},
-    node::NodeSpec,
-};
+use acp_wire_model::maintenance::{Maintenance, MaintenanceAction, MaintenanceState};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -72,11 +69,9 @@ pub(super) async fn restore_system(app: Arc<App>, call: Call<RestoreSystem>) -> 
 
 /// Rejects a patch of a node that changes its maintenance. Otherwise the scope `write` would be enough to reboot a host.
 pub(super) fn keeps_maintenance(patch: &Value) -> Result<(), Failure> {
-    match ["maintenance", "maintenance_failure", "ended_turn"].into_iter().find(|field| patch.get(field).is_some()) {
+    match patch.get("maintenance") {
         None => Ok(()),
-        Some(field) => {
-            Err(Failure::invalid(format!("{field}: this field cannot be changed directly; see: acpctl node --help")))
-        }
+        Some(_) => Err(Failure::invalid("maintenance: this field cannot be changed directly; see: acpctl node --help")),
     }
 }
 
@@ -90,7 +85,7 @@ impl App {
         &self,
         name: &Name,
         by: &str,
-        change: impl Fn(&NodeRecord) -> Result<NodeSpec, Failure> + Sync,
+        change: impl Fn(&NodeRecord) -> Result<MaintenanceState, Failure> + Sync,
     ) -> Result<MaintenanceReply, Failure> {
         self.reach(Some(self.hubs.read_index().await?)).await?;
         let specs = &self.maintainer.specs;

@@ -2,38 +2,31 @@
 
 use std::{sync::Arc, time::Duration};
 
-use acp_base::{ByteSize, Change, Code, Failure, Name, Uid, sentence};
-use acp_core_cdb::{Key, SlotView, View, check_patch_keys, check_spec_keys, limits::ENTRY_BYTES_MAX};
+use acp_base::{Change, Code, Failure, Name, Uid, sentence};
+use acp_core_cdb::{Key, View, check_patch_keys, check_spec_keys, limits::ENTRY_BYTES_MAX};
 use acp_core_system::seed;
 use acp_io_daemon::{Call, Caller, boot_now, new_uid};
 use acp_wire_api::{
     Method,
     cluster::{
-        Create, CreateRequest, Delete, DeleteReply, DeleteRequest, Get, GetReply, GetRequest, GiveSystem,
-        GiveSystemRequest, Note, NoteRequest, Rename, RenameRequest, Replace, ReplaceRequest, Update, UpdateRequest,
+        AssignSystem, AssignSystemRequest, Create, CreateRequest, Delete, DeleteReply, DeleteRequest, Get, GetReply,
+        GetRequest, Note, NoteRequest, Rename, RenameRequest, Replace, ReplaceRequest, Update, UpdateRequest,
         WriteReply,
     },
     hub::Proposal,
 };
 use acp_wire_model::{
     Kind,
-    cpu_feature::CpuFeature,
-    cpu_model::CpuModel,
     entry::Action,
-    machine_type::MachineType,
     merge,
-    node::NodeStatus,
     notes::without_notes,
-    object::Facet,
     resource::{conceal, has_secrets},
+    runtime::Power,
     system::{DiskSpec, SystemSpec, SystemState},
 };
 use serde::Deserialize as _;
 use serde_json::{Value, json, to_value};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep},
-};
+use tokio::{sync::oneshot, time::sleep};
 
 use super::{
     App,
@@ -52,12 +45,6 @@ const TROUBLE_MIN: Duration = Duration::from_millis(500);
 /// Maximum time that a write waits until its entry arrives here.
 const APPLY_MAX: Duration = Duration::from_secs(10);
 
-/// Maximum time that a new system waits for the probe of its node, which takes some seconds after the node has started.
-const PROBE_MAX: Duration = Duration::from_secs(10);
-
-/// Pause between two checks of that probe.
-const PROBE_LOOK_EVERY: Duration = Duration::from_millis(100);
-
 /// Space in an entry for everything except the spec or patch.
 const ENTRY_FRAME_BYTES: usize = 4 << 10;
 
@@ -72,10 +59,10 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteRep
     app.wait_for_probe(kind, &spec).await?;
     if kind == Kind::System
         && spec.is_object()
-        && spec["cpu_model"].is_null()
+        && spec["vm"]["cpu_model"].is_null()
         && let Some(model) = app.placer.cpu_model(&name, &spec).await?
     {
-        spec["cpu_model"] = json!(model);
+        spec["vm"]["cpu_model"] = json!(model);
     }
     if kind == Kind::Repository && spec.is_object() && spec["key"].is_null() {
         spec["key"] = json!(random_key()?);
@@ -85,9 +72,9 @@ pub(super) async fn create(app: Arc<App>, call: Call<Create>) -> Result<WriteRep
     check_time_zone(kind, &spec)?;
     let host = app.check_host(kind, &spec).await?;
     if let Some(newest) = host.and_then(|host| host.machine_newest)
-        && spec["machine"].is_null()
+        && spec["vm"]["machine"].is_null()
     {
-        spec["machine"] = json!(newest);
+        spec["vm"]["machine"] = json!(newest);
     }
     let action = Action::Create { kind, name, uid: uid.unwrap_or_else(new_uid), spec };
     app.propose(&call, &action).await.map(write_reply)
@@ -101,7 +88,8 @@ pub(super) fn random_key() -> Result<String, Failure> {
 }
 
 pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<WriteReply, Failure> {
-    let UpdateRequest { kind, uid, mut patch, if_version } = call.request.clone();
+    let UpdateRequest { kind, uid, mut patch, runtime, if_version } = call.request.clone();
+    runtime.iter().try_for_each(|patch| super::runtime::check_patch(&call.caller, kind, patch))?;
     check_patch_keys(kind, &patch)?;
     if has_secrets(kind, &patch) {
         let revealed = app.database.look(move |state| {
@@ -111,7 +99,7 @@ pub(super) async fn update(app: Arc<App>, call: Call<Update>) -> Result<WriteRep
         patch = revealed.await?;
     }
     app.check_patch(&call.caller, kind, uid, &patch).await?;
-    let written = app.propose(&call, &Action::Update { kind, uid, patch, if_version }).await?;
+    let written = app.propose(&call, &Action::Update { kind, uid, patch, runtime, if_version }).await?;
     Ok(reply_for(&call.caller, kind, written))
 }
 
@@ -123,7 +111,7 @@ pub(super) async fn replace(app: Arc<App>, call: Call<Replace>) -> Result<WriteR
     app.reach(Some(app.hubs.read_index().await?)).await?;
     let patch = app.database.look(move |state| state.replacement(kind, uid, &spec)).await??;
     app.check_patch(&call.caller, kind, uid, &patch).await?;
-    let written = app.propose(&call, &Action::Update { kind, uid, patch, if_version }).await?;
+    let written = app.propose(&call, &Action::Update { kind, uid, patch, runtime: None, if_version }).await?;
     Ok(reply_for(&call.caller, kind, written))
 }
 
@@ -144,8 +132,10 @@ pub(super) fn is_running(system: &View) -> bool {
 /// Rejects cloud-init user data that a guest would not understand at its first start. This is not a rule of the log,
 /// because cloud-init changes with its versions.
 pub(super) fn check_first_boot(kind: Kind, spec: &Value) -> Result<(), Failure> {
-    match spec["cloud"]["user_data"].as_str().filter(|_| kind == Kind::System) {
-        Some(text) => seed::check_user_data(text).map_err(|why| Failure::invalid(format!("cloud.user_data: {why}"))),
+    match spec["vm"]["cloud_init"]["user_data"].as_str().filter(|_| kind == Kind::System) {
+        Some(text) => {
+            seed::check_user_data(text).map_err(|reason| Failure::invalid(format!("vm.cloud_init.user_data: {reason}")))
+        }
         None => Ok(()),
     }
 }
@@ -153,9 +143,9 @@ pub(super) fn check_first_boot(kind: Kind, spec: &Value) -> Result<(), Failure> 
 /// Rejects an unknown time zone. This is checked here because the log must not depend on files of a host.
 pub(super) fn check_time_zone(kind: Kind, spec: &Value) -> Result<(), Failure> {
     let is_known = |zone| jiff::tz::TimeZone::get(zone).is_ok_and(|zone| !zone.is_unknown());
-    match spec["time_zone"].as_str().filter(|_| kind == Kind::System) {
+    match spec["vm"]["time_zone"].as_str().filter(|_| kind == Kind::System) {
         Some(zone) if !is_known(zone) => Err(Failure::invalid(format!(
-            "time_zone: {zone:?} is not in the package tzdata of this node; give a name like Europe/Oslo; to list all: timedatectl \
+            "vm.time_zone: {zone:?} is not in the package tzdata of this node; give a name like Europe/Oslo; to list all: timedatectl \
              list-timezones"
         ))),
         _ => Ok(()),
@@ -197,8 +187,8 @@ pub(super) async fn note(app: Arc<App>, call: Call<Note>) -> Result<DeleteReply,
     Ok(DeleteReply { index: written.index })
 }
 
-pub(super) async fn give_system(app: Arc<App>, call: Call<GiveSystem>) -> Result<WriteReply, Failure> {
-    let GiveSystemRequest { uid: system, to, version, why } = call.request.clone();
+pub(super) async fn assign_system(app: Arc<App>, call: Call<AssignSystem>) -> Result<WriteReply, Failure> {
+    let AssignSystemRequest { uid: system, to, version, reason } = call.request.clone();
     let here = app.here();
     let known = app.database.look(move |state| {
         let here = state.find(Kind::Node, here.as_str()).map(|node| node.uid);
@@ -206,19 +196,21 @@ pub(super) async fn give_system(app: Arc<App>, call: Call<GiveSystem>) -> Result
     });
     let (from, term) = known.await?;
     let from = from.ok_or_else(|| Failure::unavailable("the cluster log does not contain this node yet"))?;
-    app.propose(&call, &Action::Move { system, from, to, version, term, replica: None, why }).await.map(write_reply)
+    app.propose(&call, &Action::Move { system, from, to, version, term, replica: None, is_migration: true, reason })
+        .await
+        .map(write_reply)
 }
 
 pub(super) async fn get(app: Arc<App>, call: Call<Get>) -> Result<GetReply, Failure> {
-    let GetRequest { kind, name, uid, node, min_index, linearizable, here, uids } = call.request;
+    let GetRequest { kind, name, uid, node, min_index, linearizable, local, uids } = call.request;
     let key = key(name, uid, node)?;
     if linearizable {
         app.reach(Some(app.hubs.read_index().await?)).await?;
     }
     app.reach(min_index).await?;
-    let ObjectLookup { view, index, node, left_version } = app.database.get_as(kind, key, uids).await?;
-    let view = Viewer::new(&call.caller).show(view).within(here).ok_or_else(not_here)?;
-    Ok(GetReply { object: view.to_object(boot_now()), index, node, left_version })
+    let ObjectLookup { view, index, node, moved_at_version } = app.database.get_as(kind, key, uids).await?;
+    let view = Viewer::new(&call.caller).show(view).within(local).ok_or_else(not_here)?;
+    Ok(GetReply { object: view.to_object(boot_now()), index, node, moved_at_version })
 }
 
 /// Error for an object that only other nodes report.
@@ -248,6 +240,8 @@ pub(super) struct WriteOutcome {
     pub(super) uid: Uid,
     /// Spec after the write; null after a deletion.
     pub(super) spec: Value,
+    /// Power intent of a floating system after the write.
+    pub(super) power: Option<Power>,
 }
 
 impl App {
@@ -263,10 +257,12 @@ impl App {
             | Action::Rename { kind, uid, .. }
             | Action::Delete { kind, uid, .. }
             | Action::Note { kind, uid, .. } => (*kind, *uid),
-            Action::Move { system, .. } => (Kind::System, *system),
+            Action::Move { system, .. } | Action::Power { system, .. } => (Kind::System, *system),
             _ => return Err(Failure::internal("this method accepts changes of declared objects only")),
         };
-        check_declares(&call.caller, kind)?;
+        if !matches!(action, Action::Power { .. }) {
+            check_declares(&call.caller, kind)?;
+        }
         keeps_nodes(action)?;
         if is_writer(&call.caller) {
             // An admin may have changed the object on another node a moment ago.
@@ -304,7 +300,9 @@ impl App {
         }
         applied?;
         let record = self.database.written(index, uid).await?;
-        Ok(WriteOutcome { index, uid, spec: record.map(|record| Value::clone(&record.value)).unwrap_or_default() })
+        let (spec, power) =
+            record.map(|record| (Value::clone(&record.value), record.runtime.power)).unwrap_or_default();
+        Ok(WriteOutcome { index, uid, spec, power })
     }
 
     /// Checks the parts of a patch that the log cannot check.
@@ -323,7 +321,9 @@ impl App {
         self.check_disk_growth(uid, patch).await?;
         check_disk_progress(caller, patch)?;
         let changes = |fields: &[&str]| fields.iter().any(|field| patch.get(field).is_some());
-        if changes(&["cpus", "memory_bytes", "machine", "cpu_model", "cpu_features", "node", "of", "when", "systems"]) {
+        let changes_hardware =
+            ["machine", "cpu_model", "cpu_features"].iter().any(|field| patch["vm"].get(field).is_some());
+        if changes_hardware || changes(&["cpus", "memory_bytes", "node", "object_kind", "condition", "systems"]) {
             // If the object does not exist, the log rejects the entry.
             let known = self.database.get(kind, Key::Uid(uid)).await.ok().and_then(|found| found.view.record);
             let mut after = known.map(|record| Value::clone(&record.value)).unwrap_or_default();
@@ -350,6 +350,7 @@ impl App {
             index: record.version,
             uid: record.uid,
             spec: Value::clone(&record.value),
+            power: record.runtime.power,
         }))
     }
 
@@ -387,72 +388,20 @@ impl App {
         if is_alone { Ok(self.here()) } else { self.placer.place(name, spec).await }
     }
 
-    /// Waits while the node of a new system probes its QEMU. The result determines the machine type and the CPU model.
-    async fn wait_for_probe(&self, kind: Kind, spec: &Value) -> Result<(), Failure> {
-        let until = Instant::now() + PROBE_MAX;
-        while self.check_host(kind, spec).await?.is_some_and(|host| host.accelerator.is_empty())
-            && Instant::now() < until
-        {
-            sleep(PROBE_LOOK_EVERY).await;
-        }
-        Ok(())
-    }
-
-    /// Returns the status of a new system's node. Rejects a spec that the node can never fulfil: more processors or
-    /// memory than it has, or a machine type or CPU model that it does not support. This is checked here because the log does
-    /// not contain properties of hosts. If a node has not reported yet, the check happens when the system starts.
-    pub(super) async fn check_host(&self, kind: Kind, spec: &Value) -> Result<Option<NodeStatus>, Failure> {
-        let Some(node) = spec["node"].as_str().filter(|_| kind == Kind::System) else { return Ok(None) };
-        let known = self.database.get(Kind::Node, Key::Name(node.to_owned())).await;
-        let Ok(ObjectLookup { view: known, .. }) = known else { return Ok(None) };
-        let read = |slot: &SlotView| serde_json::from_str::<NodeStatus>(slot.data.text()).ok();
-        let Some(host) = known.slots.iter().filter(|slot| slot.facet == Facet::Status).find_map(read) else {
-            return Ok(None);
-        };
-        let most = u64::from(host.cpus);
-        if let Some(cpus) = spec["cpus"].as_u64().filter(|cpus| *cpus > most && most > 0) {
-            return Err(Failure::invalid(format!("cpus is {cpus}, but node {node} has only {most}")));
-        }
-        if let Some(memory) = spec["memory_bytes"].as_u64().filter(|bytes| *bytes > host.memory_bytes) {
-            let (memory, has) = (ByteSize(memory), ByteSize(host.memory_bytes));
-            return Err(Failure::invalid(format!("memory is {memory}, but node {node} has only {has}")));
-        }
-        let machine = spec["machine"].as_str().and_then(|machine| machine.parse::<MachineType>().ok());
-        if let (Some(machine), Some(oldest), Some(newest)) = (machine, host.machine_oldest, host.machine_newest)
-            && !(oldest..=newest).contains(&machine)
-        {
-            let text = format!(
-                "machine: the QEMU of node {node} does not support {machine}; it supports {oldest} to {newest}"
-            );
-            return Err(Failure::precondition(text));
-        }
-        let model = spec["cpu_model"].as_str().and_then(|model| model.parse::<CpuModel>().ok());
-        if let Some((wanted, best)) = model.zip(host.cpu_model).filter(|(wanted, best)| best < wanted) {
-            let text = format!("cpu_model: node {node} {} ({})", best.lacks(wanted), host.cpu_model_reason);
-            return Err(Failure::precondition(text));
-        }
-        let features: Vec<CpuFeature> = serde_json::from_value(spec["cpu_features"].clone()).unwrap_or_default();
-        if let Some(feature) = host.cpu_model.and(CpuFeature::first_missing(&features, &host.cpu_features)) {
-            let has = if host.cpu_features.is_empty() { "none".to_owned() } else { host.cpu_features.join(", ") };
-            return Err(Failure::precondition(format!("cpu_features: node {node} lacks {feature}; it has {has}")));
-        }
-        Ok(Some(host))
-    }
-
     /// Rejects a write if its entry could not be stored here. The problem is over as soon as an entry is stored.
     fn has_room(&self) -> Result<(), Failure> {
         self.store.has_room().map_err(|error| {
             let text = sentence(&error);
-            self.following.trouble(text.clone());
+            self.following.problem(text.clone());
             Failure::new(Code::ResourceExhausted, text)
         })
     }
 
     /// Waits until the entry is applied here. An error only concerns this replica: the write is in the log.
     async fn applied(&self, index: u64) -> Result<(), Failure> {
-        let late = |why: String| {
+        let late = |reason: String| {
             Failure::unavailable(format!(
-                "the change is entry {index} of the log, but this replica does not have it yet: {why}"
+                "the change is entry {index} of the log, but this replica does not have it yet: {reason}"
             ))
             .changed(Change::Unknown)
         };
@@ -463,13 +412,13 @@ impl App {
         tokio::select! {
             biased;
             reached = self.database.reach(index) => reached.map_err(|failure| late(failure.message)),
-            trouble = troubled => Err(late(trouble)),
+            problem = troubled => Err(late(problem)),
             () = sleep(APPLY_MAX) => Err(late(format!("it did not arrive within {APPLY_MAX:?}"))),
         }
     }
 }
 
-pub(super) fn write_reply(WriteOutcome { index, uid, spec }: WriteOutcome) -> WriteReply {
+pub(super) fn write_reply(WriteOutcome { index, uid, spec, .. }: WriteOutcome) -> WriteReply {
     WriteReply { uid, index, spec }
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn rank(app: Arc<App>, call: Call<RankNodes>) -> Result<RankNod
     let ranked = place::rank(&view, system);
     let reasons = place::explain(&ranked);
     let ranked =
-        ranked.into_iter().zip(reasons).map(|((name, share), why)| RankedNode { name, fits: share.is_ok(), why });
+        ranked.into_iter().zip(reasons).map(|((name, share), reason)| RankedNode { name, fits: share.is_ok(), reason });
     let moves = moves(&app, &name).await?;
     let limit = move |state: &State| describe_limit(state, state.find(Kind::System, name.as_str())?, wall_now());
     let failover_limit = app.database.look(limit).await?;
@@ -96,10 +96,12 @@ impl App {
     /// Rejects the field `only` in a spec or patch if the node named there does not match it, or if no node does. Otherwise
     /// a typo would go unnoticed until a failover finds no node.
     pub(super) async fn check_only(&self, kind: Kind, spec: &Value) -> Result<(), Failure> {
-        let Some(only) = spec["only"].as_str().filter(|_| kind == Kind::System).map(str::to_owned) else {
+        let Some(only) =
+            spec["placement"]["node_selector"].as_str().filter(|_| kind == Kind::System).map(str::to_owned)
+        else {
             return Ok(());
         };
-        node_filter::check(&only).map_err(|why| Failure::invalid(format!("only: {why}")))?;
+        node_filter::check(&only).map_err(|reason| Failure::invalid(format!("only: {reason}")))?;
         let named = spec["node"].as_str().map(str::to_owned);
         let refusals = move |state: &State| {
             let nodes =
@@ -113,10 +115,11 @@ impl App {
             self.reach(Some(self.hubs.read_index().await?)).await?;
         }
         let refusals = self.database.look(refusals).await?;
-        let Some((first, _why)) = refusals.first().cloned() else { return Ok(()) };
-        let ranked: Vec<_> = refusals.into_iter().map(|(node, why)| (node, Err(RejectReason::Tags(why)))).collect();
-        let why = place::refusals(&ranked).join("; ");
-        Err(Failure::precondition(format!("only: {why}; to tag a node: acpctl node set {first} --tag TAG=VALUE")))
+        let Some((first, _reason)) = refusals.first().cloned() else { return Ok(()) };
+        let ranked: Vec<_> =
+            refusals.into_iter().map(|(node, reason)| (node, Err(RejectReason::Tags(reason)))).collect();
+        let reason = place::refusals(&ranked).join("; ");
+        Err(Failure::precondition(format!("only: {reason}; to tag a node: acpctl node set {first} --tag TAG=VALUE")))
     }
 }
 
@@ -127,9 +130,9 @@ fn is_move(entry: &Entry) -> bool {
 }
 
 fn to_past_move(state: &State, entry: Entry) -> Option<PastMove> {
-    let Action::Move { from, to, why, .. } = entry.action else { return None };
+    let Action::Move { from, to, reason, .. } = entry.action else { return None };
     let name = |node: Uid| state.get(node).map_or_else(|| node.tail(ID_DIGITS), |node| node.name.to_string());
-    Some(PastMove { index: entry.index, time_ms: entry.time.0, from: name(from), to: name(to), why })
+    Some(PastMove { index: entry.index, time_ms: entry.time.0, from: name(from), to: name(to), reason })
 }
 
 /// Answers a what-if question, on a separate thread, because there may be very many systems.
@@ -143,13 +146,13 @@ pub(super) async fn ask_what_if(app: Arc<App>, call: Call<WhatIf>) -> Result<Wha
 }
 
 fn outcome(thought: place::Outcome) -> Outcome {
-    let place::Outcome { change, goes, stays } = thought;
+    let place::Outcome { change, migrations, unmovable } = thought;
     // Systems that cannot be placed for the same reason are grouped.
-    let stays = by_reason(stays.into_iter().map(|stay| (stay.system, (stay.why, stay.may_wait))));
-    let homeless = |(systems, (why, may_wait))| UnplaceableSystems { systems, why, may_wait };
+    let unmovable = by_reason(unmovable.into_iter().map(|stay| (stay.system, (stay.reason, stay.may_wait))));
+    let homeless = |(systems, (reason, may_wait))| UnplaceableSystems { systems, reason, may_wait };
     Outcome {
         change: change.to_string(),
-        goes: goes.into_iter().map(|(system, to)| PlannedMove { system, to }).collect(),
-        stays: stays.into_iter().map(homeless).collect(),
+        migrations: migrations.into_iter().map(|(system, to)| PlannedMove { system, to }).collect(),
+        unmovable: unmovable.into_iter().map(homeless).collect(),
     }
 }

@@ -98,8 +98,14 @@ impl App {
             _ => {}
         }
         let Some(mut spec) = spec else {
-            let loses = KindInfo::of(kind).map(|about| about.loses.to_owned()).filter(|loses| !loses.is_empty());
-            return Ok(ObjectPlan { after: None, changes: vec![], restart: vec![], loses: Vec::from_iter(loses) });
+            let data_loss =
+                KindInfo::of(kind).map(|about| about.data_loss.to_owned()).filter(|data_loss| !data_loss.is_empty());
+            return Ok(ObjectPlan {
+                after: None,
+                changes: vec![],
+                restart: vec![],
+                data_loss: Vec::from_iter(data_loss),
+            });
         };
         let mut changes =
             changes(kind, before.as_ref().map_or_else(|| json!({}), |old| Value::clone(&old.value)), &spec);
@@ -109,12 +115,12 @@ impl App {
         }
         let systems = before.as_deref().and_then(system).zip(after.as_deref().and_then(system));
         let restart = systems.filter(|_| runs).map(|(old, new)| new.restart_reasons(old)).unwrap_or_default();
-        let mut loses = systems.map(|(old, new)| detached(old, new)).unwrap_or_default();
+        let mut data_loss = systems.map(|(old, new)| detached(old, new)).unwrap_or_default();
         if let (Kind::Provider, Some(old), Some(new)) = (kind, before, after) {
-            loses.extend(self.database.look(move |state| unlinked(state, &old, &new)).await?);
+            data_loss.extend(self.database.look(move |state| unlinked(state, &old, &new)).await?);
         }
         conceal(kind, &mut spec);
-        Ok(ObjectPlan { after: Some(spec), changes, restart, loses })
+        Ok(ObjectPlan { after: Some(spec), changes, restart, data_loss })
     }
 
     /// Checks a new object. Removes the node from the spec of a system that placement will find one for.

@@ -45,7 +45,7 @@ async fn prepare(app: &App, request: &PromoteReplicaRequest) -> Result<(Name, Ac
     let replica = app.database.get_as(Kind::Replica, key(Some(format!("{target}/{name}")), None, None)?, false).await?;
     let status = replica.view.to_object(boot_now()).status_as::<ReplicaStatus>();
     let status = status.filter(|status| status.system_uid == system.uid);
-    let state = status.and_then(|status| Some((status.restore_point?, status.taken_ms?, status.places)));
+    let state = status.and_then(|status| Some((status.restore_point?, status.taken_ms?, status.volume_ids)));
     let incomplete = || Failure::precondition(format!("{target} has no complete replica of {name}"));
     let (restore_point, taken_ms, places) = state.ok_or_else(incomplete)?;
     if expected.is_some_and(|expected| expected != restore_point) {
@@ -67,9 +67,12 @@ async fn prepare(app: &App, request: &PromoteReplicaRequest) -> Result<(Name, Ac
     });
     let to = to.await?.ok_or_else(|| Failure::precondition(format!("node {target} is not online")))?;
     let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;
-    let why = format!("its node has failed; it continues from the replica of {}", WallTime(taken_ms));
+    let reason = format!("its node has failed; it continues from the replica of {}", WallTime(taken_ms));
     let (version, replica) = (system.version, Some(restore_point));
-    Ok((spec.node, Action::Move { system: system.uid, from, to, version, term: None, replica, why }))
+    Ok((
+        spec.node,
+        Action::Move { system: system.uid, from, to, version, term: None, replica, is_migration: false, reason },
+    ))
 }
 
 /// Checks that the target has no other volumes with the names of the system's disks.

@@ -41,11 +41,11 @@ impl App {
             let (place, node) = (name.clone(), (!pool.shared).then(|| system.node.clone()));
             let declared_bytes = self.database.look(move |state| declared_bytes(state, &place, node.as_ref())).await?;
             check_provisioning(
-                stats.promised_bytes.max(declared_bytes).saturating_add(more_bytes),
+                stats.provisioned_bytes.max(declared_bytes).saturating_add(more_bytes),
                 stats.capacity_bytes,
                 limit.get(),
             )
-            .map_err(|why| Failure::precondition(format!("cannot enlarge a disk in pool {name}: {why}")))?;
+            .map_err(|reason| Failure::precondition(format!("cannot enlarge a disk in pool {name}: {reason}")))?;
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ impl Viewer {
     pub(crate) fn show(&self, view: View) -> View {
         // A clone of a container needs its variables and files. Those who may clone it also get its disks.
         let has_no_password = view.kind == Kind::System
-            && view.record.as_ref().is_some_and(|record| record.value["cloud"]["password"].is_null());
+            && view.record.as_ref().is_some_and(|record| record.value["vm"]["cloud_init"]["password"].is_null());
         let may_clone = || self.0.check("this", Access { scope: Scope::Write, callers: &[] }).is_ok();
         if self.sees_secrets(view.kind) || (has_no_password && may_clone()) { view } else { view.concealed() }
     }

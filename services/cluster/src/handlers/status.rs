@@ -14,8 +14,8 @@ pub(super) async fn status(app: Arc<App>, _call: Call<GetStatus>) -> Result<Stat
     let standing = app.database.standing().await?;
     let told = app.following.status();
     let (Some(cluster), Some(epoch)) = (standing.cluster, standing.epoch) else {
-        let why = if standing.stalled.is_empty() { told.degraded } else { standing.stalled };
-        return Err(Failure::unavailable(format!("this replica has no cluster log yet: {why}")));
+        let reason = if standing.stalled.is_empty() { told.degraded } else { standing.stalled };
+        return Err(Failure::unavailable(format!("this replica has no cluster log yet: {reason}")));
     };
     let (node_uid, node) = {
         let peers = app.peers.borrow();
@@ -35,7 +35,7 @@ pub(super) async fn status(app: Arc<App>, _call: Call<GetStatus>) -> Result<Stat
         store_bytes: app.store.bytes(),
         stalled: standing.stalled,
         source: told.source.map(|source| source.to_string()).unwrap_or_default(),
-        heard_ms: heard,
+        contact_age_ms: heard,
         degraded: told.degraded,
         feature_level: standing.feature_level,
         anchor: app.store.anchor().await.map_err(|error| read_failure(&error))?.index,

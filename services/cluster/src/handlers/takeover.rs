@@ -57,7 +57,10 @@ async fn prepare(app: &App, request: &TakeOverSystemRequest) -> Result<(Name, Ac
     }
     check_volumes(app, &name, &target).await?;
     let from = found.node.ok_or_else(|| Failure::internal(format!("system {name} has no node")))?;
-    let why = format!("its node has failed; it continues from the backup of {}", WallTime(label.taken_ms));
+    let reason = format!("its node has failed; it continues from the backup of {}", WallTime(label.taken_ms));
     let (version, replica) = (system.version, Some(label.restore_point));
-    Ok((spec.node, Action::Move { system: system.uid, from, to, version, term: None, replica, why }))
+    Ok((
+        spec.node,
+        Action::Move { system: system.uid, from, to, version, term: None, replica, is_migration: false, reason },
+    ))
 }

@@ -48,7 +48,7 @@ pub(super) async fn watch(app: Arc<App>, call: Call<Watch>, sink: Sink<Watch>) -
         Some(text) => Some(text.parse().map_err(|error: CursorError| Failure::invalid(error.to_string()))?),
     };
     let on_node = request.on_node.then(|| app.peers.borrow().node);
-    let WatchRequest { kinds, without_stats, here, uids, .. } = request;
+    let WatchRequest { kinds, without_stats, local: here, uids, .. } = request;
     let filter = Arc::new(WatchFilter { kinds, without_stats, here, on_node, uids });
     let viewer = Viewer::new(&call.caller);
     let watcher = Watcher { app: Arc::clone(&app), filter, sink, open, viewer };

@@ -38,16 +38,16 @@ impl Maintainer {
             opened => return opened,
         }
         let (view, here) = (self.placer.view().await?, self.here());
-        let mut why = "no online node has the uploaded package; upload it again".to_owned();
+        let mut reason = "no online node has the uploaded package; upload it again".to_owned();
         for (name, _node) in view.nodes().filter(|(name, node)| node.standing == NodeStanding::Online && **name != here)
         {
             match self.copy_package(name, sha256).await {
                 Ok(()) => return self.packages.open(sha256),
                 Err(failure) if failure.code == Code::NotFound => {}
-                Err(failure) => why = format!("cannot copy the package from {name}: {}", failure.message),
+                Err(failure) => reason = format!("cannot copy the package from {name}: {}", failure.message),
             }
         }
-        Err(Failure::precondition(why))
+        Err(Failure::precondition(reason))
     }
 
     async fn copy_package(&self, from: &Name, sha256: &str) -> Result<(), Failure> {

@@ -21,8 +21,7 @@ use acp_wire_api::{
 use acp_wire_model::{
     Kind,
     job::{Job, JobState},
-    maintenance::{Maintenance, MaintenanceAction, MovedSystem},
-    node::NodeSpec,
+    maintenance::{Maintenance, MaintenanceAction, MaintenanceState, MovedSystem},
 };
 use futures_util::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep};
@@ -62,9 +61,9 @@ impl Maintainer {
             match self.target(&view, &system).await {
                 Ok(to) => {
                     view.put_on(&system, &to);
-                    plan.goes.push(PlannedMove { system: system.name, to });
+                    plan.migrations.push(PlannedMove { system: system.name, to });
                 }
-                Err(failure) => plan.stays.push(remaining(&system, failure.message)),
+                Err(failure) => plan.unmovable.push(remaining(&system, failure.message)),
             }
         }
         Ok(plan)
@@ -85,12 +84,14 @@ impl Maintainer {
     /// Performs one round of a drain, for this version of the node's spec. Returns the pause before the next one.
     pub(super) async fn drain(&self, version: u64, maintenance: &Maintenance) -> Result<Duration, Failure> {
         let tried = self.migrate_all(maintenance).await?;
-        let Drain { observed, stays, .. } = self.progress();
-        if observed == 0 && (may_have_room_yet(stays.len(), tried) || (maintenance.stop && self.is_too_early(&stays))) {
+        let Drain { observed, unmovable, .. } = self.progress();
+        if observed == 0
+            && (may_have_room_yet(unmovable.len(), tried) || (maintenance.stop && self.is_too_early(&unmovable)))
+        {
             return Ok(MEASURED_AFTER);
         }
         if maintenance.stop {
-            let running: Vec<Name> = stays.into_iter().filter(|stay| stay.is_on).map(|stay| stay.system).collect();
+            let running: Vec<Name> = unmovable.into_iter().filter(|stay| stay.is_on).map(|stay| stay.system).collect();
             self.shut_down(maintenance, &running).await?;
         }
         self.progress.send_modify(|progress| progress.observed = version);
@@ -102,7 +103,7 @@ impl Maintainer {
     /// sentences, or `None` if another round is needed.
     pub(super) async fn evacuate(&self, maintenance: &Maintenance) -> Result<Option<Vec<String>>, Failure> {
         let tried = self.migrate_all(maintenance).await?;
-        let stays = self.progress().stays;
+        let stays = self.progress().unmovable;
         if may_have_room_yet(stays.len(), tried) || self.is_too_early(&stays) {
             let mut changes = self.peers.clone();
             changes.mark_unchanged();
@@ -125,7 +126,7 @@ impl Maintainer {
         let systems = self.leaving(maintenance, &self.placer.view().await?);
         // Removes systems from the list that have been migrated by others or deleted.
         self.progress.send_modify(|progress| {
-            progress.stays.retain_mut(|stay| {
+            progress.unmovable.retain_mut(|stay| {
                 let system = systems.iter().find(|system| system.name == stay.system);
                 stay.is_on = system.is_some_and(|system| system.is_on);
                 system.is_some()
@@ -158,7 +159,7 @@ impl Maintainer {
                 Ok(own) => own,
                 Err(ended) => return Ok(Err(ended)),
             };
-            let mut spec: NodeSpec = own.spec.clone();
+            let mut spec: MaintenanceState = own.spec.clone();
             spec.maintenance.iter_mut().for_each(&change);
             self.specs.write(&own, &spec, self.actor()).await.map(|_version| Ok(()))
         };
@@ -169,7 +170,7 @@ impl Maintainer {
     async fn migrate_system(&self, maintenance: &Maintenance, system: &System) {
         let name = &system.name;
         let came_back = self.failed.lock().get(name).copied();
-        let is_listed = self.progress.borrow().stays.iter().any(|stay| stay.system == *name);
+        let is_listed = self.progress.borrow().unmovable.iter().any(|stay| stay.system == *name);
         if is_listed && came_back.is_some_and(|instant| instant.elapsed() < RETRY_AFTER) {
             return;
         }
@@ -189,9 +190,9 @@ impl Maintainer {
             }
         };
         self.progress.send_modify(|progress| {
-            progress.goes.retain(|one| one.system != *name);
-            progress.stays.retain(|one| one.system != *name);
-            progress.stays.extend(left.err().map(|why| remaining(system, why)));
+            progress.migrations.retain(|one| one.system != *name);
+            progress.unmovable.retain(|one| one.system != *name);
+            progress.unmovable.extend(left.err().map(|reason| remaining(system, reason)));
         });
     }
 
@@ -222,14 +223,14 @@ impl Maintainer {
             .await?;
         }
         let going = PlannedMove { system: system.name.clone(), to: to.clone() };
-        self.progress.send_modify(|progress| progress.goes.push(going));
+        self.progress.send_modify(|progress| progress.migrations.push(going));
         let state = match maintenance.action {
             MaintenanceAction::Drain => "drained",
             MaintenanceAction::Reboot | MaintenanceAction::Upgrade => "about to reboot",
             MaintenanceAction::Shutdown => "about to shut down",
         };
-        let why = Some(format!("node {} is {state}; node {to} has room for the system", self.here()));
-        let request = MoveSystemRequest { name: system.name.clone(), to, why };
+        let reason = Some(format!("node {} is {state}; node {to} has room for the system", self.here()));
+        let request = MoveSystemRequest { name: system.name.clone(), to, reason };
         let started = loop {
             match self.hypervisor().call::<MoveSystem>(request.clone()).await {
                 // Other migrations use up the limit.
@@ -237,7 +238,7 @@ impl Maintainer {
                 asked => break asked?,
             }
         };
-        self.ended(started).await.inspect_err(|_why| {
+        self.ended(started).await.inspect_err(|_reason| {
             self.failed.lock().insert(system.name.clone(), Instant::now());
         })
     }
@@ -245,32 +246,36 @@ impl Maintainer {
     /// Returns the first node of the ranking whose hypervisor can run the system. Otherwise returns the reasons of all
     /// nodes in one sentence.
     async fn target(&self, view: &View, system: &System) -> Result<Name, Failure> {
-        let (here, mut why) = (self.here(), Vec::new());
+        let (here, mut reasons) = (self.here(), Vec::new());
         for (node, share) in self.placer.rank(view.clone(), system).into_iter().filter(|(node, _share)| *node != here) {
             if let Err(reason) = share {
-                why.push(format!("{node} {reason}"));
+                reasons.push(format!("{node} {reason}"));
                 continue;
             }
-            let request = MoveSystemRequest { name: system.name.clone(), to: node.clone(), why: None };
+            let request = MoveSystemRequest { name: system.name.clone(), to: node.clone(), reason: None };
             match self.hypervisor().deadline(PLAN_LIMIT).call::<PlanMove>(request).await {
                 Ok(plan) if plan.obstacles.is_empty() => return Ok(node),
-                Ok(plan) => why.extend(plan.obstacles),
+                Ok(plan) => reasons.extend(plan.obstacles),
                 // The system is busy. This is the same for every target.
                 Err(failure) if failure.busy_with.is_some() => return Err(failure),
-                Err(failure) => why.push(format!("{node}: {}", failure.message)),
+                Err(failure) => reasons.push(format!("{node}: {}", failure.message)),
             }
         }
         // A migration that is already running may be the reason why no node has room. Only the hypervisor knows of it.
-        let request = MoveSystemRequest { name: system.name.clone(), to: here, why: None };
+        let request = MoveSystemRequest { name: system.name.clone(), to: here, reason: None };
         if let Err(failure) = self.hypervisor().deadline(PLAN_LIMIT).call::<PlanMove>(request).await
             && failure.busy_with.as_deref() == Some(MIGRATION)
         {
             return Err(failure);
         }
         // Reasons that concern the system itself are the same for every node.
-        why.sort_unstable();
-        why.dedup();
-        Err(Failure::precondition(if why.is_empty() { "there is no other node".to_owned() } else { why.join("; ") }))
+        reasons.sort_unstable();
+        reasons.dedup();
+        Err(Failure::precondition(if reasons.is_empty() {
+            "there is no other node".to_owned()
+        } else {
+            reasons.join("; ")
+        }))
     }
 
     /// Waits for the end of a job, without a time limit. Operators can cancel it.
@@ -290,8 +295,8 @@ fn may_have_room_yet(remaining: usize, tried: usize) -> bool {
     (1..tried).contains(&remaining)
 }
 
-fn remaining(system: &System, why: String) -> RemainingSystem {
-    RemainingSystem { system: system.name.clone(), why, is_on: system.is_on }
+fn remaining(system: &System, reason: String) -> RemainingSystem {
+    RemainingSystem { system: system.name.clone(), reason, is_on: system.is_on }
 }
 
 fn outcome(job: &Job) -> Result<(), Failure> {

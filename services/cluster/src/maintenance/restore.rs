@@ -12,9 +12,7 @@ use acp_io_daemon::wall_now;
 use acp_io_rpc::until;
 use acp_wire_api::{
     cluster::{RestoreSystem, RestoreSystemRequest},
-    hypervisor::{
-        MoveSystem, MoveSystemRequest, PlanMove, ShutdownSystem, ShutdownSystemRequest, StartSystem, SystemRequest,
-    },
+    hypervisor::{MoveSystem, MoveSystemRequest, PlanMove, ShutdownSystem, ShutdownSystemRequest, StartSystem},
 };
 use acp_wire_model::{
     Kind,
@@ -67,10 +65,10 @@ impl Maintainer {
             tracing::warn!(system = %name, %failure, "cannot shut down a system for the drain");
         }
         self.progress.send_modify(|progress| {
-            for stay in progress.stays.iter_mut().filter(|stay| stay.system == *name) {
+            for stay in progress.unmovable.iter_mut().filter(|stay| stay.system == *name) {
                 stay.is_on = result.is_err();
                 if let Err(failure) = &result {
-                    stay.why = format!("{}; {}", stay.why, failure.message);
+                    stay.reason = format!("{}; {}", stay.reason, failure.message);
                 }
             }
         });
@@ -79,7 +77,7 @@ impl Maintainer {
     /// Brings back the systems of a maintenance in their start order, then ends it.
     pub(super) async fn restore(&self, own: &NodeRecord, maintenance: &Maintenance) -> Result<(), Failure> {
         let stopped = maintenance.stopped.iter().filter(|_| !maintenance.stays_drained);
-        let (mut systems, mut trouble) = (Vec::new(), Vec::new());
+        let (mut systems, mut problem) = (Vec::new(), Vec::new());
         for uid in stopped.chain(maintenance.moved.iter().map(|moved| &moved.system)) {
             systems.extend(self.declared(uid.to_string()).await?);
         }
@@ -100,13 +98,13 @@ impl Maintainer {
             if let Err(failure) = answer.and_then(|result| result) {
                 let what =
                     if maintenance.stopped.contains(&uid) { "has not started again" } else { "has not returned" };
-                trouble.push(format!("system {name} on {node} {what}: {}", failure.message));
+                problem.push(format!("system {name} on {node} {what}: {}", failure.message));
             }
         }
         // Tags may have changed meanwhile. The systems must not be started a second time because of that.
         let now = self.own().await?;
         if now.spec.maintenance.as_ref() == Some(maintenance) {
-            self.specs.write(&now, &finish(&now.spec, &trouble, wall_now()), self.actor()).await?;
+            self.specs.write(&now, &finish(&now.spec, &problem, wall_now()), self.actor()).await?;
         }
         Ok(())
     }
@@ -120,14 +118,14 @@ impl Maintainer {
         let Some((ending, DeclaredSystem { uid, name, node: home, .. })) = ending.zip(system) else { return Ok(()) };
         let limit = Instant::now() + READY_LIMIT;
         if ending.stopped.contains(&uid) {
-            let start = || async { self.hypervisor().call::<StartSystem>(SystemRequest { name: name.clone() }).await };
+            let start = || async { self.hypervisor().call::<StartSystem>(name.clone().into()).await };
             self.ended(until(limit, RETRY_PAUSE, "the start of a system", start).await?).await?;
         }
         if !ending.moved.iter().any(|moved| moved.system == uid && moved.to == home) {
             return Ok(());
         }
-        let why = Some(format!("the {} of node {} is over", ending.action.word(), node.name));
-        let request = MoveSystemRequest { name, to: node.name, why };
+        let reason = Some(format!("the {} of node {} is over", ending.action.word(), node.name));
+        let request = MoveSystemRequest { name, to: node.name, reason };
         let depart = || async {
             let obstacles = self.hypervisor().call::<PlanMove>(request.clone()).await?.obstacles;
             if !obstacles.is_empty() {

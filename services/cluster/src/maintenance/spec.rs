@@ -6,7 +6,7 @@ use acp_io_daemon::new_uid;
 use acp_wire_model::{
     Kind,
     entry::{Action, NodeStanding},
-    node::NodeSpec,
+    maintenance::MaintenanceState,
 };
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -23,7 +23,7 @@ pub(crate) struct NodeRecord {
     pub(crate) uid: Uid,
     pub(crate) name: Name,
     pub(crate) version: u64,
-    pub(crate) spec: NodeSpec,
+    pub(crate) spec: MaintenanceState,
     pub(crate) is_online: bool,
 }
 
@@ -50,15 +50,22 @@ impl NodeSpecs {
     ///
     /// # Errors
     /// `Conflict` if the spec has changed since `node` was read.
-    pub(crate) async fn write(&self, node: &NodeRecord, spec: &NodeSpec, actor: String) -> Result<u64, Failure> {
+    pub(crate) async fn write(
+        &self,
+        node: &NodeRecord,
+        spec: &MaintenanceState,
+        actor: String,
+    ) -> Result<u64, Failure> {
         if node.spec == *spec {
             return Ok(node.version);
         }
-        let patch = difference(&json!(node.spec), json!(spec));
-        let action = Action::Update { kind: Kind::Node, uid: node.uid, patch, if_version: Some(node.version) };
+        let (old, new) = (node.spec.clone().into_parts(), spec.clone().into_parts());
+        let patch = difference(&json!(old.0), json!(new.0));
+        let runtime = (old.1 != new.1).then(|| difference(&json!(old.1), json!(new.1)));
+        let action = Action::Update { kind: Kind::Node, uid: node.uid, patch, runtime, if_version: Some(node.version) };
         let by = (actor, new_uid().to_string());
         let ProposalOutcome { index, refused } = order(&self.proposals, &self.database, by, &action).await?;
-        refused.map_or(Ok(index), Err)
+        refused.map_or(Ok(if old.0 == new.0 { node.version } else { index }), Err)
     }
 }
 
@@ -70,7 +77,7 @@ pub(crate) fn read(state: &State, record: &Record) -> Option<NodeRecord> {
         uid: record.uid,
         name: record.name.clone(),
         version: record.version,
-        spec: spec.clone(),
+        spec: MaintenanceState::new(spec.clone(), &record.runtime),
         is_online,
     })
 }

@@ -92,8 +92,8 @@ pub(crate) struct ObjectLookup {
     pub(crate) index: u64,
     /// For a system: the id of its node.
     pub(crate) node: Option<Uid>,
-    /// See [`State::left_version`].
-    pub(crate) left_version: u64,
+    /// See [`State::moved_at_version`].
+    pub(crate) moved_at_version: u64,
 }
 
 impl ObjectLookup {
@@ -104,7 +104,7 @@ impl ObjectLookup {
             _ => None,
         };
         let view = if uids { view.with_uids(state) } else { view };
-        Self { index: state.index(), left_version: state.left_version(view.uid), node, view }
+        Self { index: state.index(), moved_at_version: state.moved_at_version(view.uid), node, view }
     }
 }
 

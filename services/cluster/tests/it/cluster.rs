@@ -11,7 +11,7 @@ use acp_io_rpc::Replies;
 use acp_wire_api::{
     Empty,
     cluster::{self as api, JoinLogRequest, Watch, WatchChange, WatchRequest},
-    hub::FoundRequest,
+    hub::BootstrapRequest,
 };
 use acp_wire_model::{Kind, entry::Action};
 use serde_json::json;
@@ -53,7 +53,7 @@ impl Pair {
         let mut nodes = Nodes::start();
         nodes.add("n2", "hub", HubStandIn::interfaces(), far.router());
         let near = Node::start_as("n1", &nodes.run("n1"), Config::default());
-        far.begin(FoundRequest { node: FAR, name: valid("n2"), image: None }).expect("founded");
+        far.begin(BootstrapRequest { node: FAR, name: valid("n2"), image: None }).expect("founded");
         let cluster = far.state().identity().expect("founded").cluster;
         let node = member(FAR, "n2", 1);
         command(&far, &Command::Init { cluster, name: valid("prod"), authority: "00".into(), node });
@@ -109,7 +109,7 @@ impl ObjectWatch {
             kinds: vec![Kind::System],
             cursor: None,
             without_stats: true,
-            here: None,
+            local: None,
             on_node: false,
             uids: false,
         };
@@ -140,29 +140,29 @@ impl ObjectWatch {
 async fn a_node_joins_and_leaves_a_cluster_with_its_objects() {
     let pair = Pair::start().await;
     let own = pair.near.create(Kind::System, "own", on_n1()).await.expect("free").uid;
-    let clash = pair.near.create(Kind::System, "db", on_n1()).await.expect("free").uid;
+    let obstacle = pair.near.create(Kind::System, "db", on_n1()).await.expect("free").uid;
     let theirs = Uid::from_u128(0x300);
     let mut spec = system();
     spec["node"] = json!("n2");
     let action = Action::Create { kind: Kind::System, name: valid("db"), uid: theirs, spec };
     pair.far.order("test", "", action).expect("ordered");
     let epoch = EpochId { number: 3, id: Uid::from_u128(0x301) };
-    pair.far.order("test", "", Action::Horizon { epoch, reason: "recover".to_owned() }).expect("ordered");
+    pair.far.order("test", "", Action::EndEpoch { epoch, reason: "recover".to_owned() }).expect("ordered");
     let mut eye = ObjectWatch::open(&pair.near).await;
     let alone = pair.near.status().await;
 
     let entered = pair.enter().await.expect("the far hub answers");
-    assert_eq!((entered.taken, entered.orphans.len()), (1, 1), "{entered:?}");
+    assert_eq!((entered.accepted, entered.orphans.len()), (1, 1), "{entered:?}");
     assert!(entered.orphans[0].starts_with("system \"db\": ") && entered.orphans[0].contains("exists"), "{entered:?}");
     let seen = eye.see_to_synced().await;
     assert_eq!(seen, BTreeMap::from([(own, "own".to_owned()), (theirs, "db".to_owned())]));
-    assert!(!seen.contains_key(&clash));
+    assert!(!seen.contains_key(&obstacle));
     let status = pair.near.status().await;
     assert_eq!((status.node_uid, status.node.as_str()), (alone.node_uid, "n1"));
     assert_eq!(status.cluster, pair.far.state().identity().expect("founded").cluster);
     assert!(pair.near.hub().state().identity().is_none(), "the own hub has forgotten its log");
     let again = pair.enter().await.expect("the same again");
-    assert_eq!((again.taken, again.orphans.len()), (1, 0));
+    assert_eq!((again.accepted, again.orphans.len()), (1, 0));
 
     let written = pair.near.create(Kind::System, "more", on_n1()).await.expect("ordered far away");
     assert_eq!(pair.far.state().get(written.uid).map(|record| record.name.to_string()), Some("more".into()));
@@ -171,7 +171,7 @@ async fn a_node_joins_and_leaves_a_cluster_with_its_objects() {
 
     let mut eye = ObjectWatch::open(&pair.near).await;
     let parted = pair.near.service().call::<api::LeaveLog>(Empty {}).await.expect("the own hub answers");
-    assert_eq!(parted.taken, 2, "{parted:?}");
+    assert_eq!(parted.accepted, 2, "{parted:?}");
     let seen = eye.see_to_synced().await;
     assert_eq!(seen, BTreeMap::from([(own, "own".to_owned()), (written.uid, "more".to_owned())]));
     let status = pair.near.status().await;
@@ -193,7 +193,7 @@ async fn objects_follow_the_new_name_of_their_node() {
     let node = pair.near.status().await.node_uid;
     command(&pair.far, &Command::Rename { node, to: valid("west") });
     let entered = pair.enter().await.expect("the far hub answers");
-    assert_eq!((entered.taken, entered.orphans.len()), (1, 0), "{entered:?}");
+    assert_eq!((entered.accepted, entered.orphans.len()), (1, 0), "{entered:?}");
     let there = pair.far.state().get(own).map(|record| record.value["node"].clone());
     assert_eq!(there, Some(json!("west")));
     assert_eq!(pair.near.status().await.node.as_str(), "west");
@@ -231,7 +231,7 @@ async fn a_removed_node_does_not_report_its_objects_as_deleted() {
     pair.near.hub().prepare();
     assert_eq!(failure.changed, acp_base::Change::None, "{failure}");
     let parted = pair.near.service().call::<api::LeaveLog>(Empty {}).await.expect("the own hub answers");
-    assert_eq!(parted.taken, 1, "{parted:?}");
+    assert_eq!(parted.accepted, 1, "{parted:?}");
     // The watch panics if an object disappears, so there was no such event between the removal and the resync.
     assert_eq!(eye.see_to_synced().await, BTreeMap::from([(own, "own".to_owned())]));
     pair.near.create(Kind::System, "more", on_n1()).await.expect("it goes on alone");
@@ -254,7 +254,7 @@ async fn a_readmitted_node_declares_its_objects_again() {
     assert!(pair.far.state().get(own).is_none(), "the cluster has it no more");
     command(&pair.far, &rejoin());
     let entered = pair.enter().await.expect("in the same epoch");
-    assert_eq!((entered.taken, entered.orphans.len()), (2, 0), "{entered:?}");
+    assert_eq!((entered.accepted, entered.orphans.len()), (2, 0), "{entered:?}");
     assert_eq!(eye.see_to_synced().await.len(), 2);
     assert!(pair.far.state().get(own).is_some(), "it is declared again");
     pair.caught_up().await;
@@ -272,7 +272,7 @@ async fn a_readmitted_node_declares_its_objects_again() {
     taken_out(&pair.near).await;
     assert_eq!(pair.near.get(Kind::System, "own").await.expect("it is there still").uid, own);
     let entered = pair.enter().await.expect("in the same epoch");
-    assert_eq!((entered.taken, entered.orphans.len()), (1, 1), "what was deleted stays deleted: {entered:?}");
+    assert_eq!((entered.accepted, entered.orphans.len()), (1, 1), "what was deleted stays deleted: {entered:?}");
     pair.caught_up().await;
     assert_eq!(pair.near.get(Kind::System, "own").await.expect("it is there").uid, own);
     pair.near.stop().await;

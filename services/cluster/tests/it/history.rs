@@ -21,7 +21,7 @@ async fn earlier_specs_can_be_read_and_changes_undone() {
     let directory = directory();
     let node = Node::start(directory.path());
     let made = node.create(Kind::System, "a", system()).await.expect("free");
-    let update = |patch| UpdateRequest { kind: Kind::System, uid: made.uid, patch, if_version: None };
+    let update = |patch| UpdateRequest { kind: Kind::System, uid: made.uid, patch, runtime: None, if_version: None };
     let service = node.service();
     let cpus = service.call::<api::Update>(update(json!({"cpus": 4}))).await.expect("valid");
     let memory = service.call::<api::Update>(update(json!({"memory_bytes": 128 << 20}))).await.expect("valid");
@@ -76,7 +76,7 @@ async fn objects_are_listed_as_they_were() {
     }
     let first = node.get(Kind::System, "s000").await.expect("declared");
     let patch = json!({"cpus": 4});
-    let update = UpdateRequest { kind: Kind::System, uid: first.uid, patch, if_version: None };
+    let update = UpdateRequest { kind: Kind::System, uid: first.uid, patch, runtime: None, if_version: None };
     node.service().call::<api::Update>(update).await.expect("valid");
     let gone = node.get(Kind::System, "s001").await.expect("declared").uid;
     let delete = api::DeleteRequest { kind: Kind::System, uid: gone };

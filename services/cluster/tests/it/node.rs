@@ -137,7 +137,7 @@ pub(crate) fn system() -> Value {
 }
 
 pub(crate) fn all(kind: Kind) -> ListRequest {
-    ListRequest { kind: Some(kind), selectors: vec![], min_index: None, here: None }
+    ListRequest { kind: Some(kind), selectors: vec![], min_index: None, local: None }
 }
 
 pub(crate) fn directory() -> tempfile::TempDir {

@@ -38,6 +38,7 @@ async fn generated_fields_are_returned_and_stored() {
         kind: Kind::System,
         uid: written.uid,
         patch: json!({"cpus": 3}),
+        runtime: None,
         if_version: Some(written.index),
     };
     let updated = node.service().call::<api::Update>(update.clone()).await.expect("the version is right");
@@ -113,7 +114,8 @@ async fn invalid_input_is_reported_and_creates_no_entry() {
     huge["node"] = json!("x".repeat(300_000));
     assert_eq!(node.create(Kind::System, "a", huge).await.expect_err("too large").code, Code::InvalidArgument);
     let uid = node.get(Kind::Node, "test").await.expect("declared").uid;
-    let patch = UpdateRequest { kind: Kind::Node, uid, patch: json!({"descripton": "x"}), if_version: None };
+    let patch =
+        UpdateRequest { kind: Kind::Node, uid, patch: json!({"descripton": "x"}), runtime: None, if_version: None };
     let failure = node.service().call::<api::Update>(patch).await.expect_err("misspelt");
     assert!(failure.message.contains("\"descripton\""), "{failure}");
     for (name, uid) in [(None, None), (Some("test".to_owned()), Some(uid))] {
@@ -124,7 +126,7 @@ async fn invalid_input_is_reported_and_creates_no_entry() {
             node: None,
             min_index: None,
             linearizable: false,
-            here: None,
+            local: None,
             uids: false,
         };
         assert_eq!(
@@ -154,13 +156,13 @@ async fn lists_are_complete_ordered_and_filtered() {
         kind: Some(Kind::System),
         selectors: vec![Selector { path: path.into(), op, values: vec![value.into()] }],
         min_index: None,
-        here: None,
+        local: None,
     };
     assert_eq!(node.list(select("spec.cpus", SelectorOp::Eq, "2")).await.expect("listed").len(), 100);
     assert_eq!(node.list(select("spec.cpus", SelectorOp::Ne, "2")).await.expect("listed").len(), 200);
     assert!(node.list(select("spec.node", SelectorOp::Eq, "other")).await.expect("listed").is_empty());
     assert_eq!(node.list(select("bogus", SelectorOp::Eq, "")).await.expect_err("no path").code, Code::InvalidArgument);
-    let everything = ListRequest { kind: None, selectors: vec![], min_index: None, here: None };
+    let everything = ListRequest { kind: None, selectors: vec![], min_index: None, local: None };
     assert_eq!(node.list(everything).await.expect("listed").len(), 301);
     node.stop().await;
 }

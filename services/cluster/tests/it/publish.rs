@@ -76,13 +76,13 @@ async fn a_system_cannot_exceed_the_resources_of_its_node() {
     let many = node.create(Kind::System, "a", with(3)).await.expect_err("it would never start");
     assert_eq!((many.code, many.message.as_str()), (Code::InvalidArgument, "cpus is 3, but node test has only 2"));
     let uid = node.create(Kind::System, "a", with(2)).await.expect("as many as there are").uid;
-    for (patch, why) in [
+    for (patch, reason) in [
         (json!({"cpus": 3}), "cpus is 3, but node test has only 2"),
         (json!({"memory_bytes": 8_u64 << 30}), "memory is 8GiB, but node test has only 4GiB"),
     ] {
-        let more = api::UpdateRequest { kind: Kind::System, uid, patch, if_version: None };
+        let more = api::UpdateRequest { kind: Kind::System, uid, patch, runtime: None, if_version: None };
         let refused = node.service().call::<api::Update>(more).await.expect_err("nor later");
-        assert_eq!((refused.code, refused.message.as_str()), (Code::InvalidArgument, why));
+        assert_eq!((refused.code, refused.message.as_str()), (Code::InvalidArgument, reason));
     }
     assert_eq!(node.status().await.index, 2, "refusals leave no entry");
     node.stop().await;
@@ -107,7 +107,7 @@ async fn a_new_system_waits_for_the_probe_of_its_node() {
     let early = tokio::time::timeout(std::time::Duration::from_millis(300), &mut creating).await;
     assert!(early.is_err(), "it has not waited: {early:?}");
     publish(2, "tcg", Some("x86-64-v3")).await;
-    assert_eq!(creating.await.expect("free").spec["cpu_model"], "x86-64-v3");
+    assert_eq!(creating.await.expect("free").spec["vm"]["cpu_model"], "x86-64-v3");
     node.stop().await;
 }
 
@@ -127,7 +127,7 @@ async fn the_boot_disk_of_a_running_guest_cannot_be_detached() {
     };
     let take = async |disk: &str| {
         let patch = json!({ "disks": { disk: null } });
-        let request = api::UpdateRequest { kind: Kind::System, uid, patch, if_version: None };
+        let request = api::UpdateRequest { kind: Kind::System, uid, patch, runtime: None, if_version: None };
         node.service().call::<api::Update>(request).await
     };
     say(1, "running").await;

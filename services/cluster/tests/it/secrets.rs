@@ -44,7 +44,7 @@ pub(crate) async fn said<M: Method>(conversation: &mut Conversation, request: M:
 async fn only_admins_can_read_secrets_and_declare_programs() {
     let directory = directory();
     let node = Node::start(directory.path());
-    let spec = json!({"takes": ["alarm"], "to": "https://chat.example.org/hush", "environment": {"TOKEN": "hush"}});
+    let spec = json!({"inputs": ["alarm"], "to": "https://chat.example.org/hush", "environment": {"TOKEN": "hush"}});
     let written = node.create(Kind::Pipeline, "ops", spec.clone()).await.expect("root may");
     for (scope, is_shown) in [(Scope::Read, false), (Scope::Write, false), (Scope::Admin, true)] {
         let mut key = acting(&node, scope).await;
@@ -61,7 +61,7 @@ async fn only_admins_can_read_secrets_and_declare_programs() {
             kinds: vec![Kind::Pipeline],
             cursor: None,
             without_stats: false,
-            here: None,
+            local: None,
             on_node: false,
             uids: false,
         };
@@ -85,7 +85,7 @@ async fn only_admins_can_read_secrets_and_declare_programs() {
     let refused =
         writer.call::<api::Create>(&create("own"), CallContext::default()).await.expect_err("it runs programs");
     assert_eq!(refused.code, Code::PermissionDenied, "{refused}");
-    let refused = node.create(Kind::Pipeline, "copy", json!({"takes": ["alarm"], "to": "***"})).await;
+    let refused = node.create(Kind::Pipeline, "copy", json!({"inputs": ["alarm"], "to": "***"})).await;
     assert!(refused.expect_err("no secret").message.contains("shown in place of a secret"));
     node.stop().await;
 }
@@ -94,16 +94,16 @@ async fn only_admins_can_read_secrets_and_declare_programs() {
 async fn changes_and_plans_keep_a_secret_without_showing_it() {
     let directory = directory();
     let node = Node::start(directory.path());
-    let (kind, cloud) = (Kind::System, |password: &str| json!({"cloud": {"password": password}}));
+    let (kind, cloud) = (Kind::System, |password: &str| json!({"vm": {"cloud_init": {"password": password}}}));
     let written = node.create(kind, "web", cloud("$6$salt$hush")).await.expect("root may");
     let (uid, mut writer) = (written.uid, acting(&node, Scope::Write).await);
-    let update = api::UpdateRequest { kind, uid, patch: cloud("***"), if_version: None };
+    let update = api::UpdateRequest { kind, uid, patch: cloud("***"), runtime: None, if_version: None };
     let replace = api::ReplaceRequest { kind, uid, spec: cloud("***"), if_version: None };
     for answer in [said::<api::Update>(&mut writer, update).await, said::<api::Replace>(&mut writer, replace).await] {
         let reply: api::WriteReply = serde_json::from_str(&answer).expect(&answer);
-        assert_eq!((reply.index, &reply.spec["cloud"]["password"]), (written.index, &json!("***")));
+        assert_eq!((reply.index, &reply.spec["vm"]["cloud_init"]["password"]), (written.index, &json!("***")));
     }
-    let more = api::UpdateRequest { kind, uid, patch: json!({"cpus": 2}), if_version: None };
+    let more = api::UpdateRequest { kind, uid, patch: json!({"cpus": 2}), runtime: None, if_version: None };
     let index = writer.call::<api::Update>(&more, CallContext::default()).await.expect("valid").index;
     let rename = api::RenameRequest { kind, uid, name: valid("web") };
     let undone = said::<api::Undo>(&mut writer, api::UndoRequest { index }).await;
@@ -113,7 +113,10 @@ async fn changes_and_plans_keep_a_secret_without_showing_it() {
     let step = api::PlanStep::new(api::PlanAction::Replace, kind, valid("web"));
     let steps = vec![api::PlanStep { spec: Some(cloud("$6$other$hush")), ..step }];
     let plan = said::<api::Plan>(&mut acting(&node, Scope::Admin).await, api::PlanRequest { steps }).await;
-    assert!(plan.contains(r#"{"path":"cloud.password","old":"***","new":"***"}"#) && !plan.contains("hush"), "{plan}");
+    assert!(
+        plan.contains(r#"{"path":"vm.cloud_init.password","old":"***","new":"***"}"#) && !plan.contains("hush"),
+        "{plan}"
+    );
     let steps = vec![api::PlanStep::new(api::PlanAction::Delete, Kind::Pipeline, valid("ops"))];
     let refused = writer.call::<api::Plan>(&api::PlanRequest { steps }, CallContext::default()).await;
     assert_eq!(refused.expect_err("only admins may").code, Code::PermissionDenied);

@@ -22,7 +22,7 @@ struct Watcher {
 
 impl Watcher {
     async fn open(node: &Node, kinds: Vec<Kind>, cursor: Option<String>) -> Self {
-        let request = WatchRequest { kinds, cursor, without_stats: false, here: None, on_node: false, uids: false };
+        let request = WatchRequest { kinds, cursor, without_stats: false, local: None, on_node: false, uids: false };
         let replies = node.service().stream::<Watch>(request).await.expect("open");
         Self { replies, events: std::collections::VecDeque::new(), cursor: String::new() }
     }
@@ -101,7 +101,7 @@ async fn a_cursor_is_valid_until_the_service_restarts() {
         kinds: vec![],
         cursor: Some("yesterday".into()),
         without_stats: false,
-        here: None,
+        local: None,
         on_node: false,
         uids: false,
     };

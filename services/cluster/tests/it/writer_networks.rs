@@ -62,7 +62,7 @@ async fn a_writer_cannot_capture_the_traffic_of_a_node_or_leave_the_isolation() 
         (Kind::System, "proxy", json!({ "autostart": true }), true),
     ] {
         let uid = node.get(kind, name).await.expect("it exists").uid;
-        let request = api::UpdateRequest { kind, uid, patch, if_version: None };
+        let request = api::UpdateRequest { kind, uid, patch, runtime: None, if_version: None };
         let refused = writer.call::<api::Update>(&request, CallContext::default()).await.err();
         assert_eq!(refused.map(|failure| failure.code), (!is_allowed).then_some(Code::PermissionDenied), "{name}");
     }

@@ -25,14 +25,14 @@ impl Key {
     }
 
     async fn update(&mut self, kind: Kind, uid: Uid, patch: Value) -> Result<api::WriteReply, Failure> {
-        self.call::<api::Update>(api::UpdateRequest { kind, uid, patch, if_version: None }).await
+        self.call::<api::Update>(api::UpdateRequest { kind, uid, patch, runtime: None, if_version: None }).await
     }
 }
 
 #[track_caller]
-fn denied<T: std::fmt::Debug>(result: Result<T, Failure>, why: &str) {
-    let failure = result.expect_err(why);
-    assert!(failure.code == Code::PermissionDenied && failure.message.contains(why), "{why}: {failure}");
+fn denied<T: std::fmt::Debug>(result: Result<T, Failure>, reason: &str) {
+    let failure = result.expect_err(reason);
+    assert!(failure.code == Code::PermissionDenied && failure.message.contains(reason), "{reason}: {failure}");
 }
 
 #[tokio::test]
@@ -100,12 +100,12 @@ async fn a_writer_cannot_choose_the_host_or_the_certificate_of_an_ingress() {
         (Kind::Issuer, json!({"url": "https://shop.corp.test/acme"})),
         (Kind::Repository, json!({"location": "rest:http://shop.corp.test/backups"})),
         (Kind::Pool, json!({"driver": "nfs", "source": "shop.corp.test:/vms"})),
-        (Kind::Pipeline, json!({"takes": ["alarm"], "to": "http://me:hush@shop.corp.test/hook"})),
+        (Kind::Pipeline, json!({"inputs": ["alarm"], "to": "http://me:hush@shop.corp.test/hook"})),
     ] {
-        let (uid, why) = (node.create(of, "x", spec).await.expect("valid").uid, format!("the server of {of}"));
-        denied(writer.create(kind, "ear", at("shop.corp.test", "/v2")).await, &why);
-        denied(writer.update(kind, shop, json!({"port": 8080})).await, &why);
-        denied(writer.call::<api::Delete>(api::DeleteRequest { kind, uid: shop }).await, &why);
+        let (uid, reason) = (node.create(of, "x", spec).await.expect("valid").uid, format!("the server of {of}"));
+        denied(writer.create(kind, "ear", at("shop.corp.test", "/v2")).await, &reason);
+        denied(writer.update(kind, shop, json!({"port": 8080})).await, &reason);
+        denied(writer.call::<api::Delete>(api::DeleteRequest { kind, uid: shop }).await, &reason);
         admin.call::<api::Delete>(api::DeleteRequest { kind: of, uid }).await.expect("unused");
     }
     writer.update(kind, shop, json!({"port": 8080})).await.expect("no server has the host");

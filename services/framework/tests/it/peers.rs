@@ -79,7 +79,7 @@ fn told(name: &str, withheld: &[&str]) -> WatchNodeReply {
     WatchNodeReply {
         node: Uid::from_u128(1),
         name: named(name),
-        withheld: withheld.iter().map(|unit| named(unit)).collect(),
+        disabled_units: withheld.iter().map(|unit| named(unit)).collect(),
         bootstrap: Vec::new(),
     }
 }
@@ -120,6 +120,7 @@ fn database(called: watch::Receiver<String>, asked: Arc<AtomicUsize>) -> Router 
             uid: call.request.uid.expect("asked by identity"),
             version: 1,
             spec: serde_json::Value::Null,
+            runtime: Default::default(),
             slots: Vec::new(),
         };
         std::future::ready(Ok(GetReply::new(object, 1)))

@@ -92,9 +92,9 @@ async fn owners_end_their_units_in_their_own_way_before_everything_is_stopped() 
     node.spawn_with(request("guest", "g"), Vec::new()).await.expect("it runs");
     let watch = WatchUnitsRequest { templates: vec!["guest".into()] };
     let mut replies = node.client.service("framework").stream::<WatchUnits>(watch).await.expect("it answers");
-    assert!(!replies.next().await.expect("a reply").expect("good").ending);
+    assert!(!replies.next().await.expect("a reply").expect("good").is_stopping);
     node.ask_to_end();
-    assert!(replies.next().await.expect("a reply").expect("good").ending);
+    assert!(replies.next().await.expect("a reply").expect("good").is_stopping);
     for unit in ["guest@g", "hypervisor"] {
         let unit = node.unit(unit).await.expect("it is still answered");
         assert_eq!(unit.status.state, UnitState::Ready, "nothing is stopped yet");
@@ -148,7 +148,7 @@ async fn watchers_see_units_come_change_and_go() {
     let watch = WatchUnitsRequest { templates: vec!["script".into()] };
     let mut replies = node.client.service("framework").stream::<WatchUnits>(watch).await.expect("it answers");
     let first = replies.next().await.expect("a reply").expect("good");
-    assert!(first.units.is_empty() && first.gone.is_empty(), "{first:?}");
+    assert!(first.units.is_empty() && first.removed.is_empty(), "{first:?}");
     node.script("script", "w", "exit 0").await;
     loop {
         let reply = replies.next().await.expect("a reply").expect("good");
@@ -160,7 +160,7 @@ async fn watchers_see_units_come_change_and_go() {
     node.remove("script@w").await.expect("it was there");
     loop {
         let reply = replies.next().await.expect("a reply").expect("good");
-        if reply.gone == ["script@w"] {
+        if reply.removed == ["script@w"] {
             break;
         }
     }

@@ -61,7 +61,7 @@ pub(super) async fn plan(app: Arc<App>, call: Call<api::PlanJoin>) -> Result<api
     Ok(api::JoinPlan {
         cluster: directory.cluster.clone(),
         nodes: u64::try_from(directory.nodes.len()).unwrap_or(u64::MAX),
-        clashes: plan.clashes.iter().map(ToString::to_string).collect(),
+        obstacles: plan.obstacles.iter().map(ToString::to_string).collect(),
         root_key: plan.root_key,
     })
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use acp_base::{BootInstant, Uid};
 use acp_io_daemon::boot_now;
-use acp_wire_api::hub::{Judgement, MemberLiveness};
+use acp_wire_api::hub::{Liveness, MemberLiveness};
 use acp_wire_model::entry::{Action, NodeStanding};
 
 use super::App;
@@ -30,9 +30,9 @@ impl App {
             return None;
         }
         let judged = |node| Some((node, self.verdicts.of(node, |other| self.called(other))?));
-        let judged: BTreeMap<Uid, Judgement> = open.into_iter().filter_map(judged).collect();
+        let judged: BTreeMap<Uid, Liveness> = open.into_iter().filter_map(judged).collect();
         let known = |node| {
-            let standing = logged_as(judged.get(&node)?.standing)?;
+            let standing = logged_as(judged.get(&node)?.state)?;
             Some((standing, self.replica.read(|state| state.verdict(node))))
         };
         let (due, deadline) = {
@@ -57,9 +57,9 @@ impl App {
     }
 }
 
-fn draft(due: &DueAnnouncement, judged: &Judgement) -> Draft {
-    let DueAnnouncement { node, standing, unsaid } = *due;
-    Draft::new("hub", "", Action::Verdict { node, standing, evidence: judged.evidence.clone(), unsaid })
+fn draft(due: &DueAnnouncement, judged: &Liveness) -> Draft {
+    let DueAnnouncement { node, standing, omitted } = *due;
+    Draft::new("hub", "", Action::Verdict { node, state: standing, evidence: judged.evidence.clone(), omitted })
 }
 
 /// Returns the standing that the log contains for a verdict, or `None` if the verdict is not written to the log.

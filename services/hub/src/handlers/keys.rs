@@ -175,8 +175,8 @@ impl App {
         let (view, now) = (self.key_view(), boot_now());
         let mut keys = self.keys.keys.lock().await;
         match keys.step(now, &view) {
-            Ok(Some(Step::Made(number, why))) => {
-                tracing::info!(number, why, "created a new key for datagrams");
+            Ok(Some(Step::Made(number, reason))) => {
+                tracing::info!(number, reason, "created a new key for datagrams");
                 self.keys.news.send_replace(());
             }
             Ok(Some(Step::Sealed(number))) => tracing::info!(number, "datagrams are now encrypted with the new key"),

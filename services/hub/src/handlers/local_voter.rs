@@ -21,7 +21,7 @@ use crate::{
 /// Time limit for processing a request of another hub. The caller has its own deadline.
 const ASK_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
-pub(super) async fn found(app: Arc<App>, call: Call<api::Found>) -> Result<api::FoundReply, Failure> {
+pub(super) async fn found(app: Arc<App>, call: Call<api::Bootstrap>) -> Result<api::BootstrapReply, Failure> {
     app.founding.found(call.request).await
 }
 

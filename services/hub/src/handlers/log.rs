@@ -101,7 +101,7 @@ impl App {
         }
         let action: Action = serde_json::from_value(action)
             .map_err(|error| refused(Code::InvalidArgument, format!("action: {error}")))?;
-        if matches!(action, Action::Genesis { .. } | Action::Horizon { .. }) {
+        if matches!(action, Action::Genesis { .. } | Action::EndEpoch { .. }) {
             return Err(refused(
                 Code::PermissionDenied,
                 "only the control plane can start a log or an epoch".to_owned(),

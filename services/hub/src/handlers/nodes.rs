@@ -41,8 +41,8 @@ pub(super) async fn status(app: Arc<App>, _call: Call<api::GetStatus>) -> Result
 
 pub(super) async fn remove(app: Arc<App>, call: Call<api::RemoveNode>) -> Result<Empty, Failure> {
     let name = call.request.name;
-    if let Some(why) = app.replica.read(|state| keeps(state, &name)) {
-        return Err(Failure::precondition(format!("cannot remove node {name}: {why}")));
+    if let Some(reason) = app.replica.read(|state| keeps(state, &name)) {
+        return Err(Failure::precondition(format!("cannot remove node {name}: {reason}")));
     }
     let own = app.replica.read(|state| only_on(state, &name));
     let command = Command::Remove { name: name.clone() };
@@ -107,8 +107,8 @@ pub(super) async fn plan_remove(app: Arc<App>, call: Call<api::PlanRemove>) -> R
     }
     let mut after = snapshot.state.clone();
     let decided = after.apply(Command::Remove { name }, acp_io_daemon::wall_now().0);
-    let clashes = decided.err().map(|rejection| rejection.to_string()).into_iter().chain(kept).collect();
-    Ok(api::NodePlan { effects, clashes })
+    let obstacles = decided.err().map(|rejection| rejection.to_string()).into_iter().chain(kept).collect();
+    Ok(api::NodePlan { effects, obstacles })
 }
 
 pub(super) async fn leave(app: Arc<App>, call: Call<api::Leave>) -> Result<Empty, Failure> {

@@ -43,7 +43,7 @@ pub(super) async fn transfer(app: Arc<App>, call: Call<api::Transfer>) -> Result
 }
 
 pub(super) async fn set_voters(app: Arc<App>, call: Call<api::SetVoters>) -> Result<QuorumStatus, Failure> {
-    let command = Command::SetVoters { wanted: call.request.voters };
+    let command = Command::SetVoters { max_voters: call.request.voters };
     app.command(command, &call.caller, &call.context).await.map(|_snapshot| app.quorum())
 }
 
@@ -98,7 +98,7 @@ impl App {
             leader: status.leader.and_then(|leader| self.name_of(leader)),
             degraded: self.degraded.reason(),
             applied: at.index,
-            wanted: self.snapshot().state.voters_wanted(),
+            max_voters: self.snapshot().state.voters_wanted(),
             voters,
         }
     }
@@ -115,8 +115,8 @@ impl App {
             uid,
             name: self.name_of(uid).map_or_else(|| uid.to_string(), |name| name.to_string()),
             role: role.to_owned(),
-            behind: peer.map(|peer| status.last_index.saturating_sub(peer.matched)),
-            heard_ms: heard.map(|heard| u64::try_from(heard).unwrap_or(u64::MAX)),
+            lag_entries: peer.map(|peer| status.last_index.saturating_sub(peer.matched)),
+            contact_age_ms: heard.map(|heard| u64::try_from(heard).unwrap_or(u64::MAX)),
         }
     }
 }

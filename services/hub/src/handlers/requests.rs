@@ -53,7 +53,7 @@ pub(super) async fn ask(
     });
     let answered = timeout_at(until, answered).await.map(|answered| answered.map(|snapshot| Arc::clone(&snapshot)));
     match answered {
-        Err(_late) => Ok(outcome(JoinOutcome::Unanswered, id)),
+        Err(_late) => Ok(outcome(JoinOutcome::TimedOut, id)),
         Ok(Err(_ending)) => Err(Failure::unavailable("the hub is stopping")),
         Ok(Ok(snapshot)) if is_dismissed(&snapshot) => Err(Failure::unavailable("this node is no longer a controller")),
         Ok(Ok(snapshot)) if asking.is_member(&snapshot) => {

@@ -87,7 +87,7 @@ impl Leases {
 
 /// Revokes expired leases while this hub leads, until the daemon is drained.
 pub(crate) async fn expire(app: Arc<App>) {
-    let (mut period, mut trouble) = (interval(PERIOD), String::new());
+    let (mut period, mut problem) = (interval(PERIOD), String::new());
     period.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -103,12 +103,12 @@ pub(crate) async fn expire(app: Arc<App>) {
             sessions.expired(boot_now(), leases)
         };
         match order(&app, acts).await {
-            Ok(()) => trouble.clear(),
+            Ok(()) => problem.clear(),
             // The attempt is repeated several times per second, but the same error is logged only once.
-            Err(failure) if failure.message == trouble => {}
+            Err(failure) if failure.message == problem => {}
             Err(failure) => {
                 tracing::warn!(reason = %failure, "cannot revoke expired leases yet");
-                trouble = failure.message;
+                problem = failure.message;
             }
         }
     }

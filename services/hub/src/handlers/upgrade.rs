@@ -55,8 +55,8 @@ impl App {
             if plan.level >= plan.to {
                 return Ok(plan);
             }
-            if !plan.clashes.is_empty() {
-                return Err(Failure::precondition(plan.clashes.join("; ")));
+            if !plan.obstacles.is_empty() {
+                return Err(Failure::precondition(plan.obstacles.join("; ")));
             }
             // Members that have joined meanwhile were not asked.
             if self.newest(context).await?.state.revision() != asked {
@@ -75,12 +75,12 @@ impl App {
         let level = self.replica.read(acp_core_cdb::State::feature_level);
         let to = FEATURE_LEVEL.max(level);
         if level == to {
-            return api::UpgradePlan { level, to, clashes: Vec::new(), effects: Vec::new() };
+            return api::UpgradePlan { level, to, obstacles: Vec::new(), effects: Vec::new() };
         }
         let said = self.ask_members().await;
-        let (clashes, mut effects) = verdict(&said, to);
+        let (obstacles, mut effects) = verdict(&said, to);
         effects.insert(0, format!("programs that only support level {level} can no longer join this cluster"));
-        api::UpgradePlan { level, to, clashes, effects }
+        api::UpgradePlan { level, to, obstacles, effects }
     }
 
     /// Asks the programs of all members for their levels. A single node asks only its own.
@@ -136,20 +136,22 @@ async fn level_of(program: acp_io_rpc::ServiceClient) -> ReportedLevel {
 
 /// Returns the reasons against the level, and its effects.
 fn verdict(said: &[(Member, [ReportedLevel; 2])], to: u32) -> (Vec<String>, Vec<String>) {
-    let (mut clashes, mut effects) = (Vec::new(), Vec::new());
+    let (mut obstacles, mut effects) = (Vec::new(), Vec::new());
     for (Member { name, parked, here }, said) in said {
         let older = older(said, to);
-        let silent = READERS.iter().zip(said).find_map(|(noun, said)| said.as_ref().err().map(|why| (noun, why)));
+        let silent = READERS.iter().zip(said).find_map(|(noun, said)| said.as_ref().err().map(|reason| (noun, reason)));
         if !older.is_empty() {
-            clashes.push(format!(
+            obstacles.push(format!(
                 "node {name} runs {older}: install the new version there, then: \
                  acpctl --node {name} service restart --outdated"
             ));
-        } else if let Some((noun, why)) = silent {
-            let what = format!("{noun} on node {name} does not report its feature level ({why})");
+        } else if let Some((noun, reason)) = silent {
+            let what = format!("{noun} on node {name} does not report its feature level ({reason})");
             match (here, parked) {
-                (true, _) => clashes.push(format!("{what}: start it")),
-                (false, false) => clashes.push(format!("{what}: start it, or park the node: acpctl node park {name}")),
+                (true, _) => obstacles.push(format!("{what}: start it")),
+                (false, false) => {
+                    obstacles.push(format!("{what}: start it, or park the node: acpctl node park {name}"))
+                }
                 (false, true) => effects.push(format!(
                     "node {name} is parked and does not answer: if its programs are too old, it cannot follow the log \
                      until they are upgraded"
@@ -157,12 +159,12 @@ fn verdict(said: &[(Member, [ReportedLevel; 2])], to: u32) -> (Vec<String>, Vec<
             }
         }
     }
-    if clashes.len() > TOLD_MAX {
-        let more = clashes.len() - TOLD_MAX;
-        clashes.truncate(TOLD_MAX);
-        clashes.push(format!("and {more} more"));
+    if obstacles.len() > TOLD_MAX {
+        let more = obstacles.len() - TOLD_MAX;
+        obstacles.truncate(TOLD_MAX);
+        obstacles.push(format!("and {more} more"));
     }
-    (clashes, effects)
+    (obstacles, effects)
 }
 
 /// Describes which programs of a member are older. Empty if there are none.
@@ -192,7 +194,7 @@ mod tests {
             member("n6", true, [Ok(1), silent()]),
             member("n7", false, [silent(), Ok(2)]),
         ];
-        let (clashes, effects) = verdict(&said, 2);
+        let (obstacles, effects) = verdict(&said, 2);
         let older = |name: &str, what: &str| {
             format!(
                 "node {name} runs {what}: install the new version there, then: \
@@ -200,7 +202,7 @@ mod tests {
             )
         };
         assert_eq!(
-            clashes,
+            obstacles,
             [
                 older("n2", "cluster with level 1 and hub with level 1"),
                 older("n3", "hub with level 1"),
@@ -215,7 +217,7 @@ mod tests {
         assert!(effects[0].starts_with("node n5 is parked"), "{effects:?}");
         assert_eq!(verdict(&said[..1], 2), (vec![], vec![]));
         let many: Vec<_> = (0..20).map(|n| member(&format!("m{n}"), false, [Ok(1), Ok(1)])).collect();
-        let (clashes, _effects) = verdict(&many, 2);
-        assert_eq!((clashes.len(), clashes[TOLD_MAX].as_str()), (TOLD_MAX + 1, "and 4 more"));
+        let (obstacles, _effects) = verdict(&many, 2);
+        assert_eq!((obstacles.len(), obstacles[TOLD_MAX].as_str()), (TOLD_MAX + 1, "and 4 more"));
     }
 }

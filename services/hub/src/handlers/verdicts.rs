@@ -12,7 +12,7 @@ use acp_io_daemon::boot_now;
 use acp_wire_api::{
     Empty,
     daemon::GetHealth,
-    hub::{Judgement, ReportRingRequest},
+    hub::{Liveness, ReportRingRequest},
 };
 use tokio::{
     sync::Notify,
@@ -41,7 +41,7 @@ pub(crate) struct VerdictTracker {
 
 impl VerdictTracker {
     /// Returns the leader's verdict on a node. `None` on other hubs.
-    pub(super) fn of(&self, node: Uid, called: impl Fn(Uid) -> String) -> Option<Judgement> {
+    pub(super) fn of(&self, node: Uid, called: impl Fn(Uid) -> String) -> Option<Liveness> {
         self.table.lock().as_ref()?.judgement(boot_now(), node, called)
     }
 
@@ -170,12 +170,12 @@ impl App {
             self.verdicts.announcements().changed(node, standing, logged);
         }
         let name = self.called(node);
-        let why = evidence(&to, &facts.sentence(|other| self.called(other)));
+        let reason = evidence(&to, &facts.sentence(|other| self.called(other)));
         tracing::info!(
             node = name,
             was = was.map(|was| was.word()),
             verdict = is.word(),
-            why,
+            reason,
             "the verdict on a node has changed"
         );
     }

@@ -80,7 +80,7 @@ impl Proposer {
             round.entries += ordering.drafts.len();
             round.bytes += bytes;
             // The following entries belong to another epoch, and so to another batch.
-            let ends_epoch = ordering.drafts.iter().any(|draft| matches!(draft.action, Action::Horizon { .. }));
+            let ends_epoch = ordering.drafts.iter().any(|draft| matches!(draft.action, Action::EndEpoch { .. }));
             round.orderings.push(ordering);
             if ends_epoch {
                 break;

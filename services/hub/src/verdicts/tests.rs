@@ -61,7 +61,7 @@ impl World {
     }
 
     fn word(&self, ms: u64, number: u128) -> Option<Word> {
-        self.table.judgement(at(ms), node(number), |uid| format!("n{}", uid.as_u128())).map(|told| told.standing)
+        self.table.judgement(at(ms), node(number), |uid| format!("n{}", uid.as_u128())).map(|told| told.state)
     }
 
     /// Advances the time from deadline to deadline. Returns when the node is considered down.
@@ -194,7 +194,7 @@ fn without_a_quorum_only_the_last_state_is_known() {
     world.quorum = false;
     world.see(7_000);
     let told = world.table.judgement(at(9_000), node(1), |uid| uid.to_string()).expect("judged");
-    assert_eq!(told.standing, Word::Unknown);
+    assert_eq!(told.state, Word::Unknown);
     assert!(told.evidence.starts_with("no quorum; ") && told.evidence.ends_with("; last online, 4 s ago"), "{told:?}");
 }
 

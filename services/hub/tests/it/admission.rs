@@ -74,7 +74,7 @@ async fn a_node_joins_once_with_a_token_for_one_and_may_ask_again() {
     let second = Peer { root_key_hash: Some("ab".repeat(32)), ..Peer::new("n2", 2) };
     let planned = plan(&node, &token, &second).await;
     let cluster = node.status().await.cluster.expect("there is one");
-    assert_eq!(planned, JoinPlan { cluster, nodes: 1, clashes: vec![], root_key: true });
+    assert_eq!(planned, JoinPlan { cluster, nodes: 1, obstacles: vec![], root_key: true });
     assert_eq!(node.nodes().await.len(), 1, "a plan changes nothing");
 
     let joined = node.join(&token, &second).await.expect("it joins");
@@ -112,7 +112,7 @@ async fn the_plan_and_the_error_list_every_conflict() {
         let failure = node.join(&token, &peer).await.expect_err("it clashes");
         assert_eq!(failure.code, Code::AlreadyExists);
         assert!(failure.message.starts_with(told), "{failure}");
-        assert_eq!(plan(&node, &token, &peer).await.clashes, [failure.message]);
+        assert_eq!(plan(&node, &token, &peer).await.obstacles, [failure.message]);
     }
     assert_eq!(node.nodes().await.len(), 2);
     node.stop().await;

@@ -12,7 +12,7 @@ use acp_dev_wait::wait_for;
 use acp_io_rpc::{Client, ServiceClient};
 use acp_wire_api::{
     Method,
-    hub::{self as api, CreateTokenRequest, FoundRequest, InitClusterRequest, JoinRequest, NodeRequest},
+    hub::{self as api, BootstrapRequest, CreateTokenRequest, InitClusterRequest, JoinRequest, NodeRequest},
 };
 
 use crate::{
@@ -74,8 +74,8 @@ impl Drop for Process<'_> {
 /// Creates a cluster, and lets a node join and leave.
 async fn live(process: &mut Process<'_>) {
     let (first, second) = (Peer::new("n1", 1), Peer { root_key_hash: Some("ab".repeat(32)), ..Peer::new("n2", 2) });
-    let found = FoundRequest { node: first.uid, name: valid("n1"), image: None };
-    process.call::<api::Found>(found).await.expect("a log");
+    let found = BootstrapRequest { node: first.uid, name: valid("n1"), image: None };
+    process.call::<api::Bootstrap>(found).await.expect("a log");
     let init = InitClusterRequest { cluster: valid("prod"), node: first.presents() };
     let made = process.call::<api::InitCluster>(init).await.expect("a cluster");
     assert_eq!(certificate(&made.certificate).identity.cluster, made.directory.cluster.uid);

@@ -5,7 +5,7 @@ use acp_core_cdb::{Outcome, State};
 use acp_wire_api::{
     Scope,
     cluster::{FollowReply, FollowRequest},
-    hub::{self as api, CreateKeyRequest, Follow, FoundReply},
+    hub::{self as api, BootstrapReply, CreateKeyRequest, Follow},
     principal::PrincipalKind,
 };
 
@@ -47,8 +47,8 @@ async fn follow(node: &Node, state: &mut State, from: FollowRequest, index: u64)
     snapshot
 }
 
-fn from_the_beginning(founded: FoundReply) -> FollowRequest {
-    let FoundReply { cluster, epoch, .. } = founded;
+fn from_the_beginning(founded: BootstrapReply) -> FollowRequest {
+    let BootstrapReply { cluster, epoch, .. } = founded;
     FollowRequest { cluster, epoch, index: 0, hash: "00".repeat(32), any_cluster: false }
 }
 

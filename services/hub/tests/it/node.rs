@@ -91,9 +91,9 @@ impl Node {
         node
     }
 
-    pub(crate) async fn found(&self, peer: &Peer) -> Result<api::FoundReply, Failure> {
-        let request = api::FoundRequest { node: peer.uid, name: valid(&peer.name), image: None };
-        self.call::<api::Found>(request).await
+    pub(crate) async fn found(&self, peer: &Peer) -> Result<api::BootstrapReply, Failure> {
+        let request = api::BootstrapRequest { node: peer.uid, name: valid(&peer.name), image: None };
+        self.call::<api::Bootstrap>(request).await
     }
 
     pub(crate) async fn init(&self, peer: &Peer) -> Result<AdmissionReply, Failure> {

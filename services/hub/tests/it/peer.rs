@@ -69,7 +69,7 @@ pub(crate) fn certificate(hex: &str) -> Certificate {
 
 /// Returns the principal of a connection without a certificate.
 pub(crate) fn newcomer() -> Principal {
-    let kind = PrincipalKind::Newcomer;
+    let kind = PrincipalKind::JoiningNode;
     Principal {
         kind,
         uid: None,

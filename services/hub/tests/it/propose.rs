@@ -38,7 +38,8 @@ async fn each_entry_returns_its_index_and_result() {
     let first = node.applied().await + 1;
     let genesis =
         json!({ "type": "genesis", "cluster": Uid::from_u128(1), "node": Uid::from_u128(2), "node_name": "x" });
-    let horizon = json!({ "type": "horizon", "epoch": { "number": 9, "id": Uid::from_u128(9) }, "reason": "recover" });
+    let horizon =
+        json!({ "type": "end_epoch", "epoch": { "number": 9, "id": Uid::from_u128(9) }, "reason": "recover" });
     let actions = vec![pool(1, "n1"), genesis, pool(1, "n1"), json!({ "type": "nonsense" }), horizon, pool(2, "n1")];
     let outcomes = propose(&node, actions).await.expect("answered");
     let indices: Vec<u64> = outcomes.iter().map(|outcome| outcome.index).collect();

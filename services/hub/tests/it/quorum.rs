@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use acp_base::{Blame, Change, Code, to_base64};
+use acp_base::{Change, Code, Party, to_base64};
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::{
     Empty, Scope,
@@ -202,7 +202,10 @@ async fn a_disconnected_leader_acknowledges_nothing() {
     degraded.await.expect("it knows");
     let asked = Instant::now();
     let refused = write(&world, 0, "late").await.expect_err("nobody can take it");
-    assert_eq!((refused.code, refused.changed, refused.blame), (Code::Unavailable, Change::None, Blame::Operator));
+    assert_eq!(
+        (refused.code, refused.changed, refused.responsible),
+        (Code::Unavailable, Change::None, Party::Operator)
+    );
     assert!(refused.message.contains("nothing was changed") && asked.elapsed() < LIMIT / 2, "{refused}");
     lost = world.hub(0).deadline(Duration::from_secs(2));
     let read = lost.call::<api::ReadIndex>(Empty {}).await.expect_err("it may not know the newest");

@@ -237,17 +237,17 @@ async fn a_hub_without_its_directory_starts_from_the_replica() {
         }
     };
     lost("authority");
-    let request = api::FoundRequest { node: first.uid, name: valid("n1"), image: Some(image.clone()) };
+    let request = api::BootstrapRequest { node: first.uid, name: valid("n1"), image: Some(image.clone()) };
     let node = Node::start(directory.path());
-    let founded = node.call::<api::Found>(request.clone()).await.expect("a log");
+    let founded = node.call::<api::Bootstrap>(request.clone()).await.expect("a log");
     assert!(founded.epoch.starts_with("2-"), "what others may have of the old one is not known: {founded:?}");
-    assert_eq!(node.call::<api::Found>(request.clone()).await.expect("the same again"), founded);
+    assert_eq!(node.call::<api::Bootstrap>(request.clone()).await.expect("the same again"), founded);
     assert_eq!(node.directory().await.keys, told.keys);
     node.stop().await;
 
     lost("nothing");
     let node = Node::start(directory.path());
-    let refused = node.call::<api::Found>(request).await.expect_err("nobody can sign");
+    let refused = node.call::<api::Bootstrap>(request).await.expect_err("nobody can sign");
     assert_eq!(refused.code, Code::FailedPrecondition);
     assert!(refused.message.contains("restore both from a backup"), "{refused}");
     node.stop().await;

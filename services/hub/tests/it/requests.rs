@@ -65,13 +65,13 @@ async fn an_unanswered_join_request_can_be_repeated() {
     drop(asking);
     let mut asking = ask(&node, &second, 200).await;
     assert_eq!(waiting(&mut asking).await, request, "the same node with the same key");
-    assert_eq!(answer(&mut asking).await.outcome, JoinOutcome::Unanswered);
+    assert_eq!(answer(&mut asking).await.outcome, JoinOutcome::TimedOut);
     let over = wait_for_async("the end of the request", LIMIT, async || {
         seen(node.call::<api::ListRequests>(Empty {}).await.expect("a list").requests, Vec::is_empty)
     });
     over.await.expect("its time is over");
-    let mut clash = ask(&node, &Peer::new("n1", 9), 200).await;
-    assert_eq!(clash.next::<RequestJoin>().await.expect_err("the name is taken").code, Code::AlreadyExists);
+    let mut obstacle = ask(&node, &Peer::new("n1", 9), 200).await;
+    assert_eq!(obstacle.next::<RequestJoin>().await.expect_err("the name is taken").code, Code::AlreadyExists);
     node.stop().await;
 }
 

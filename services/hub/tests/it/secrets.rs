@@ -117,7 +117,7 @@ async fn the_service_log_contains_each_change_but_no_secrets() {
     let said = [
         r#"cluster created actor="root""#,
         "uses=1 lifetime_ms=3600000 no_root_key=false",
-        r#"node joined actor="newcomer" node=n2"#,
+        r#"node joined actor="joining_node" node=n2"#,
         r#"key created actor="root" key=ci"#,
         r#"key revoked actor="root" key="ci""#,
         r#"node removed actor="root" node=n2"#,
@@ -125,7 +125,10 @@ async fn the_service_log_contains_each_change_but_no_secrets() {
     for line in said {
         assert_eq!(log.matches(line).count(), 1, "{line:?} in {log}");
     }
-    assert!(log.contains(r#"refused caller="newcomer" what="join" node="n3" reason=the token is unknown"#), "{log}");
+    assert!(
+        log.contains(r#"refused caller="joining_node" what="join" node="n3" reason=the token is unknown"#),
+        "{log}"
+    );
     let debug =
         format!("{token:?} {key:?} {:?}", api::JoinRequest { token: token_secret.clone(), node: second.presents() });
     let secrets = [token_secret, secret(&key.secret), "0123456789".to_owned()];

@@ -29,8 +29,8 @@ async fn declare(node: &Node) {
 }
 
 fn request(wanted: &[Uid], released: &[HeldLease]) -> RenewSessionRequest {
-    let (held, resting) = (Vec::new(), Vec::new());
-    RenewSessionRequest { incarnation: 1, held, wanted: wanted.to_vec(), resting, released: released.to_vec() }
+    let (held, unrenewed) = (Vec::new(), Vec::new());
+    RenewSessionRequest { incarnation: 1, held, wanted: wanted.to_vec(), unrenewed, released: released.to_vec() }
 }
 
 fn only(reply: RenewSessionReply) -> LeaseAnswer {

@@ -27,8 +27,8 @@ fn of_before(peer: &Peer) -> String {
 async fn of_level_0(folder: &Path) -> Node {
     let (node, peer) = (Node::start(folder), Peer::new("n1", 1));
     let image = Some(of_before(&peer));
-    let request = api::FoundRequest { node: peer.uid, name: valid(&peer.name), image };
-    node.call::<api::Found>(request).await.expect("a log");
+    let request = api::BootstrapRequest { node: peer.uid, name: valid(&peer.name), image };
+    node.call::<api::Bootstrap>(request).await.expect("a log");
     node
 }
 
@@ -45,7 +45,7 @@ async fn a_log_starts_with_the_latest_level() {
     let folder = directory();
     let node = Node::founded(folder.path()).await;
     let plan = node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan");
-    assert_eq!((plan.level, plan.to, plan.clashes), (FEATURE_LEVEL, FEATURE_LEVEL, vec![]));
+    assert_eq!((plan.level, plan.to, plan.obstacles), (FEATURE_LEVEL, FEATURE_LEVEL, vec![]));
     let before = node.applied().await;
     assert_eq!(node.call::<api::Upgrade>(Empty {}).await.expect("so already").level, FEATURE_LEVEL);
     assert_eq!(node.applied().await, before, "nothing was ordered");
@@ -60,11 +60,11 @@ async fn the_level_is_raised_on_request_if_all_members_support_it() {
     assert_eq!(refused.code, Code::FailedPrecondition);
     assert!(refused.message.contains("cluster on node test does not report its feature level"), "{refused}");
     let plan = node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan");
-    assert_eq!((plan.level, plan.to, plan.clashes.len()), (0, FEATURE_LEVEL, 1));
+    assert_eq!((plan.level, plan.to, plan.obstacles.len()), (0, FEATURE_LEVEL, 1));
 
     let cluster = reader(folder.path());
     let ready = wait_for_async("nothing to stand against it", LIMIT, async || {
-        seen(node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan"), |plan| plan.clashes.is_empty())
+        seen(node.call::<api::PlanUpgrade>(Empty {}).await.expect("a plan"), |plan| plan.obstacles.is_empty())
     });
     let plan = ready.await.expect("both are asked");
     assert_eq!((plan.level, plan.to), (0, FEATURE_LEVEL), "it does not rise by itself");

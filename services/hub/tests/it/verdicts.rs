@@ -6,7 +6,7 @@ use acp_base::{Code, from_base64};
 use acp_core_cdb::decode;
 use acp_dev_wait::{seen, wait_for_async};
 use acp_wire_api::hub::{
-    Backup, BackupRequest, Follow, GetQuorum, Judgement, KeepAlive, ListNodes, MemberLiveness, NodeFilter, ReportRing,
+    Backup, BackupRequest, Follow, GetQuorum, KeepAlive, ListNodes, Liveness, MemberLiveness, NodeFilter, ReportRing,
     ReportRingRequest, RingState, RingStateKind, Transfer, TransferRequest,
 };
 use acp_wire_api::{Empty, cluster::FollowRequest, principal::PrincipalKind};
@@ -35,18 +35,18 @@ async fn all_say(world: &World, who: &[usize], down: Option<usize>) {
     }
 }
 
-async fn judged(world: &World, at: usize, of: usize) -> Option<Judgement> {
+async fn judged(world: &World, at: usize, of: usize) -> Option<Liveness> {
     let reply = world.hub(at).call::<ListNodes>(NodeFilter::default()).await.ok()?;
     let uid = world.peer(of).uid;
-    reply.nodes.into_iter().find(|node| node.node.uid == uid)?.judged
+    reply.nodes.into_iter().find(|node| node.node.uid == uid)?.liveness
 }
 
 /// Waits for a verdict while the other nodes repeat their reports.
-async fn until(world: &World, who: &[usize], victim: usize, down: bool, wanted: MemberLiveness) -> Judgement {
+async fn until(world: &World, who: &[usize], victim: usize, down: bool, wanted: MemberLiveness) -> Liveness {
     let verdict = wait_for_async("the verdict", LIMIT, async || {
         all_say(world, who, down.then_some(victim)).await;
         let told = judged(world, who[0], victim).await;
-        seen(told, |told| told.as_ref().is_some_and(|told| told.standing == wanted))
+        seen(told, |told| told.as_ref().is_some_and(|told| told.state == wanted))
     });
     verdict.await.expect("it is come to").expect("judged")
 }
@@ -108,14 +108,14 @@ async fn logged(world: &World, at: usize, of: usize) -> Vec<(NodeStanding, Strin
                 let entry = decode(&bytes, applied + 1).expect("an entry");
                 applied = entry.index;
                 match entry.action {
-                    Action::Verdict { node, standing, evidence, unsaid: 0 } if node == victim => {
-                        read.push((standing, evidence));
+                    Action::Verdict { node, state, evidence, omitted: 0 } if node == victim => {
+                        read.push((state, evidence));
                     }
                     _ => {}
                 }
             }
         }
-        seen(read, |read| read.last().is_some_and(|(standing, _)| *standing == NodeStanding::Online))
+        seen(read, |read| read.last().is_some_and(|(state, _)| *state == NodeStanding::Online))
     });
     entries.await.expect("they are there")
 }

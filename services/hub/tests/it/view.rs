@@ -114,7 +114,7 @@ async fn a_node_watch_sends_all_nodes_then_changes_and_heartbeats() {
     let mut all = watch(&node, NodeFilter::default()).await;
     let (reply, continues) = all.next::<WatchNodes>().await.expect("it comes first");
     assert_eq!((reply.current, continues, reply.revision), (true, true, 4));
-    assert_eq!(told(&reply), [("n1", NodeChange::Came), ("n2", NodeChange::Came)]);
+    assert_eq!(told(&reply), [("n1", NodeChange::Added), ("n2", NodeChange::Added)]);
     let mut edge = watch(&node, with_role("edge")).await;
     let (reply, _continues) = edge.next::<WatchNodes>().await.expect("it comes first, and there are none");
     assert_eq!((reply.current, reply.events.len()), (true, 0));
@@ -122,7 +122,7 @@ async fn a_node_watch_sends_all_nodes_then_changes_and_heartbeats() {
     node.call::<api::SetRole>(role("edge", &["n2"])).await.expect("a role");
     let reply = news(&mut all).await;
     assert_eq!((reply.current, reply.revision, told(&reply)), (false, 5, vec![("n2", NodeChange::Changed)]));
-    assert_eq!(told(&news(&mut edge).await), [("n2", NodeChange::Came)]);
+    assert_eq!(told(&news(&mut edge).await), [("n2", NodeChange::Added)]);
 
     let online = node.acting(second.principal(PrincipalKind::Node)).await.watch(None).await;
     assert_eq!(told(&news(&mut all).await), [("n2", NodeChange::Online)]);
@@ -133,10 +133,10 @@ async fn a_node_watch_sends_all_nodes_then_changes_and_heartbeats() {
 
     let (_reply, token) = node.token(1).await;
     node.join(&token, &third).await.expect("it joins");
-    assert_eq!(told(&news(&mut all).await), [("n3", NodeChange::Came)]);
+    assert_eq!(told(&news(&mut all).await), [("n3", NodeChange::Added)]);
     node.call::<api::RemoveNode>(NodeRequest { name: valid("n2") }).await.expect("removed");
-    assert_eq!(told(&news(&mut all).await), [("n2", NodeChange::Went)]);
-    assert_eq!(told(&news(&mut edge).await), [("n2", NodeChange::Went)]);
+    assert_eq!(told(&news(&mut all).await), [("n2", NodeChange::Removed)]);
+    assert_eq!(told(&news(&mut edge).await), [("n2", NodeChange::Removed)]);
 
     let heard = Instant::now();
     let (reply, _continues) = all.next::<WatchNodes>().await.expect("a sign of life");

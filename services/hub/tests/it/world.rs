@@ -252,8 +252,8 @@ impl World {
 
     async fn found(&self, number: usize) {
         let peer = self.peer(number);
-        let request = api::FoundRequest { node: peer.uid, name: valid(&peer.name), image: None };
-        self.hub(number).call::<api::Found>(request).await.expect("a log");
+        let request = api::BootstrapRequest { node: peer.uid, name: valid(&peer.name), image: None };
+        self.hub(number).call::<api::Bootstrap>(request).await.expect("a log");
     }
 
     /// Returns all files that the hubs have written, including logs.
@@ -357,8 +357,8 @@ impl Agent {
         let node = request.node.map(|node| node.to_string()).unwrap_or_default();
         let to: usize = node.trim_start_matches('n').parse().map_err(|_no_node| Failure::invalid("no such node"))?;
         let cut = self.way(to - 1)?;
-        let here = to - 1 == self.number;
-        let far = if here { None } else { Some(self.dial(to - 1).await?) };
+        let local = to - 1 == self.number;
+        let far = if local { None } else { Some(self.dial(to - 1).await?) };
         let (ways, way) = (Arc::clone(&self.ways), (self.number, to - 1));
         let carry = move |near: UpgradedStream| -> ProxyFuture {
             Box::pin(async move {
@@ -372,7 +372,7 @@ impl Agent {
                 }
             })
         };
-        Ok((OpenReply { node, here, hops: Vec::new() }, carry))
+        Ok((OpenReply { node, local, hops: Vec::new() }, carry))
     }
 
     fn way(&self, to: usize) -> Result<CancellationToken, Failure> {
@@ -466,7 +466,7 @@ pub(crate) fn agent_status(node: Uid, name: &str, cluster: Option<api::Cluster>)
         address: None,
         certificate_until_ms: None,
         revision: 0,
-        hub_heard_ms: None,
+        hub_contact_age_ms: None,
         root_key_path: String::new(),
         links: Vec::new(),
     }

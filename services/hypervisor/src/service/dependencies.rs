@@ -13,7 +13,7 @@ use acp_wire_model::{
 };
 
 use super::{Message, Owner};
-use crate::entry::Entry;
+use crate::service::entry::Entry;
 
 /// Systems of other nodes that containers of this node wait for, by name; `None`: the system does not exist.
 pub(crate) type RemoteSystems = BTreeMap<Name, Option<Object>>;
@@ -21,7 +21,7 @@ pub(crate) type RemoteSystems = BTreeMap<Name, Option<Object>>;
 impl Owner {
     /// Returns why a container cannot start with its node yet.
     pub(super) fn unmet_dependency(&self, entry: &Entry) -> Option<String> {
-        let mut all = entry.spec.depends_on.0.iter();
+        let mut all = entry.spec.container.depends_on.0.iter();
         all.find_map(|(name, wanted)| dependency::obstacle(name, wanted, &self.readiness(entry, name, wanted)))
     }
 
@@ -52,9 +52,9 @@ impl Owner {
     /// that is half migrated.
     pub(super) fn check_jobs(&self, entry: &Entry) -> Result<(), Failure> {
         let is_job = |(name, wanted): &(&Name, &DependencySpec)| {
-            wanted.condition == DependencyCondition::Completed && !entry.spec.hold && self.find(name).is_some()
+            wanted.condition == DependencyCondition::Completed && !entry.is_held() && self.find(name).is_some()
         };
-        for (job, wanted) in entry.spec.depends_on.0.iter().filter(is_job) {
+        for (job, wanted) in entry.spec.container.depends_on.0.iter().filter(is_job) {
             if let Some(waits) = dependency::obstacle(job, wanted, &self.readiness(entry, job, wanted)) {
                 return Err(Failure::precondition(format!(
                     "system {name} {waits}; start it after that job has succeeded, or remove the dependency: acpctl \
@@ -69,7 +69,7 @@ impl Owner {
     /// Reads the systems of other nodes that containers wait for. The replica of the database has their status.
     pub(super) fn read_remote_dependencies(&mut self) {
         let waiting = self.entries.values().filter(|entry| entry.system.is_queued());
-        let names = waiting.flat_map(|entry| entry.spec.depends_on.0.keys());
+        let names = waiting.flat_map(|entry| entry.spec.container.depends_on.0.keys());
         let names: BTreeSet<Name> = names.filter(|name| self.find(name).is_none()).cloned().collect();
         if names.is_empty() {
             return self.remote_systems.clear();

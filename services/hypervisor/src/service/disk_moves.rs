@@ -14,13 +14,14 @@ use acp_wire_model::{
 };
 use serde_json::json;
 
-use super::{Change, Message, Owner, work::Cancel};
+use super::{Message, Owner, work::Cancel};
 use crate::{
-    disk_move::{DiskMove, DiskMoveRecord, leftover},
-    disks,
-    effects::VMM,
-    entry::Entry,
-    persist::PauseReason,
+    guest::disks,
+    names::VMM,
+    operations::disk_move::{DiskMove, leftover},
+    persist::{DiskMoveRecord, PauseReason},
+    port::Change,
+    service::entry::Entry,
 };
 
 /// State of deleting the unused volume of a move.
@@ -28,7 +29,7 @@ use crate::{
 pub(crate) struct LeftoverState {
     is_deleting: bool,
     /// Reason why the last attempt has failed, with the remedy.
-    pub(super) trouble: String,
+    pub(super) problem: String,
     /// Job that waits for the deletion.
     waiting: Option<EndedMove>,
 }
@@ -54,8 +55,11 @@ impl Owner {
         if disk.pool.as_ref() == Some(&to) {
             return Ok(StartedJob { job: None, notes: vec!["it was there already".to_owned()] });
         }
-        if let Some(why) = obstacle(entry).or_else(|| live_obstacle(entry, &request.disk).filter(|_| is_running)) {
-            return Err(Failure::precondition(format!("cannot move disk {} of {}: {why}", request.disk, entry.name)));
+        if let Some(reason) = obstacle(entry).or_else(|| live_obstacle(entry, &request.disk).filter(|_| is_running)) {
+            return Err(Failure::precondition(format!(
+                "cannot move disk {} of {}: {reason}",
+                request.disk, entry.name
+            )));
         }
         let run = is_running.then(|| entry.run().clone());
         let job =
@@ -95,7 +99,8 @@ impl Owner {
         entry.spawned.remove(VMM);
         entry.begin_work(Work::MoveDisk, true, Cancel::Job(job.clone()));
         let (context, inbox, disk) = (self.context.clone(), self.inbox.clone(), record.disk.clone());
-        let result = go(DiskMove { context, owner: inbox.clone(), system: uid, run: None, job: job.clone(), record });
+        let result =
+            go(DiskMove { context, owner: self.port.clone(), system: uid, run: None, job: job.clone(), record });
         self.context.spawn("move of a disk", async move {
             // The owner task may have ended.
             drop(inbox.send(Message::DiskMoved { uid, disk, ended: (job, result.await) }).await);
@@ -142,7 +147,7 @@ impl Owner {
         for entry in self.entries.values_mut().filter(is_idle) {
             match entry.disk_with_leftover() {
                 Some(disk) => due.push((entry.uid, disk.clone())),
-                None => entry.leftover.trouble.clear(),
+                None => entry.leftover.problem.clear(),
             }
         }
         due.into_iter().for_each(|(uid, disk)| self.delete_leftover(uid, disk));
@@ -154,21 +159,21 @@ impl Owner {
         let (context, inbox, name) = (self.context.clone(), self.inbox.clone(), entry.name.clone());
         self.context.spawn("leftover of a move", async move {
             let failure = leftover::clean_up(&context, uid, &disk).await.err();
-            let trouble = failure.filter(|failure| failure.code != Code::Conflict).map(|failure| {
+            let problem = failure.filter(|failure| failure.code != Code::Conflict).map(|failure| {
                 format!(
-                    "cannot delete the unused copy of disk {disk} yet: {}; if its pool is lost: acpctl system set {name} \
-                     --unset disk.{disk}.leftover-in",
+                    "cannot delete the unused copy of disk {disk} yet: {}; if its pool is lost: acpctl system \
+                     forget-copy {name} {disk}",
                     failure.message
                 )
             });
             // The owner task may have ended.
-            drop(inbox.send(Message::LeftoverDeleted { uid, trouble: trouble.unwrap_or_default() }).await);
+            drop(inbox.send(Message::LeftoverDeleted { uid, problem: problem.unwrap_or_default() }).await);
         });
     }
 
-    pub(super) fn leftover_deleted(&mut self, uid: Uid, trouble: String) {
+    pub(super) fn leftover_deleted(&mut self, uid: Uid, problem: String) {
         if let Some(entry) = self.entries.get_mut(&uid) {
-            (entry.leftover.is_deleting, entry.leftover.trouble) = (false, trouble);
+            (entry.leftover.is_deleting, entry.leftover.problem) = (false, problem);
             entry.finish_move_if_clean();
             self.publish_system(uid);
         }
@@ -178,13 +183,14 @@ impl Owner {
 impl Entry {
     /// Returns a disk that has a second volume.
     pub(super) fn disk_with_leftover(&self) -> Option<&Name> {
-        self.spec.disks.0.iter().find(|(_name, disk)| disk.second_place().is_some()).map(|(name, _disk)| name)
+        let moving = self.spec.disks.0.iter().find(|(_name, disk)| disk.second_place().is_some());
+        moving.map(|(name, _disk)| name).or_else(|| self.runtime.stale_copies.0.keys().next())
     }
 
     /// Ends the job of a move once this node has the final spec, so that the next command is not rejected. Also ends it if
     /// the unused volume cannot be deleted.
     pub(super) fn finish_move_if_clean(&mut self) {
-        if !self.leftover.is_deleting && (self.disk_with_leftover().is_none() || !self.leftover.trouble.is_empty()) {
+        if !self.leftover.is_deleting && (self.disk_with_leftover().is_none() || !self.leftover.problem.is_empty()) {
             self.leftover.finish_job();
         }
     }
@@ -220,13 +226,13 @@ fn obstacle(entry: &Entry) -> Option<String> {
     let name = &entry.name;
     Some(if entry.spec.is_restoring() {
         "the system is still being restored: wait until that is done".to_owned()
-    } else if entry.disks.have_trouble() {
-        entry.disks.trouble().to_owned()
+    } else if entry.disks.have_problem() {
+        entry.disks.problem().to_owned()
     } else if entry.leftover.is_deleting || entry.disk_with_leftover().is_some() {
         format!("an earlier move is still being cleaned up; see: acpctl system show {name}")
     } else if let Some(snapshot) = &entry.reverts {
         format!("a revert was interrupted; to complete it: acpctl system revert {name} {snapshot}")
-    } else if entry.replicas.iter().any(|node| *node != crate::replicas::BACKUPS) {
+    } else if entry.replicas.iter().any(|node| *node != crate::guest::replicas::BACKUPS) {
         format!("its replicas would stay in the old pool; delete them first: acpctl replica delete NODE/{name}")
     } else {
         return None;

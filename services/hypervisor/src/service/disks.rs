@@ -6,7 +6,10 @@ use acp_base::{ByteSize, Failure, Retry, Uid};
 use acp_core_system::{Step, work::Work};
 
 use super::{Message, Owner, work::Cancel};
-use crate::{disks, entry::Entry, images};
+use crate::{
+    guest::{disks, images},
+    service::entry::Entry,
+};
 
 /// State of a system's disks.
 #[derive(Debug, Default)]
@@ -16,7 +19,7 @@ pub(crate) struct Disks {
     /// Existing volumes that were not created for this system.
     found: Vec<String>,
     /// Reason why the disks do not match the spec.
-    trouble: Option<Failure>,
+    problem: Option<Failure>,
     /// Progress of fetching an image for the disks.
     coming: String,
     /// Steps that wait for the disks.
@@ -25,13 +28,13 @@ pub(crate) struct Disks {
 
 impl Disks {
     /// Explains why the disks do not match the spec; empty if they do.
-    pub(crate) fn trouble(&self) -> &str {
-        self.trouble.as_ref().map_or(&self.coming, |failure| &failure.message)
+    pub(crate) fn problem(&self) -> &str {
+        self.problem.as_ref().map_or(&self.coming, |failure| &failure.message)
     }
 
     /// Returns whether the disks do not match the spec because of a failure.
-    pub(super) const fn have_trouble(&self) -> bool {
-        self.trouble.is_some()
+    pub(super) const fn have_problem(&self) -> bool {
+        self.problem.is_some()
     }
 
     /// Sets the version for which the disks are being created.
@@ -43,7 +46,7 @@ impl Disks {
 impl Entry {
     /// Returns whether the disks are being created, or could not be created.
     pub(super) fn has_unmade_disks(&self) -> bool {
-        self.is_active(Work::Disks) || self.disks.have_trouble()
+        self.is_active(Work::Disks) || self.disks.have_problem()
     }
 }
 
@@ -175,7 +178,7 @@ impl Owner {
             tracing::warn!(system = %entry.name, %failure, "the disks of a system do not match its spec");
         }
         let is_done = result.as_ref().err().is_none_or(|failure| failure.retry == Retry::Never);
-        entry.disks.trouble = result.as_ref().err().cloned();
+        entry.disks.problem = result.as_ref().err().cloned();
         // If the system runs, the changes are hot-plugged, and this version of the spec is complete after that.
         if is_done
             && !(result.is_ok() && self.plug(uid, true))
@@ -220,7 +223,7 @@ impl Owner {
     /// Tries again to create disks after a temporary failure.
     pub(super) fn make_disks_again(&mut self) {
         let can_help = |failure: &Failure| failure.retry != Retry::Never;
-        let entries = self.entries.values().filter(|entry| entry.disks.trouble.as_ref().is_some_and(can_help));
+        let entries = self.entries.values().filter(|entry| entry.disks.problem.as_ref().is_some_and(can_help));
         for uid in entries.map(|entry| entry.uid).collect::<Vec<_>>() {
             self.make_disks(uid);
         }

@@ -13,9 +13,14 @@ use acp_io_daemon::boot_now;
 use super::{Message, Owner};
 use crate::{
     audit::AuditQueue,
-    effects::{Outcome, Purpose, QEMU, StepContext, Subject, VMM, delete_output, unit_name},
-    entry::{Entry, TaskJob},
-    host, metrics, observe,
+    guest::{
+        effects::{Outcome, Purpose, StepContext, delete_output},
+        observe,
+        subject::Subject,
+    },
+    host, metrics,
+    names::{QEMU, VMM, unit_name},
+    service::entry::{Entry, TaskJob},
 };
 
 impl Owner {
@@ -69,7 +74,7 @@ impl Owner {
         }
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if !entry.system.wants_descriptors() {
-            entry.gathered = crate::entry::OpenResources::default();
+            entry.gathered = crate::service::entry::OpenResources::default();
         }
         if !entry.system.holds_memory() {
             entry.limit = None;
@@ -79,7 +84,7 @@ impl Owner {
         self.claim(uid);
         self.publish_system(uid);
         self.begin_waiting(uid);
-        self.agree_on_power(uid);
+        self.sync_power(uid);
     }
 
     fn perform(&mut self, uid: Uid, effect: Effect) {
@@ -104,7 +109,8 @@ impl Owner {
             Effect::Forget => {
                 let left = self.entries.get(&uid).filter(|entry| !entry.system.durable().deleting);
                 if let Some(spec) = left.map(|entry| entry.spec.clone()).filter(|spec| !spec.floating) {
-                    self.context.spawn("superseded disks", crate::replicas::supersede(self.client.clone(), uid, spec));
+                    self.context
+                        .spawn("superseded disks", crate::guest::replicas::supersede(self.client.clone(), uid, spec));
                 }
                 self.forget(uid);
             }
@@ -122,6 +128,7 @@ impl Owner {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         let parts = (step == Step::SpawnQemu).then(|| entry.gathered.take()).flatten();
         let system = Subject {
+            is_held: entry.is_held(),
             uid,
             name: entry.name.clone(),
             // The spec of a run does not change while it starts.
@@ -129,7 +136,7 @@ impl Owner {
             made: entry.made.clone(),
             memory: self.store.memory(uid),
             reverts: entry.reverts.clone(),
-            replicas: crate::replicas::to_check(&entry.replicas, entry.was_running),
+            replicas: crate::guest::replicas::to_check(&entry.replicas, entry.was_running),
             verdict: self.verdict.clone(),
         };
         let act = StepContext {
@@ -199,8 +206,10 @@ impl Owner {
 
     /// Checks whether the host has the necessary packages and enough memory, and reserves the memory.
     fn check_limits(&mut self, uid: Uid, accelerator: Accelerator) -> Result<(), Failure> {
-        if let Some(why) = self.entries.get(&uid).and_then(|entry| crate::firmware::missing_package(entry.run())) {
-            return Err(Failure::precondition(format!("node {} {why}", self.context.node())));
+        if let Some(reason) =
+            self.entries.get(&uid).and_then(|entry| crate::guest::firmware::missing_package(entry.run()))
+        {
+            return Err(Failure::precondition(format!("node {} {reason}", self.context.node())));
         }
         self.has_room_for(uid, accelerator)?;
         self.choose_machine(uid)?;
@@ -220,17 +229,17 @@ impl Owner {
         let Some(verdict) = self.verdict.borrow().clone() else { return Ok(()) };
         let Some(entry) = self.entries.get_mut(&uid).filter(|entry| !entry.spec.is_container()) else { return Ok(()) };
         let (name, Some(run)) = (&entry.name, &mut entry.started) else { return Ok(()) };
-        let unsupported = |why| Failure::precondition(format!("node {} {why}", self.context.node()));
+        let unsupported = |reason| Failure::precondition(format!("node {} {reason}", self.context.node()));
         verdict.check_hardware(name.as_str(), run).map_err(unsupported)?;
-        if let Some(machine) = run.machine {
-            return verdict.check_machine(machine).map_err(|why| {
+        if let Some(machine) = run.vm.machine {
+            return verdict.check_machine(machine).map_err(|reason| {
                 let newest = verdict.machines.map_or(machine, |[_oldest, newest]| newest);
                 Failure::precondition(format!(
-                    "{why}; to use a supported type: acpctl system set {name} --machine {newest}"
+                    "{reason}; to use a supported type: acpctl system set {name} --machine {newest}"
                 ))
             });
         }
-        run.machine = verdict.machines.map(|[_oldest, newest]| newest);
+        run.vm.machine = verdict.machines.map(|[_oldest, newest]| newest);
         self.save_now(uid);
         Ok(())
     }
@@ -259,7 +268,7 @@ impl Owner {
 
     /// Checks that the host has the memory in the spec of a system that already runs.
     pub(super) fn has_room_to_grow(&self, entry: &Entry, accelerator: Accelerator) -> Result<(), Failure> {
-        if entry.run().hugepages {
+        if entry.run().vm.hugepages {
             let added = entry.spec.memory_bytes.0.saturating_sub(entry.run().memory_bytes.0);
             return self.huge_pages(None).check(acp_base::ByteSize(added));
         }
@@ -301,14 +310,14 @@ impl Owner {
     /// resumed; otherwise the system would be reported as starting or paused.
     pub(super) fn watch_if_due(&mut self, uid: Uid) {
         let is_there = self.units.as_ref().is_some_and(|units| units.contains_key(&unit_name(VMM, uid)));
-        let (client, inbox) = (self.client.clone(), self.inbox.clone());
+        let (client, port) = (self.client.clone(), self.port.clone());
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         if !entry.watch_when_spawned || !is_there || entry.is_active(Work::Come) {
             return;
         }
         entry.forget_machine();
         let watch = entry.watches;
-        let handle = self.context.spawn("machine watch", observe::machine(client, inbox, uid, watch));
+        let handle = self.context.spawn("machine watch", observe::machine(client, port, uid, watch));
         if let Some(entry) = self.entries.get_mut(&uid) {
             entry.watch = Some(handle);
         }
@@ -343,7 +352,7 @@ impl Owner {
         // The output of a container is deleted together with its disks, when a user deletes the container.
         let templates: &[&str] = match entry.spec.is_container() {
             true => &[VMM],
-            false if entry.run().has_tpm() => &[QEMU, VMM, crate::firmware::TPM],
+            false if entry.run().has_tpm() => &[QEMU, VMM, crate::names::TPM],
             false => &[QEMU, VMM],
         };
         let client = self.client.clone();

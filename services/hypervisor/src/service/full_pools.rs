@@ -20,7 +20,7 @@ use acp_wire_model::{
 use tokio::time::{Duration, Instant};
 
 use super::Owner;
-use crate::{effects::VMM, entry::Entry, persist::PauseReason};
+use crate::{names::VMM, persist::PauseReason, service::entry::Entry};
 
 /// Time for which a requested pause may still take effect. Until then, the reason is kept even if there is space again,
 /// so that the guest is resumed.

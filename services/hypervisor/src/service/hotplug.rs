@@ -16,9 +16,9 @@ use tokio::{
 
 use super::{Message, Owner, work::Cancel};
 use crate::{
-    effects::QEMU,
-    entry::Entry,
-    hotplug::{Growth, HotplugResult, Plug},
+    names::QEMU,
+    operations::hotplug::{Growth, HotplugResult, Plug},
+    service::entry::Entry,
 };
 
 /// Pause before a change is repeated that the guest did not accept. It may have been booting.
@@ -39,7 +39,7 @@ pub(crate) struct HotplugState {
     /// Number of hot-plugs that have failed in a row.
     failures: u32,
     /// Reason why a change failed; empty if only the guest has to respond.
-    trouble: String,
+    problem: String,
     /// Whether that reason is only a missing USB device that the last change did not ask for.
     is_unrelated: bool,
     /// Last version of the spec that changed the USB devices of the running guest.
@@ -59,18 +59,18 @@ impl HotplugState {
     }
 
     /// Forgets a failed change. The next guest starts with all changes.
-    pub(crate) fn forget_trouble(&mut self) {
-        (self.trouble, self.retry_at) = (String::new(), None);
+    pub(crate) fn forget_problem(&mut self) {
+        (self.problem, self.retry_at) = (String::new(), None);
     }
 
     /// Explains why a change failed; empty if there is no problem.
-    pub(crate) fn trouble(&self) -> &str {
-        if self.is_unrelated { "" } else { &self.trouble }
+    pub(crate) fn problem(&self) -> &str {
+        if self.is_unrelated { "" } else { &self.problem }
     }
 
     /// Explains why the guest lacks a device, even if no change has failed; empty if there is no problem.
     pub(crate) fn reason(&self) -> &str {
-        &self.trouble
+        &self.problem
     }
 }
 
@@ -122,7 +122,7 @@ impl Owner {
         }
         entry.begin_work(Work::Plug, is_wanted, Cancel::Never);
         // Shortly after the start of this service, the accelerator is not known yet.
-        entry.plugging.retry_at = (entry.run().hotplug && growth.is_none()).then(Instant::now);
+        entry.plugging.retry_at = (entry.run().vm.hotplug && growth.is_none()).then(Instant::now);
         let (version, run) = (entry.version, entry.spawned.get(QEMU).copied());
         let (boot, has_to_start_anew) = (entry.run().boot_slots(), !entry.fixed().is_empty());
         let plug = Plug {
@@ -132,7 +132,7 @@ impl Owner {
             uid,
             spec: entry.spec.clone(),
             accelerator: entry.accelerator,
-            nic_queues: entry.run().nic_queues,
+            nic_queues: entry.run().vm.nic_queues,
             boot,
             fixed_nics: entry.spec.changed_vhost_user_slots(entry.run()),
             has_to_start_anew,
@@ -160,11 +160,11 @@ impl Owner {
 
     /// Reserves the memory that a guest with `hotplug` is about to get.
     fn reserve_growth(&mut self, uid: Uid) -> Option<Growth> {
-        let entry = self.entries.get(&uid).filter(|entry| entry.run().hotplug)?;
+        let entry = self.entries.get(&uid).filter(|entry| entry.run().vm.hotplug)?;
         let (run, wanted) = (entry.run().clone(), entry.spec.memory_bytes);
         let accelerator = self.verdict.borrow().as_ref()?.accelerator;
         let reserved = if wanted > run.memory_bytes { self.has_room_to_grow(entry, accelerator) } else { Ok(()) };
-        if reserved.is_ok() && !run.hugepages {
+        if reserved.is_ok() && !run.vm.hugepages {
             let entry = self.entries.get_mut(&uid)?;
             entry.limit = entry.limit.max(Some(limits::reservation(&entry.grown_run(), accelerator)));
         }
@@ -174,7 +174,7 @@ impl Owner {
     pub(super) fn plugged(&mut self, uid: Uid, run: Option<Uid>, version: u64, result: Result<HotplugResult, Failure>) {
         let Some(entry) = self.entries.get_mut(&uid) else { return };
         entry.end_work(Work::Plug);
-        (entry.plugging.trouble, entry.plugging.is_unrelated) = (String::new(), false);
+        (entry.plugging.problem, entry.plugging.is_unrelated) = (String::new(), false);
         let is_current = entry.version == version;
         let failure = match result {
             // The result concerns an earlier QEMU.
@@ -203,7 +203,7 @@ impl Owner {
             tracing::warn!(system = %entry.name, %failure, "cannot hot-plug all changes; trying again later");
             entry.plugging.retry_at.get_or_insert(Instant::now() + pause);
             if failure.code != Code::DeadlineExceeded {
-                entry.plugging.trouble = failure.message;
+                entry.plugging.problem = failure.message;
             }
         }
         if is_current {
@@ -249,7 +249,7 @@ impl Entry {
 
     /// Records the processors and the memory that the guest has now, and releases the unused reservation.
     fn record_additions(&mut self, additions: &Additions) {
-        let Some(run) = self.started.as_mut().filter(|run| run.hotplug) else { return };
+        let Some(run) = self.started.as_mut().filter(|run| run.vm.hotplug) else { return };
         run.cpus = additions.cpus().and_then(BoundedU32::new).unwrap_or(run.cpus);
         run.memory_bytes = additions.memory().unwrap_or(run.memory_bytes);
         self.limit = self.accelerator.map(|accelerator| limits::reservation(run, accelerator));
@@ -271,7 +271,7 @@ impl Entry {
             !missing.iter().any(|change| plugged.left.contains(change))
         };
         if !plugged.left.contains(&Change::ChangeDisc) {
-            started.cd.clone_from(&self.spec.cd);
+            started.vm.cd.clone_from(&self.spec.vm.cd);
         }
         let is_nic_there = |name: &Name| !plugged.left.contains(&Change::PlugNic(name.clone()));
         let is_gone = |slot: Option<SlotNumber>, change: fn(u32) -> Change| {

@@ -12,9 +12,10 @@ use tokio::sync::watch;
 
 use super::{Message, Owner};
 use crate::{
-    effects::{CONTAINER, QEMU, VMM, unit_name},
-    entry::{Entry, LeaseState},
-    lease,
+    guest::lease,
+    names::{CONTAINER, QEMU, VMM, unit_name},
+    port::LeaseState,
+    service::entry::Entry,
 };
 
 /// Pause after a failed renewal. The election of a leader takes a second or two, and the leases expire a second or two
@@ -32,7 +33,7 @@ pub(super) struct Leases {
     sent: BootInstant,
     is_renewing: bool,
     /// Reason why the last renewal failed; empty if it succeeded.
-    trouble: String,
+    problem: String,
 }
 
 impl Leases {
@@ -44,8 +45,8 @@ impl Leases {
     }
 
     /// Explains why the leases cannot be renewed; empty if there is no problem.
-    pub(super) fn trouble(&self) -> &str {
-        if self.claims.is_empty() { "" } else { &self.trouble }
+    pub(super) fn problem(&self) -> &str {
+        if self.claims.is_empty() { "" } else { &self.problem }
     }
 }
 
@@ -129,7 +130,7 @@ impl Owner {
         });
         match taken {
             Ok(news) => {
-                self.leases.trouble.clear();
+                self.leases.problem.clear();
                 news.into_iter().for_each(|news| self.handle_news(news));
             }
             Err(failure) => self.not_renewed(&failure, now),
@@ -138,18 +139,18 @@ impl Owner {
     }
 
     fn not_renewed(&mut self, failure: &Failure, now: BootInstant) {
-        let trouble = format!("leases cannot be renewed: {failure}");
-        if self.leases.trouble != trouble {
+        let problem = format!("leases cannot be renewed: {failure}");
+        if self.leases.problem != problem {
             // The health reports this while it lasts. Repeated warnings would keep it degraded long afterwards.
             tracing::info!(%failure, "leases cannot be renewed");
-            self.leases.trouble = trouble;
+            self.leases.problem = problem;
         }
         self.leases.next = self.leases.next.map(|next| next.min(now + FAILED_PAUSE));
         let claims = &self.leases.claims;
         let waits = |entry: &&Entry| entry.leased && claims.deadlines(entry.uid, now).is_none();
         let waiting: Vec<Uid> = self.entries.values().filter(waits).map(|entry| entry.uid).collect();
         for uid in waiting {
-            self.set_lease_state(uid, None, self.leases.trouble.clone());
+            self.set_lease_state(uid, None, self.leases.problem.clone());
         }
     }
 
@@ -158,7 +159,7 @@ impl Owner {
             LeaseEvent::Extended { system, deadlines } => {
                 self.set_lease_state(system, Some(deadlines), String::new());
                 self.tell(system, deadlines);
-                self.agree_on_power(system);
+                self.sync_power(system);
             }
             LeaseEvent::Refused { system, reason, deadlines } => {
                 self.set_lease_state(system, None, reason);
@@ -198,9 +199,9 @@ impl Owner {
     /// Ends a guest whose lease is lost. Its machine monitor has killed it already, unless the monitor itself has
     /// failed.
     fn lost(&mut self, uid: Uid, term: u64) {
-        let reason = match self.leases.trouble() {
+        let reason = match self.leases.problem() {
             "" => "its lease was lost: it was not renewed in time".to_owned(),
-            trouble => format!("its lease was lost; {trouble}"),
+            problem => format!("its lease was lost; {problem}"),
         };
         tracing::error!(system = %uid, term, reason, "lost a lease; ending the guest");
         self.end_without_lease(uid, reason);

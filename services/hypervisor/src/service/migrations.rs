@@ -17,18 +17,16 @@ use acp_wire_model::{
     system::{PowerIntent, SystemSpec, SystemState},
 };
 use serde_json::json;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
-use super::{Change, Message, Owner, floating, work::Cancel};
+use super::{Message, Owner, floating, work::Cancel};
 use crate::{
-    effects::Subject,
-    entry::{Entry, LeaseState},
-    migration_source::{MigrationPlan, OutgoingMigration},
+    guest::subject::Subject,
+    operations::migration_source::{MigrationPlan, OutgoingMigration},
     persist::{OutgoingRecord, Record},
+    port::{Change, LeaseWatch},
+    service::entry::Entry,
 };
-
-/// State of the lease of a system that was migrated to this node.
-pub(crate) type LeaseWatch = watch::Receiver<LeaseState>;
 
 /// Maximum number of concurrent migrations from this node: they share the network with all other traffic between the
 /// nodes.
@@ -36,7 +34,7 @@ const DEPARTURES_MAX: usize = 2;
 
 impl Owner {
     /// Begins a migration that was admitted. `by` is the user who requested it, and the reason.
-    pub(super) fn depart(&mut self, uid: Uid, to: Name, (by, why): (String, String)) -> Result<StartedJob, Failure> {
+    pub(super) fn depart(&mut self, uid: Uid, to: Name, (by, reason): (String, String)) -> Result<StartedJob, Failure> {
         let entry = self.entries.get(&uid).ok_or_else(|| Failure::internal("the system was deleted meanwhile"))?;
         let here = self.context.node_uid().map(|uid| uid.to_string());
         if to == self.context.node() || here.as_deref() == Some(to.as_str()) {
@@ -53,14 +51,14 @@ impl Owner {
             let text = format!("{DEPARTURES_MAX} systems are already leaving this node: wait for one of them");
             return Err(Failure::new(Code::ResourceExhausted, text));
         }
-        let leaves = OutgoingRecord { to, version: journey.version, by, why, offered: None };
+        let leaves = OutgoingRecord { to, version: journey.version, by, reason, offered: None };
         let job = self.jobs.begin(SYSTEM_MOVE, Kind::System, name.as_str(), json!(uid), true)?;
         if let Err(failure) = self.persist_change(uid, Change::Leaves(leaves.clone())) {
             job.finish(Err(failure.clone()));
             return Err(failure);
         }
         let started = StartedJob::new(job.id());
-        let departure = OutgoingMigration::new(journey, job, leaves, self.inbox.clone());
+        let departure = OutgoingMigration::new(journey, job, leaves, self.port.clone());
         self.rest(uid, departure, OutgoingMigration::perform);
         Ok(started)
     }
@@ -92,6 +90,7 @@ impl Owner {
 
     fn migration_plan(&self, entry: &Entry, to: Name) -> MigrationPlan {
         let system = Subject {
+            is_held: entry.is_held(),
             uid: entry.uid,
             name: entry.name.clone(),
             spec: entry.spec.clone(),
@@ -102,7 +101,15 @@ impl Owner {
             verdict: self.verdict.clone(),
         };
         let is_running = entry.system.durable().is_on();
-        MigrationPlan { context: self.context.clone(), system, version: entry.version, is_running, to, target: None }
+        MigrationPlan {
+            context: self.context.clone(),
+            system,
+            version: entry.version,
+            observed_generation: entry.power.observed,
+            is_running,
+            to,
+            target: None,
+        }
     }
 
     /// Suspends the state machine of a system and runs its migration.
@@ -134,7 +141,7 @@ impl Owner {
                 None => self.jobs.begin(SYSTEM_MOVE, Kind::System, entry.name.as_str(), json!(uid), false)?,
             };
             let journey = MigrationPlan { version: leaves.version, ..self.migration_plan(entry, leaves.to.clone()) };
-            let departure = OutgoingMigration::new(journey, job, leaves, self.inbox.clone());
+            let departure = OutgoingMigration::new(journey, job, leaves, self.port.clone());
             self.rest(uid, departure, OutgoingMigration::resume);
             // The state machine is suspended, but the guest still needs its lease.
             self.claim(uid);
@@ -230,7 +237,7 @@ impl Owner {
         let uid = record.uid;
         if !self.entries.contains_key(&uid) {
             let leased = record.spec.floating && record.power == PowerIntent::On;
-            let made = if record.spec.floating { floating::made(&record.spec) } else { record.made };
+            let made = if record.spec.floating { floating::made(&record.runtime) } else { record.made };
             self.add(Record { made, leased, ..record }, None);
         }
         self.put_again(uid);
@@ -288,8 +295,8 @@ fn obstacles(entry: &Entry) -> Vec<String> {
     if let Some(disk) = entry.disk_with_leftover() {
         obstacles.push(format!("the move of disk {disk} is still being cleaned up; see: acpctl system show {name}"));
     }
-    if entry.disks.have_trouble() {
-        obstacles.push(format!("{name} does not have all of its disks: {}", entry.disks.trouble()));
+    if entry.disks.have_problem() {
+        obstacles.push(format!("{name} does not have all of its disks: {}", entry.disks.problem()));
     }
     if state == Some(SystemState::Running) && !entry.pending().is_empty() {
         let pending = entry.pending().join(", ");

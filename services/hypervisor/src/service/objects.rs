@@ -6,13 +6,10 @@ use acp_base::{Code, Failure, Name, Uid};
 use acp_core_system::{Input, Task, work::Work};
 use acp_io_rpc::Change;
 use acp_wire_api::cluster::{Get, GetRequest};
-use acp_wire_model::{
-    Kind, Object,
-    system::{PowerIntent, SystemSpec},
-};
+use acp_wire_model::{Kind, Object, container::UNFILLED, notes::Notes, runtime::Power, system::SystemSpec};
 
 use super::{Message, Owner, floating, work::Cancel};
-use crate::{disks, entry::Entry, persist::Record, task};
+use crate::{guest::disks, persist::Record, service::entry::Entry, task};
 
 /// Pause before a system on another node is checked again, while the framework has not reported what runs here.
 const SETTLING_PAUSE: Duration = Duration::from_secs(1);
@@ -44,35 +41,44 @@ impl Owner {
             return;
         };
         self.found(object.uid);
-        let (uid, version) = (object.uid, object.version);
+        let (uid, version, runtime) = (object.uid, object.version, &object.runtime);
+        let is_unfilled = Notes::of(&object.spec).tags.0.keys().any(|tag| tag.as_str() == UNFILLED);
+        // A pinned system follows no request in the log, also not later, when it is floating again.
+        let ignored = (!spec.floating).then(|| runtime.power.unwrap_or(Power::NEW).generation);
         if !self.entries.contains_key(&uid) {
-            self.add(declared(uid, name.clone(), spec.clone()), None);
+            let (made, declared) = (floating::made(runtime), Record::declared(uid, name.clone(), spec.clone()));
+            self.add(
+                Record { made, runtime: runtime.clone(), is_unfilled, observed_generation: ignored, ..declared },
+                None,
+            );
         }
-        match self.entries.get_mut(&uid) {
-            None => return,
-            // The old power intent must not look like a new one.
-            Some(entry) if entry.replaced_version == Some(version) => return,
-            Some(entry) if entry.version == version && entry.spec == spec && entry.name == name => return,
-            Some(entry) if entry.spec == spec && entry.name == name => entry.version = version,
-            Some(entry) => {
-                tracing::info!(system = %name, "the spec has changed");
-                let floats_now = spec.floating && !entry.spec.floating;
-                if floats_now && spec.power != Some(PowerIntent::On) {
-                    // Until now, only this node knew whether the system runs, and it will update the log.
-                    entry.heeded = Some(PowerIntent::Off);
-                }
-                // A running guest needs a lease from now on. Otherwise another node would start the system, too.
-                entry.leased |= floats_now && entry.system.needs_lease();
-                entry.follow_moved_disks(&spec);
-                (entry.spec, entry.name, entry.version) = (spec, name, version);
-                disks::give_up(&entry.spec, &mut entry.made);
-                entry.finish_move_if_clean();
-                self.save_now(uid);
-                self.claim(uid);
-            }
+        let Some(entry) = self.entries.get_mut(&uid) else { return };
+        let is_new_spec = entry.spec != spec || entry.name != name;
+        let is_new_state = entry.runtime != *runtime || entry.is_unfilled != is_unfilled;
+        if !is_new_spec && !is_new_state && entry.version == version {
+            return;
+        }
+        entry.version = version;
+        if is_new_spec {
+            tracing::info!(system = %name, "the spec has changed");
+            let floats_now = spec.floating && !entry.spec.floating;
+            entry.power.floats_since =
+                floats_now.then_some(version).or(entry.power.floats_since).filter(|_| spec.floating);
+            // A running guest needs a lease from now on. Otherwise another node would start the system, too.
+            entry.leased |= floats_now && entry.system.needs_lease();
+            entry.follow_moved_disks(&spec);
+            (entry.spec, entry.name) = (spec, name);
+            disks::give_up(&entry.spec, &mut entry.made);
+        }
+        if is_new_spec || is_new_state {
+            (entry.runtime, entry.is_unfilled) = (runtime.clone(), is_unfilled);
+            entry.power.observed = ignored.or(entry.power.observed);
+            entry.finish_move_if_clean();
+            self.save_now(uid);
+            self.claim(uid);
         }
         self.make_disks(uid);
-        self.agree_on_power(uid);
+        self.sync_power(uid);
         self.begin_waiting(uid);
     }
 
@@ -190,10 +196,5 @@ impl Owner {
 
 /// Builds the request for the declaration of a system on any node.
 fn declaration(uid: Uid) -> GetRequest {
-    GetRequest { here: Some(true), ..GetRequest::of(Kind::System, uid) }
-}
-
-fn declared(uid: Uid, name: Name, spec: SystemSpec) -> Record {
-    let made = floating::made(&spec);
-    Record { made, ..Record::declared(uid, name, spec) }
+    GetRequest { local: Some(true), ..GetRequest::of(Kind::System, uid) }
 }

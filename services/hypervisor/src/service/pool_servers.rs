@@ -11,8 +11,9 @@ use acp_wire_model::system::{DiskSpec, Firmware, SystemSpec};
 
 use super::Owner;
 use crate::{
-    effects::{BUTTON_DEADLINE, CONTAINER, VMM},
-    entry::Entry,
+    guest::effects::BUTTON_DEADLINE,
+    names::{CONTAINER, VMM},
+    service::entry::Entry,
 };
 
 impl Owner {

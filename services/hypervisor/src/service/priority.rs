@@ -18,7 +18,10 @@ use acp_wire_api::framework::{CpuLimits, SetCpuLimits, SetCpuLimitsRequest};
 use tokio::sync::watch;
 
 use super::Owner;
-use crate::{container, effects::Outcome, entry::Entry};
+use crate::{
+    guest::{container, effects::Outcome},
+    service::entry::Entry,
+};
 
 /// Pause before processor limits are set again after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

@@ -12,10 +12,10 @@ use acp_wire_model::{
 
 use super::{Owner, full_pools, pool_servers};
 use crate::{
-    effects::{CONTAINER, QEMU, machine_template, unit_name},
-    entry::Entry,
     host::{CpuUsage, HostSample},
     metrics,
+    names::{CONTAINER, QEMU, machine_template, unit_name},
+    service::entry::Entry,
 };
 
 impl Owner {
@@ -45,7 +45,7 @@ impl Owner {
             _ => {}
         }
         if matches!(report.state, SystemState::Stopped | SystemState::Failed) {
-            entry.plugging.forget_trouble();
+            entry.plugging.forget_problem();
         }
         let has_started = report.state == SystemState::Running && before != Some(report.state);
         entry.report = Some(report);
@@ -111,13 +111,13 @@ impl Owner {
             }
             false => in_terms_of(entry, &reason(report, &entry.lease.borrow().reason)),
         };
-        let trouble = match entry.disks.trouble() {
+        let problem = match entry.disks.problem() {
             "" if entry.spec.is_restoring() && report.state == SystemState::Stopped => {
                 "its disks are not completely restored: start it to continue the restore"
             }
-            "" if entry.disk_with_leftover().is_some() => &entry.leftover.trouble,
-            "" => entry.plugging.trouble(),
-            trouble => trouble,
+            "" if entry.disk_with_leftover().is_some() => &entry.leftover.problem,
+            "" => entry.plugging.problem(),
+            problem => problem,
         };
         let (run, spec) = (entry.run(), &entry.spec);
         // Until the verdict is known, the accelerator of a running virtual machine is only assumed.
@@ -126,16 +126,16 @@ impl Owner {
         let status = SystemStatus {
             state: if is_new { SystemState::Creating } else { report.state },
             intent: report.intent,
-            about: (report.exit == Some(ExitReason::OutOfMemory) && !runs).then(|| "memory_bytes".to_owned()),
+            problem_field: (report.exit == Some(ExitReason::OutOfMemory) && !runs).then(|| "memory_bytes".to_owned()),
             reason: match reason.is_empty() {
                 // For a virtual machine, this text is about QEMU and can be about a state that lasts only moments.
-                true if trouble.is_empty() && runs && spec.is_container() => entry.said.clone(),
-                true if trouble.is_empty() => entry.plugging.reason().to_owned(),
-                true => trouble.to_owned(),
+                true if problem.is_empty() && runs && spec.is_container() => entry.said.clone(),
+                true if problem.is_empty() => entry.plugging.reason().to_owned(),
+                true => problem.to_owned(),
                 false => reason,
             },
-            observed: entry.observed,
-            trouble: trouble.to_owned(),
+            observed: entry.observed_version(),
+            problem: problem.to_owned(),
             pending: if runs { entry.pending() } else { Vec::new() },
             cpus_now: Some(run.cpus.get()).filter(|_| runs && run.cpus != spec.cpus),
             memory_now_bytes: Some(run.memory_bytes).filter(|_| runs && run.memory_bytes != spec.memory_bytes),
@@ -145,6 +145,7 @@ impl Owner {
             pid,
             accelerator: accelerator.map(|accelerator| accelerator.name().to_owned()),
             healthy: entry.is_healthy.filter(|_| runs),
+            is_held: runs && entry.is_held(),
             restarts: if runs { entry.restarts } else { 0 },
             oom_kills: if runs { u32::try_from(entry.oom_kills).unwrap_or(u32::MAX) } else { 0 },
             since_ms: entry.since.0,
@@ -174,7 +175,7 @@ impl Owner {
         }
         self.make_disks_again();
         self.check_pool_space();
-        self.agree_again();
+        self.sync_power_again();
         self.plug_again();
         self.delete_leftovers();
         self.update_cpu_limits();
@@ -189,8 +190,8 @@ impl Owner {
             self.context.health.degrade(format!("cannot save the state of system {name}: {}", failure.message));
         } else if self.units.is_none() {
             self.context.health.degrade("the framework does not answer: nothing can be started or stopped");
-        } else if !self.leases.trouble().is_empty() {
-            self.context.health.degrade(self.leases.trouble());
+        } else if !self.leases.problem().is_empty() {
+            self.context.health.degrade(self.leases.problem());
         } else if let Some(orphans) = self.orphans() {
             self.context.health.degrade(orphans);
         } else {
@@ -310,7 +311,7 @@ fn looping_container(entry: &Entry) -> String {
 }
 
 fn short_of_memory(entry: &Entry) -> String {
-    if entry.run().burst_memory {
+    if entry.run().container.burst_memory {
         let count = entry.oom_kills;
         return format!(
             "{count} of its processes were killed: it used half of its node's memory, or the node had none left"

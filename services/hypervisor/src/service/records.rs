@@ -3,41 +3,11 @@
 //!
 //! **Invariant**: only the owner task writes records, and an operation continues only after its change is durable.
 
-use acp_base::{Failure, Name, Uid};
+use acp_base::{Failure, Uid};
 use acp_wire_model::system::PowerIntent;
-use tokio::sync::{mpsc, oneshot};
 
-use super::{Message, Owner};
-use crate::{
-    disk_move::DiskMoveRecord,
-    persist::{OutgoingRecord, Record},
-};
-
-/// Change of a record.
-#[derive(Debug)]
-pub(crate) enum Change {
-    /// State of a migration to another node.
-    Leaves(OutgoingRecord),
-    /// State of the move of a disk. The change fails until this node has the spec with `min_version`.
-    MovesDisk { record: Option<DiskMoveRecord>, min_version: u64 },
-    /// Snapshot to which disks are being reverted; `None`: all disks are consistent.
-    Reverts(Option<Name>),
-    /// Whether a revert that stops the system begins. If it runs now, it starts again after the revert, also after a
-    /// restart of this service.
-    StopsToRevert(bool),
-    /// Whether this node has a replica.
-    Replica(Uid, bool),
-    /// Complete record of a system that is migrated to this node.
-    Comes(Box<Record>),
-}
-
-/// Sends a change to the owner task, and returns when it is durable.
-pub(crate) async fn persist_change(owner: &mpsc::Sender<Message>, uid: Uid, change: Change) -> Result<(), Failure> {
-    let ending = || Failure::unavailable("the hypervisor is ending");
-    let (reply, written) = oneshot::channel();
-    owner.send(Message::WriteDown { uid, change, reply }).await.map_err(|_closed| ending())?;
-    written.await.map_err(|_dropped| ending())?
-}
+use super::Owner;
+use crate::port::Change;
 
 impl Owner {
     pub(super) fn persist_change(&mut self, uid: Uid, change: Change) -> Result<(), Failure> {

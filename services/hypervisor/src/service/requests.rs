@@ -7,8 +7,8 @@ use acp_wire_model::system::SystemState;
 
 use super::Owner;
 use crate::{
-    entry::{Entry, TaskJob},
     persist::PauseReason,
+    service::entry::{Entry, TaskJob},
 };
 
 impl Owner {
@@ -29,8 +29,8 @@ impl Owner {
         self.entries.get(&uid).filter(starts).map_or(Ok(()), |entry| self.check_jobs(entry))?;
         let Some(entry) = self.entries.get_mut(&uid) else { return Ok(StartedJob::default()) };
         if let Some(replaced) = cancels {
-            let why = format!("system {} was asked to {} meanwhile", entry.name, verb(task));
-            entry.finish(replaced, Err(Failure::new(Code::Cancelled, why)));
+            let reason = format!("system {} was asked to {} meanwhile", entry.name, verb(task));
+            entry.finish(replaced, Err(Failure::new(Code::Cancelled, reason)));
         }
         entry.leftover.finish_job();
         let name = entry.name.clone();
@@ -83,8 +83,8 @@ impl Owner {
                 self.context.node()
             ));
         }
-        let why = "is not known to this node, and the cluster database does not answer; try again";
-        Failure::unavailable(format!("system {:?} {why}", name.as_str()))
+        let reason = "is not known to this node, and the cluster database does not answer; try again";
+        Failure::unavailable(format!("system {:?} {reason}", name.as_str()))
     }
 }
 

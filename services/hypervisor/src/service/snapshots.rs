@@ -8,8 +8,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{HotplugState, Message, Owner, work::Cancel};
 use crate::{
-    effects::Subject,
-    snapshots::{DiskChains, LayerOperation, LayerOutcome},
+    guest::subject::Subject,
+    operations::snapshots::{DiskChains, LayerOperation, LayerOutcome},
 };
 
 /// Channel for the reply.
@@ -99,7 +99,7 @@ impl Owner {
 
     /// Collects the disks of a system, and the data that the change needs.
     fn stacks(&mut self, uid: Uid, saves_memory: bool, cancelled: CancellationToken) -> Result<DiskChains, Failure> {
-        let (client, owner, is_running) = (self.client.clone(), self.inbox.clone(), self.qemu_pid(uid).is_some());
+        let (client, owner, is_running) = (self.client.clone(), self.port.clone(), self.qemu_pid(uid).is_some());
         let (memory, verdict) = (self.store.memory(uid), self.verdict.clone());
         let guest_end = self.guest_end(uid);
         let entry = self.entries.get(&uid).ok_or_else(|| Failure::internal("the system was deleted meanwhile"))?;
@@ -139,7 +139,17 @@ impl Owner {
         let disks = disks.collect();
         let spec = if is_running { entry.run().clone() } else { entry.next_run() };
         let (made, reverts, replicas) = (entry.made.clone(), entry.reverts.clone(), entry.replicas.clone());
-        let system = Subject { uid, name: name.clone(), spec, made, memory, reverts, replicas, verdict };
+        let system = Subject {
+            is_held: entry.is_held(),
+            uid,
+            name: name.clone(),
+            spec,
+            made,
+            memory,
+            reverts,
+            replicas,
+            verdict,
+        };
         let lease = (is_running && entry.leased).then(|| entry.lease.subscribe());
         Ok(DiskChains {
             client,

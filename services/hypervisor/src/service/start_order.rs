@@ -7,7 +7,7 @@ use acp_core_system::{Input, start_order};
 use acp_io_daemon::boot_now;
 
 use super::Owner;
-use crate::entry::Entry;
+use crate::service::entry::Entry;
 
 /// State of starting the systems in order.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Owner {
 
     fn start_next(&mut self) {
         // Their status shows the state of their dependencies.
-        for uid in self.systems_where(|entry| entry.system.is_queued() && !entry.spec.depends_on.is_empty()) {
+        for uid in self.systems_where(|entry| entry.system.is_queued() && !entry.spec.container.depends_on.is_empty()) {
             self.publish_system(uid);
         }
         let numbers = |is_such: &dyn Fn(&Entry) -> bool| -> BTreeSet<u32> {

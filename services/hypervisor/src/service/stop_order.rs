@@ -12,7 +12,7 @@ use acp_wire_api::{Empty, framework::DelayShutdown, hypervisor::ShutdownGuestsRe
 use acp_wire_model::system::SystemState;
 
 use super::Owner;
-use crate::entry::Entry;
+use crate::service::entry::Entry;
 
 /// Interval at which time limits are checked, and the framework is asked to wait. It waits much longer.
 pub(super) const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -114,7 +114,7 @@ impl Owner {
             (true, Some(_job)) => Some(format!("system {name} is still being moved; try again afterwards")),
             (true, None) => Some(format!(
                 "system {name} did not power off within {seconds} s and keeps running; give it more time (acpctl system \
-                 set {name} --stop-time TIME), or cut its power (acpctl system stop {name}, or --force)"
+                 set {name} --stop-timeout TIME), or cut its power (acpctl system stop {name}, or --force)"
             )),
         }
     }
@@ -148,7 +148,8 @@ impl Owner {
 
     /// Returns the time that a guest has. The node's `shutdown_ms` replaces the default if its power is cut afterwards.
     fn stop_time(&self, entry: &Entry, cause: Cause) -> Duration {
-        let of_node = self.config.shutdown_ms.filter(|_| cause != Cause::Planned && entry.spec.stop_s.is_none());
+        let of_node =
+            self.config.shutdown_ms.filter(|_| cause != Cause::Planned && entry.spec.stop_timeout_s.is_none());
         of_node.map_or_else(|| entry.stop_time(), Duration::from_millis)
     }
 

@@ -14,10 +14,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::Owner;
 use crate::{
-    disk_server,
-    effects::{CONTAINER, QEMU, VMM, machine_template, unit_name},
-    firmware::TPM,
-    observe::{self, RETRY_PAUSE, sight},
+    guest::{
+        effects::disk_server,
+        observe::{self, RETRY_PAUSE, sight},
+    },
+    names::{CONTAINER, QEMU, TPM, VMM, machine_template, unit_name},
 };
 
 /// All unit templates of a system.
@@ -137,7 +138,7 @@ impl Owner {
         let is_missing = !self.known().contains_key(&name);
         let is_expected = self.entries.get(&uid).is_some_and(|entry| entry.system.expects_units());
         if is_missing && is_expected {
-            self.context.spawn("unit check", observe::unit(self.client.clone(), self.inbox.clone(), name));
+            self.context.spawn("unit check", observe::unit(self.client.clone(), self.port.clone(), name));
         } else {
             self.feed_units(uid);
         }

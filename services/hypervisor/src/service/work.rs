@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Owner, snapshots::SnapshotReply};
 use crate::{
-    entry::{Entry, StartedReply},
-    snapshots::LayerOperation,
+    operations::snapshots::LayerOperation,
+    service::entry::{Entry, StartedReply},
 };
 
 /// Maximum time for which a call waits for other operations.
@@ -222,6 +222,7 @@ impl Owner {
         }
         self.make_disks(uid);
         self.begin_waiting(uid);
+        self.sync_power(uid);
     }
 
     /// Begins the operation of a call, or queues the call.
@@ -242,15 +243,16 @@ impl Owner {
             PendingCall::MoveDisk { .. } => self.may_begin(uid, Work::MoveDisk, true),
             // The system is on the target already.
             PendingCall::Move { to, .. } if *to == self.context.node() => Ok(true),
-            // The target accepts only the newest version of the spec.
-            PendingCall::Move { .. } if self.entries.get(&uid).is_some_and(Entry::awaits_own_change) => Ok(false),
+            // The target needs the generation of the last request.
+            PendingCall::Move { .. } if self.entries.get(&uid).is_some_and(|entry| entry.power.has_requests()) => {
+                Ok(false)
+            }
             PendingCall::Move { .. } => self.may_begin(uid, Work::Leave, true),
         };
         match (admitted, call) {
             (Err(failure), call) => call.refuse(failure),
             (Ok(false), call) => self.wait(uid, WaitingCall { call, until }),
-            // The caller may have ended the call.
-            (Ok(true), PendingCall::Task { task, by, reply }) => drop(reply.send(self.begin_task(uid, task, by))),
+            (Ok(true), PendingCall::Task { task, by, reply }) => self.request_task(uid, task, by, reply),
             (Ok(true), PendingCall::Layers { deed, is_wanted, reply }) => {
                 self.begin_layers(uid, deed, is_wanted, reply);
             }
@@ -274,7 +276,7 @@ impl Owner {
         }
     }
 
-    fn begin_task(&mut self, uid: Uid, task: Task, by: String) -> Result<StartedJob, Failure> {
+    pub(super) fn begin_task(&mut self, uid: Uid, task: Task, by: String) -> Result<StartedJob, Failure> {
         match self.entries.get(&uid).map(|entry| entry.system.admit(task)) {
             Some(Verdict::Begin { cancels }) => self.begin(uid, task, by, cancels),
             _ => Ok(StartedJob::default()),

@@ -24,7 +24,7 @@ async fn disks_and_interfaces_are_hot_plugged() {
         spec["nics"]["lan"] = json!({"slot": 2, "network": "default", "mac": "52:54:00:00:00:02"});
     });
     let status = node.wait_for_spec(uid).await;
-    assert_eq!((status.pending, status.trouble.as_str()), (Vec::new(), ""));
+    assert_eq!((status.pending, status.problem.as_str()), (Vec::new(), ""));
     // Without the PCI bridges of the disks and interfaces.
     let is_part = |id: &String| id.starts_with("disk") && id != "disks" || id.starts_with("nic") && id != "nics";
     let ids = || -> Vec<String> {
@@ -154,7 +154,7 @@ async fn a_detached_disk_can_be_attached_again_unchanged() {
     node.act::<StopSystem>().await.expect("it stops");
     node.change(uid, |spec| spec["disks"]["root"] = root);
     let status = node.wait_for_spec(uid).await;
-    assert_eq!(status.trouble, "");
+    assert_eq!(status.problem, "");
     node.act::<StartSystem>().await.expect("it starts from the disk that it had");
     node.act::<StopSystem>().await.expect("it stops");
     assert_eq!(node.world.count("CreateVolume"), 1, "nothing was made anew");
@@ -231,7 +231,7 @@ async fn changes_are_applied_even_if_the_monitor_restarts() {
     assert!(status.pending.is_empty(), "{status:?}");
     // The file of the disc is there already, and the drive is empty.
     node.world.fail_once("Apply blockdev-insert-medium", lost());
-    node.change(uid, |spec| spec["cd"] = json!("disc"));
+    node.change(uid, |spec| spec["vm"]["cd"] = json!("disc"));
     let status = node.wait_for_spec(uid).await;
     assert!(status.pending.is_empty(), "{status:?}");
     assert_eq!(node.world.count("Apply blockdev-insert-medium"), 2);

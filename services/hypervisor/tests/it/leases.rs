@@ -7,7 +7,12 @@ use acp_core_lease::Fact;
 use acp_wire_api::hypervisor::{
     MoveSystem, MoveSystemRequest, StartSystem, StopSystem, TakeSnapshot, TakeSnapshotRequest,
 };
-use acp_wire_model::system::{PowerIntent, SystemState};
+use acp_wire_model::{
+    Kind,
+    entry::Action,
+    system::{PowerIntent, SystemState},
+};
+use serde_json::json;
 
 use crate::{
     fakes::{HERE, THERE},
@@ -18,9 +23,9 @@ pub(crate) async fn floating(node: &Node) -> Uid {
     let mut spec = spec();
     spec["floating"] = true.into();
     let uid = node.declare(name(), spec);
-    // The hypervisor adds the volume to the spec.
+    // By then, the hypervisor has recorded the volume in the log.
     let first = node.system(uid).version;
-    node.wait_for_status(uid, |status| status.observed > first).await;
+    node.wait_for_status(uid, |status| status.observed == first).await;
     uid
 }
 
@@ -147,7 +152,7 @@ async fn a_migrating_guest_keeps_its_lease_when_the_hypervisor_restarts() {
     node.act::<StartSystem>().await.expect("it starts");
     node.world.hold("Get system");
     let asked = node.world.count("Get system");
-    let request = MoveSystemRequest { name: name(), to: "there".parse().expect("a name"), why: None };
+    let request = MoveSystemRequest { name: name(), to: "there".parse().expect("a name"), reason: None };
     let job = node.call::<MoveSystem>(request).await.expect("it begins").job.expect("a job");
     node.wait("it is on its way", |node| node.world.count("Get system") > asked).await;
     node.die().await;
@@ -170,8 +175,13 @@ async fn a_system_of_a_lost_node_starts_from_its_existing_disk() {
     let node = Node::with_shared_pool().await;
     node.world.change(|state| state.volumes.insert("default/demo-root".to_owned()));
     let mut spec = spec();
-    (spec["floating"], spec["power"], spec["made"]) = (true.into(), "on".into(), vec!["default/demo-root"].into());
+    (spec["floating"], spec["node"]) = (true.into(), "there".into());
     let uid = node.declare(name(), spec);
+    let (patch, runtime) = (json!({}), Some(json!({"created_volumes": ["default/demo-root"]})));
+    let recorded = Action::Update { kind: Kind::System, uid, patch, runtime, if_version: None };
+    node.world.cluster.order(recorded).expect("it is floating");
+    node.request_power(uid, PowerIntent::On);
+    node.change(uid, |spec| spec["node"] = crate::node::spec()["node"].clone());
     node.wait_for_state(uid, SystemState::Running).await;
     assert!(!node.world.was_called("CreateVolume"), "it was made where it ran before");
     assert!(node.world.was_called("ExpandVolume"), "it may have been too small there");
@@ -185,13 +195,13 @@ async fn a_system_of_a_lost_node_starts_from_its_existing_disk() {
 async fn the_log_determines_and_records_the_power_state() {
     let node = Node::with_shared_pool().await;
     let uid = floating(&node).await;
-    let power = |node: &Node| node.system(uid).spec["power"].clone();
-    assert_eq!(node.system(uid).spec["made"], serde_json::json!(["default/demo-root"]));
+    let power = |node: &Node| node.system(uid).runtime.is_on();
+    assert_eq!(node.system(uid).runtime.created_volumes, ["default/demo-root"]);
     node.act::<StartSystem>().await.expect("it starts");
-    assert_eq!(power(&node), "on", "before whoever asked was answered");
-    node.change(uid, |spec| spec["power"] = "off".into());
+    assert!(power(&node), "before whoever asked was answered");
+    node.request_power(uid, PowerIntent::Off);
     node.wait_for_state(uid, SystemState::Stopped).await;
-    node.change(uid, |spec| spec["power"] = "on".into());
+    node.request_power(uid, PowerIntent::On);
     node.wait_for_state(uid, SystemState::Running).await;
 }
 
@@ -204,10 +214,10 @@ async fn a_running_guest_gets_its_lease_before_it_becomes_floating() {
     node.world.hold("RenewSession");
     node.change(uid, |spec| spec["floating"] = true.into());
     node.wait("its lease is asked for", |node| node.world.was_called("RenewSession")).await;
-    let power = |node: &Node| node.system(uid).spec["power"].clone();
-    assert_ne!(power(&node), "on", "another node would start it");
+    let power = |node: &Node| node.system(uid).runtime.is_on();
+    assert!(!power(&node), "another node would start it");
     node.world.release();
-    node.wait("the log knows that it runs", |node| power(node) == "on").await;
+    node.wait("the log knows that it runs", power).await;
     assert_eq!(fact(&node, uid).and_then(|fact| fact.holder), Some(HERE));
     assert!(node.world.was_called("ExtendLease"), "its monitor ends it if it is not renewed");
     assert_eq!(node.world.count("SpawnUnit qemu"), 1, "it runs on");
@@ -224,7 +234,7 @@ async fn a_guest_that_has_just_become_floating_survives_a_restart_of_the_hypervi
     node.die().await;
     node.world.release();
     node.revive().await;
-    node.wait("the log knows that it runs", |node| node.system(uid).spec["power"] == "on").await;
+    node.wait("the log knows that it runs", |node| node.system(uid).runtime.is_on()).await;
     assert!(!node.world.was_called("RemoveUnit"), "the guest was left alone");
 }
 
@@ -236,4 +246,38 @@ async fn the_name_of_a_snapshot_from_another_node_is_taken() {
     let request = TakeSnapshotRequest { name: name(), snapshot, keep_ms: None, memory: false };
     let failure = node.call::<TakeSnapshot>(request).await.expect_err("it exists in the shared pool");
     assert_eq!(failure.code, Code::AlreadyExists, "{failure}");
+}
+
+#[tokio::test]
+async fn a_stop_without_the_log_takes_effect_and_is_reported_later() {
+    let mut node = Node::with_shared_pool().await;
+    let uid = floating(&node).await;
+    node.act::<StartSystem>().await.expect("it starts");
+    node.world.hold("RequestPower");
+    let stopped = node.begin::<StopSystem>().await.expect("it needs no quorum");
+    assert!(stopped.notes.concat().contains("only this node has the request"), "{stopped:?}");
+    node.die().await;
+    node.world.release();
+    node.revive().await;
+    node.wait("the log has the stop", |node| !node.system(uid).runtime.is_on()).await;
+    assert_eq!(node.world.count("SpawnUnit qemu"), 1, "the start was not followed twice");
+}
+
+#[tokio::test]
+async fn a_request_is_not_followed_again_after_a_restart() {
+    let mut node = Node::with_shared_pool().await;
+    let uid = floating(&node).await;
+    node.request_power(uid, PowerIntent::On);
+    node.wait_for_state(uid, SystemState::Running).await;
+    assert_eq!(node.read_record(uid)["observed_generation"], 1);
+    let before = node.world.cluster.save();
+    node.act::<StopSystem>().await.expect("it stops");
+    node.die().await;
+    // The log is restored from a backup that does not have the stop.
+    node.world.cluster.restore(before);
+    node.revive().await;
+    node.wait("the log has the stop", |node| !node.system(uid).runtime.is_on()).await;
+    assert_eq!(node.world.count("SpawnUnit qemu"), 1);
+    node.request_power(uid, PowerIntent::On);
+    node.wait_for_state(uid, SystemState::Running).await;
 }

@@ -102,14 +102,14 @@ async fn failed_disk_creations_are_reported_and_retried() {
     let node = Node::start().await;
     node.world.fail("CreateVolume", Failure::new(Code::ResourceExhausted, "the pool is full"));
     let uid = node.declare(name(), node::spec());
-    let status = node.wait_for_status(uid, |status| !status.trouble.is_empty()).await;
+    let status = node.wait_for_status(uid, |status| !status.problem.is_empty()).await;
     assert_eq!((status.state, status.reason.as_str()), (SystemState::Creating, "disk root: the pool is full"));
     let failure = node.act::<StartSystem>().await.expect_err("it has no disk");
     assert_eq!(failure.message, "its disks cannot be opened: disk root: the pool is full");
     node.world.mend();
     node.act::<StartSystem>().await.expect("there is room now");
     let status = node.wait_for_state(uid, SystemState::Running).await;
-    assert_eq!((status.trouble.as_str(), status.observed), ("", node.system(uid).version));
+    assert_eq!((status.problem.as_str(), status.observed), ("", node.system(uid).version));
 }
 
 #[tokio::test]
@@ -118,7 +118,7 @@ async fn a_foreign_volume_is_neither_used_nor_deleted() {
     node.world.change(|state| state.volumes.insert("default/demo-root".to_owned()));
     let uid = node.declare(name(), node::spec());
     let status = node.wait_for_spec(uid).await;
-    assert!(status.trouble.starts_with("disk root: volume default/demo-root exists already"), "{}", status.trouble);
+    assert!(status.problem.starts_with("disk root: volume default/demo-root exists already"), "{}", status.problem);
     node.run_job::<DeleteSystem>(deletion()).await.expect("it is deleted");
     assert!(node.world.lock().volumes.contains("default/demo-root"), "it was there before");
 }

@@ -39,7 +39,7 @@ async fn a_disk_is_created_during_a_merge_and_plugged_in_instead_of_it() {
     assert!(!node.world.was_called("EndMerge"), "the merge goes on");
     cancel(&node).await;
     let status = node.wait_for_spec(uid).await;
-    assert_eq!((status.pending, status.trouble.as_str()), (Vec::new(), ""));
+    assert_eq!((status.pending, status.problem.as_str()), (Vec::new(), ""));
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use crate::{
 
 /// Begins the migration, and returns its job.
 async fn leave(node: &Node) -> Uid {
-    let request = MoveSystemRequest { name: name(), to: target::NODE.parse().expect("a name"), why: None };
+    let request = MoveSystemRequest { name: name(), to: target::NODE.parse().expect("a name"), reason: None };
     node.call::<MoveSystem>(request).await.expect("it begins").job.expect("a job")
 }
 
@@ -22,9 +22,9 @@ async fn leave(node: &Node) -> Uid {
 async fn leaving(node: &Node) -> (Uid, Uid) {
     let uid = node.create().await;
     node.act::<StartSystem>().await.expect("it starts");
-    node.world.hold("CarryPart");
+    node.world.hold("TransferPart");
     let job = leave(node).await;
-    node.wait("its disk to be sent", |node| node.world.was_called("CarryPart")).await;
+    node.wait("its disk to be sent", |node| node.world.was_called("TransferPart")).await;
     (uid, job)
 }
 
@@ -34,7 +34,7 @@ async fn a_migrated_guest_leaves_nothing_on_its_source_node() {
     let (uid, job) = leaving(&node).await;
     node.world.release();
     node.wait_for_job(job).await.expect("it gets there");
-    assert!(!node.record(uid).exists() && node.world.was_called("KeepSystem"));
+    assert!(!node.record(uid).exists() && node.world.was_called("CommitMigration"));
     let (volumes, units) = (node.world.lock().volumes.clone(), node.world.framework().units());
     assert!(volumes.is_empty() && units.is_empty(), "{volumes:?} {units:?}");
 }
@@ -66,7 +66,7 @@ async fn a_guest_is_not_handed_over_without_a_quorum() {
     node.world.fail("Get system", Failure::precondition("there is no quorum"));
     node.world.release();
     node.wait_for_job(job).await.expect_err("it would be paused until there is one");
-    assert!(!node.world.was_called("KeepSystem"));
+    assert!(!node.world.was_called("CommitMigration"));
     node.wait_for_state(uid, SystemState::Running).await;
 }
 

@@ -17,7 +17,7 @@ use acp_wire_model::{
     entry::Action,
     job::{Job, JobState},
     object::Facet,
-    system::{SystemState, SystemStatus},
+    system::{PowerIntent, SystemState, SystemStatus},
 };
 
 use serde_json::{Value, json};
@@ -149,12 +149,17 @@ impl Node {
         self.world.cluster.change(Kind::System, &uid.to_string(), change);
     }
 
+    /// Adds a request for a floating system to the log, as another node would.
+    pub(crate) fn request_power(&self, system: Uid, intent: PowerIntent) {
+        self.world.cluster.order(Action::Power { system, intent, report: None }).expect("it is floating");
+    }
+
     /// Adds a `Move` entry to the log. If both nodes are the same, only the version of the spec changes.
     pub(crate) fn assign(&self, system: Uid, from: Uid, to: Uid) {
-        let (version, why) = (self.system(system).version, "a test".to_owned());
+        let (version, reason) = (self.system(system).version, "a test".to_owned());
         self.world
             .cluster
-            .order(Action::Move { system, from, to, version, term: None, replica: None, why })
+            .order(Action::Move { system, from, to, version, term: None, replica: None, is_migration: true, reason })
             .expect("it can move");
     }
 
@@ -163,7 +168,7 @@ impl Node {
         let places = |pool: &str| volumes.iter().map(|volume| format!("{pool}/{volume}")).collect::<Vec<_>>();
         let data = json!({
             "system": "demo", "snapshot": snapshot, "taken_ms": 1, "volumes": places("default"),
-            "places": places(&POOL.to_string()), "system_uid": system, "allocated_bytes": 0, "schedule": schedule,
+            "volume_ids": places(&POOL.to_string()), "system_uid": system, "allocated_bytes": 0, "schedule": schedule,
         });
         let object = (Kind::Snapshot, &*format!("demo/{snapshot}"), new_uid());
         self.world.cluster.publish_as("storage@test", object, Facet::Status, data);
@@ -181,23 +186,23 @@ impl Node {
         uid
     }
 
-    pub(crate) async fn begin<M: Method<Request = SystemRequest, Reply = StartedJob>>(
+    pub(crate) async fn begin<M: Method<Request: From<Name>, Reply = StartedJob>>(
         &self,
     ) -> Result<StartedJob, Failure> {
-        self.call::<M>(request()).await
+        self.call::<M>(request().name.into()).await
     }
 
     /// Starts or stops the system `demo`, and waits for the job to end.
-    pub(crate) async fn act<M: Method<Request = SystemRequest, Reply = StartedJob>>(&self) -> Result<(), Failure> {
-        self.run_job::<M>(request()).await
+    pub(crate) async fn act<M: Method<Request: From<Name>, Reply = StartedJob>>(&self) -> Result<(), Failure> {
+        self.run_job::<M>(request().name.into()).await
     }
 
     /// Starts or stops another system.
     pub(crate) async fn act_on<M>(&self, system: &str) -> Result<(), Failure>
     where
-        M: Method<Request = SystemRequest, Reply = StartedJob>,
+        M: Method<Request: From<Name>, Reply = StartedJob>,
     {
-        self.run_job::<M>(SystemRequest { name: system.parse().expect("a name") }).await
+        self.run_job::<M>(system.parse::<Name>().expect("a name").into()).await
     }
 
     /// Calls a method that starts a job, and waits for the job to end.

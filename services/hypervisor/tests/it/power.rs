@@ -71,7 +71,7 @@ async fn a_guest_that_ignores_the_shutdown_ends_with_its_node() {
 }
 
 async fn set_stop_time(node: &Node, uid: Uid, seconds: u32) {
-    node.change(uid, |spec| spec["stop_s"] = json!(seconds));
+    node.change(uid, |spec| spec["stop_timeout_s"] = json!(seconds));
     assert_eq!(node.wait_for_spec(uid).await.pending, [""; 0], "a virtual machine needs no restart for it");
 }
 

@@ -19,7 +19,7 @@ use acp_core_system::command_line::{
 use acp_io_command::Command;
 use acp_wire_model::{
     image::DiskFormat,
-    system::{CloudSpec, Firmware, SystemSpec},
+    system::{CloudSpec, Firmware, SystemSpec, VmSpec},
 };
 
 /// More disks than a PCI device has functions.
@@ -103,9 +103,12 @@ async fn a_real_qemu_takes_the_command_line() {
         name: &"demo".parse().expect("a name"),
         uid: Uid::from_u128(7),
         spec: &SystemSpec {
-            firmware: Some(Firmware::Uefi),
-            cd: Some("netinst".parse().expect("a name")),
-            cloud: Some(CloudSpec::default()),
+            vm: VmSpec {
+                firmware: Some(Firmware::Uefi),
+                cd: Some("netinst".parse().expect("a name")),
+                cloud_init: Some(CloudSpec::default()),
+                ..VmSpec::default()
+            },
             ..SystemSpec::on("n1".parse().expect("a name"))
         },
         accelerator: Accelerator::Tcg,

@@ -20,11 +20,11 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the nodes of a network.
 pub(super) async fn peers(client: &Client, network: Uid) -> Result<Vec<Peer>, Failure> {
-    let request = GetRequest { here: Some(false), ..GetRequest::of(Kind::Network, network) };
+    let request = GetRequest { local: Some(false), ..GetRequest::of(Kind::Network, network) };
     let object = client.service("cluster").deadline(ANSWER_TIME_MAX).call::<Get>(request).await?.object;
     let spec: NetworkSpec = object.spec_as().map_err(|error| Failure::internal(error.to_string()))?;
     let is_on = |name: &Name| spec.nodes.as_ref().is_none_or(|nodes| nodes.contains(name));
-    let request = ListRequest { kind: Some(Kind::Node), selectors: Vec::new(), min_index: None, here: Some(false) };
+    let request = ListRequest { kind: Some(Kind::Node), selectors: Vec::new(), min_index: None, local: Some(false) };
     let nodes = client.service("cluster").deadline(ANSWER_TIME_MAX).list(request).await?;
     let nodes = nodes.into_iter().filter_map(|node| Some((node.name.parse::<Name>().ok()?, node)));
     let peer = |(name, node): (Name, Object)| Peer {

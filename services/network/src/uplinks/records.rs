@@ -25,7 +25,7 @@ pub(super) enum Stage {
     /// The link is a port of the bridge.
     Attached,
     /// The link was released after a failed test, and stays released for this version of the spec.
-    PutBack {
+    RolledBack {
         /// Version of the spec.
         version: u64,
         /// Reason of the failure.
@@ -43,7 +43,7 @@ pub(super) struct UplinkRecord {
     /// Progress with the link.
     pub(super) stage: Stage,
     /// Addresses of the link, for people.
-    about: String,
+    description: String,
     addresses: Vec<String>,
     routes: Vec<String>,
     /// Identifies the boot and the network namespace. After a change, the links are different ones.
@@ -124,15 +124,15 @@ impl UplinkRecords {
 
     /// Returns the networks whose bridges may have addresses of the node.
     pub(super) fn held(&self) -> BTreeSet<Uid> {
-        let held = self.known.values().filter(|note| !matches!(note.stage, Stage::PutBack { .. }));
+        let held = self.known.values().filter(|note| !matches!(note.stage, Stage::RolledBack { .. }));
         held.map(|note| note.network).collect()
     }
 
     /// Writes the record of a link. It is durable when this returns.
     pub(super) fn put(&mut self, network: Uid, link: &str, holdings: &Holdings, stage: Stage) -> io::Result<()> {
         let (addresses, routes) = holdings.to_texts();
-        let (link, about, epoch) = (link.to_owned(), holdings.to_string(), self.epoch.clone());
-        let note = UplinkRecord { network, link, stage, about, addresses, routes, epoch };
+        let (link, description, epoch) = (link.to_owned(), holdings.to_string(), self.epoch.clone());
+        let note = UplinkRecord { network, link, stage, description, addresses, routes, epoch };
         if self.known.get(&network) != Some(&note) {
             acp_io_state_file::write(&self.path(network), VERSION, &note)?;
             self.known.insert(network, note);

@@ -49,7 +49,7 @@ impl Guest {
             async || seen(std::fs::read_link(format!("/proc/{id}/ns/net")).ok(), |link| *link != Some(own.clone()));
         wait_for_async("its own links", LIMIT, theirs).await.expect("it has them");
         let nic = network.parse().expect("a name");
-        let request = api::OpenTapRequest { system: uid, nic, process: Some(id), coming: None, queues: None };
+        let request = api::OpenTapRequest { system: uid, nic, process: Some(id), incoming: None, queues: None };
         let opened = node.client.service("network").call_fds::<api::OpenTap>(request, Vec::new()).await;
         let link = opened.expect("a pair of links").0.inside.expect("one of them is inside");
         let (address, gateway) = (link.address.expect("an address"), link.gateway.expect("a way out"));
@@ -125,9 +125,9 @@ fn rules_hold_in_both_directions_and_families() {
         assert_eq!((enters().await, leaves().await), ([false; 2], [true; 2]), "without rules: answers alone");
         assert_eq!(
             neighbour.reaches(&inside.address).await,
-            status.holds == Reach::OtherNetworks,
+            status.applies_to == Reach::OtherNetworks,
             "{:?}",
-            status.holds
+            status.applies_to
         );
 
         rules(

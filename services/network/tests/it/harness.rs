@@ -129,7 +129,7 @@ impl Node {
             system,
             nic: nic.parse().expect("a name"),
             process: None,
-            coming: None,
+            incoming: None,
             queues: None,
         };
         let (reply, fds) = self.client.service("network").call_fds::<api::OpenTap>(request, Vec::new()).await?;

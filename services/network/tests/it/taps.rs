@@ -146,7 +146,15 @@ fn what_the_specs_do_not_name_gets_no_tap() {
         // The database rejects a system without its network, and sends no systems of other nodes.
         let inject = |pinned_to: &str| {
             let (kind, name, spec) = (Kind::System, "demo".to_owned(), spec(pinned_to));
-            node.cluster.inject(Object { kind, name, uid: SYSTEM, version: 1, spec, slots: Vec::new() });
+            node.cluster.inject(Object {
+                kind,
+                name,
+                uid: SYSTEM,
+                version: 1,
+                spec,
+                runtime: Default::default(),
+                slots: Vec::new(),
+            });
         };
         inject("test");
         let lost = node.open_tap(SYSTEM, "lan").await.expect_err("there is no such network");
@@ -174,8 +182,8 @@ fn a_foreign_link_with_the_name_of_a_tap_is_left_alone() {
         let name = tap_link(SYSTEM, 0).expect("it has few NICs");
         crate::harness::ip(&["tuntap", "add", "dev", &name, "mode", "tap"]);
         let before = node.link(&name).await.expect("it is there").index;
-        let clash = node.open_tap(SYSTEM, "lan").await.expect_err("the name is taken");
-        assert!(clash.message.contains("ACP did not create it"), "{clash}");
+        let obstacle = node.open_tap(SYSTEM, "lan").await.expect_err("the name is taken");
+        assert!(obstacle.message.contains("ACP did not create it"), "{obstacle}");
         let after = node.link(&name).await.expect("it is there");
         assert_eq!((after.index, after.alias, after.master), (before, None, None));
     });

@@ -33,7 +33,7 @@ pub(super) struct Device {
     pub(super) has_serial: bool,
     status: DeviceStatus,
     /// Problem of the disk, and the remedy to apply when no pool is on the disk any more.
-    trouble: Option<(String, String)>,
+    problem: Option<(String, String)>,
     /// Paths, device numbers and UUIDs of the disk and everything on it: partitions, volumes, file systems.
     parts: Vec<String>,
 }
@@ -128,7 +128,7 @@ impl Block {
                 size_bytes: self.size.map(ByteSize),
                 ..DeviceStatus::default()
             },
-            trouble: None,
+            problem: None,
             parts: self.all().into_iter().flat_map(part).collect(),
         }
     }
@@ -208,7 +208,7 @@ impl Device {
                 size_bytes: Some(ByteSize(members.filter_map(|block| block.size).sum())),
                 ..DeviceStatus::default()
             },
-            trouble: (!is_healthy).then(|| (format!("it is {state}"), remedy)),
+            problem: (!is_healthy).then(|| (format!("it is {state}"), remedy)),
             parts: vec![zpool_part(name)],
         })
     }
@@ -218,7 +218,7 @@ impl Device {
         let missing = array["degraded"].as_u64().unwrap_or_default();
         self.status.state = if missing == 0 { DeviceState::Healthy } else { DeviceState::Failing };
         let remedy = format!("add a disk: mdadm --manage {} --add DEVICE", self.status.path);
-        self.trouble = (missing > 0).then(|| (format!("{missing} of its disks are missing"), remedy));
+        self.problem = (missing > 0).then(|| (format!("{missing} of its disks are missing"), remedy));
     }
 
     fn take_smart(&mut self, said: &Value, before: Option<&Self>) {
@@ -227,17 +227,17 @@ impl Device {
         self.status.wear_percent = nvme["percentage_used"].as_u64();
         let Some(is_passed) = said["smart_status"]["passed"].as_bool() else {
             let messages = said["smartctl"]["messages"].as_array().into_iter().flatten();
-            let why = messages.filter_map(|message| message["string"].as_str()).collect::<Vec<_>>().join("; ");
-            match before.filter(|_| why.to_uppercase().contains("STANDBY")) {
+            let reason = messages.filter_map(|message| message["string"].as_str()).collect::<Vec<_>>().join("; ");
+            match before.filter(|_| reason.to_uppercase().contains("STANDBY")) {
                 Some(before) => *self = Self { parts: std::mem::take(&mut self.parts), ..before.clone() },
-                None => self.status.unknown = why,
+                None => self.status.unknown = reason,
             }
             return;
         };
         let warning = nvme["critical_warning"].as_u64().is_some_and(|bits| bits != 0);
         let unreadable = unreadable(said);
         let wear = self.status.wear_percent.filter(|percent| *percent >= WORN_OUT);
-        let why = match (is_passed && !warning, unreadable, wear) {
+        let reason = match (is_passed && !warning, unreadable, wear) {
             (false, ..) => Some("it reports that it is failing".to_owned()),
             (true, 1.., _) => Some(format!("{unreadable} of its sectors cannot be read")),
             (true, 0, Some(percent)) => {
@@ -245,8 +245,8 @@ impl Device {
             }
             (true, 0, None) => None,
         };
-        self.status.state = if why.is_some() { DeviceState::Failing } else { DeviceState::Healthy };
-        self.trouble = why.map(|why| (why, "replace it".to_owned()));
+        self.status.state = if reason.is_some() { DeviceState::Failing } else { DeviceState::Healthy };
+        self.problem = reason.map(|reason| (reason, "replace it".to_owned()));
     }
 
     /// Returns whether a pool is on this disk. `mounts` is the content of `/proc/self/mountinfo`: the pool itself may hang, so it is not
@@ -268,11 +268,11 @@ impl Device {
 
     /// Returns the status to publish, with the pools on the disk.
     pub(super) fn status(&self, pools: Vec<Name>) -> DeviceStatus {
-        let reason = self.trouble.as_ref().map(|(why, remedy)| match pools.is_empty() {
-            true => format!("{why}: {remedy}"),
+        let reason = self.problem.as_ref().map(|(reason, remedy)| match pools.is_empty() {
+            true => format!("{reason}: {remedy}"),
             false => {
                 let names = pools.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
-                format!("{why}: move the data in pool {names} while it is readable, then {remedy}")
+                format!("{reason}: move the data in pool {names} while it is readable, then {remedy}")
             }
         });
         let is_empty = self.status.is_empty && pools.is_empty();

@@ -217,7 +217,7 @@ impl ImageTransfer<'_> {
     pub(super) async fn open(&self) -> Result<(Name, UpgradedStream), Failure> {
         let begun = Instant::now();
         loop {
-            let (mut is_busy, mut why) = (false, None);
+            let (mut is_busy, mut reason) = (false, None);
             let (uid, name, here) = (self.detail.uid, &self.detail.name, self.api.node());
             // For disks in another pool, this node's own copy is the nearest source.
             let own = self.api.look(|view| {
@@ -229,13 +229,13 @@ impl ImageTransfer<'_> {
                     Ok(stream) => return Ok((node, stream)),
                     Err(failure) => {
                         is_busy |= failure.code == Code::ResourceExhausted;
-                        why = Some(failure.context(format!("{node} does not send it")));
+                        reason = Some(failure.context(format!("{node} does not send it")));
                     }
                 }
             }
-            let trouble_max = if origin(&self.detail.source).is_some() { DOWNLOAD_AFTER } else { TROUBLE_MAX };
-            if begun.elapsed() >= if is_busy { TURN_MAX } else { trouble_max } {
-                let failure = why.unwrap_or_else(|| Failure::unavailable("no reachable node has a copy"));
+            let problem_max = if origin(&self.detail.source).is_some() { DOWNLOAD_AFTER } else { TROUBLE_MAX };
+            if begun.elapsed() >= if is_busy { TURN_MAX } else { problem_max } {
+                let failure = reason.unwrap_or_else(|| Failure::unavailable("no reachable node has a copy"));
                 let message = format!("{}; {}", failure.message, import_advice(&self.api.node(), name));
                 return Err(Failure { message, ..failure });
             }

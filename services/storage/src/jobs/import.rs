@@ -252,7 +252,7 @@ async fn receive(
     let request = ImportRequest {
         firmware: Vec::new(),
         file: image_file(detail.uid),
-        in_pieces: detail.fetched_bytes.or(detail.uploaded_bytes),
+        sparse_bytes: detail.fetched_bytes.or(detail.uploaded_bytes),
         format: None,
         url: detail.url.clone(),
         layer: detail.layer.clone(),
@@ -271,7 +271,7 @@ async fn receive(
 async fn registry_of(api: &Api, url: Option<&str>) -> Result<Option<RegistrySpec>, Failure> {
     let host = url.and_then(|url| url.strip_prefix("docker://")?.split('/').next());
     let Some(host) = host else { return Ok(None) };
-    let request = ListRequest { kind: Some(Kind::Registry), selectors: Vec::new(), min_index: None, here: None };
+    let request = ListRequest { kind: Some(Kind::Registry), selectors: Vec::new(), min_index: None, local: None };
     let registries = api.cluster().list(request).await?;
     let mut specs = registries.iter().filter_map(|registry| registry.spec_as::<RegistrySpec>().ok());
     Ok(specs.find(|spec| spec.host.eq_ignore_ascii_case(host)))
@@ -326,7 +326,7 @@ async fn declare(api: &Api, detail: &ImportDetail) -> Result<(), Failure> {
         };
         nodes.push(node);
         let (patch, if_version) = (serde_json::json!({ "nodes": nodes }), Some(object.version));
-        let request = UpdateRequest { kind: Kind::Image, uid: detail.uid, patch, if_version };
+        let request = UpdateRequest { kind: Kind::Image, uid: detail.uid, patch, runtime: None, if_version };
         return api.cluster().call::<Update>(request).await.map(drop);
     }
     if detail.fetched_bytes.is_some() {

@@ -77,7 +77,7 @@ pub(crate) async fn send_result(received: Result<(), Failure>, mut stream: Upgra
 
 /// Returns the owner of a volume that a job has copied, until a system uses it.
 fn copied_by(job: Uid) -> VolumeOwner {
-    VolumeOwner { system: job, made_from: "copy".to_owned(), has_files: false }
+    VolumeOwner { system: job, origin: "copy".to_owned(), has_files: false }
 }
 
 /// Returns whether the job has copied the volume already. It may have been interrupted before it could note that.
@@ -87,7 +87,7 @@ async fn is_copied(api: &Api, request: &WriteVolumeRequest) -> Result<bool, Fail
         return Ok(false);
     }
     let file = volume_file(&request.volume);
-    let order = OpenRequest { file, is_coming: false, made_for: Some(copied_by(job)), owner: None };
+    let order = OpenRequest { file, is_incoming: false, created_for: Some(copied_by(job)), owner: None };
     match api.worker(&request.pool).call_fds::<Open>(order, Vec::new()).await {
         Err(failure) if failure.code == Code::AlreadyExists => Ok(false),
         opened => opened.map(|_files| true),
@@ -163,7 +163,7 @@ async fn write_volume(api: &Api, job: &JobHandle, request: &WriteVolumeRequest, 
         registry: None,
         firmware: request.firmware.clone(),
         file: volume_file(&request.volume),
-        in_pieces: Some(request.file_bytes),
+        sparse_bytes: Some(request.file_bytes),
         format: request.format,
         url: None,
         layer: None,

@@ -2,7 +2,7 @@
 
 use std::{io, net::IpAddr};
 
-use acp_base::{Blame, ByteSize, Code, Failure, Name, Uid};
+use acp_base::{ByteSize, Code, Failure, Name, Party, Uid};
 use acp_core_storage::{
     CHAIN_LAYERS_MAX, ChainError, Checksum, ChecksumError, InspectError, PoolFile, SizeError, SourceError,
 };
@@ -10,7 +10,7 @@ use acp_io_command::ProcessError;
 use acp_io_failpoint::InjectedFailure;
 
 /// Explanation and remedy for a file system without free inodes.
-pub(crate) const LACKS_FILES: &str = "its file system has no inodes left (`df -i` shows them); delete files there, or move the pool to a file system with more inodes";
+pub(crate) const OUT_OF_INODES: &str = "its file system has no inodes left (`df -i` shows them); delete files there, or move the pool to a file system with more inodes";
 
 /// Error of a worker's operation. Unless a variant says otherwise, nothing has changed: incomplete files are removed.
 #[derive(Debug, thiserror::Error)]
@@ -130,7 +130,7 @@ pub enum WorkerError {
     #[error("{0}")]
     Overprovisioned(String),
     /// The file system has no inodes left.
-    #[error("the pool cannot have more files: {LACKS_FILES}")]
+    #[error("the pool cannot have more files: {OUT_OF_INODES}")]
     NoFiles,
     /// The backing chain is broken, or does not allow the operation.
     #[error(transparent)]
@@ -364,6 +364,6 @@ impl From<WorkerError> for Failure {
             message = format!("{message}: {source}");
         }
         let failure = Self::new(error.code(), message);
-        if error.is_operators() { failure.blame(Blame::Operator) } else { failure }
+        if error.is_operators() { failure.responsible(Party::Operator) } else { failure }
     }
 }

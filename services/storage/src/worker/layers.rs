@@ -97,7 +97,7 @@ impl Worker {
         let bases = chain.0.iter().filter(|(place, _)| inventory.is_only_base(place)).count();
         let is_full = !has_room(chain.0.len(), bases, usize::try_from(request.layers_free).unwrap_or(usize::MAX));
         let present = ((frozen.clone(), format), inventory.info(&top)?.virtual_size_bytes);
-        let back_to = match request.onto.map(|id| PoolFile::Layer(name.clone(), LayerId(id))) {
+        let revert_to = match request.onto.map(|id| PoolFile::Layer(name.clone(), LayerId(id))) {
             None if is_full => {
                 let (layers, free) = (chain.0.len(), request.layers_free);
                 return Err(WorkerError::Layers { volume: name, layers, free });
@@ -118,12 +118,12 @@ impl Worker {
         } else {
             volume::check_free(&directory, &inventory, &top, format).await?;
         }
-        let (pool, onto) = (directory.clone(), back_to.clone());
+        let (pool, onto) = (directory.clone(), revert_to.clone());
         let stage = move || onto.map(|((kept, _), _)| StagedFirmware::new(&pool, &pool.firmware(&kept)?)).transpose();
         let firmware = blocking(stage).await?;
         // Without a file that depends on it, the frozen layer would be removed before it gets its label. Only a full chain has no room for
         // such a file.
-        let (at_once, then) = if is_full { (back_to.unwrap_or(present), None) } else { (present, back_to) };
+        let (at_once, then) = if is_full { (revert_to.unwrap_or(present), None) } else { (present, revert_to) };
         let until = request.until_ms.map(BootInstant::from_millis);
         let mut staged = new_top(&directory, at_once).await?;
         staged.set_until(until);
@@ -169,8 +169,8 @@ impl Worker {
         let _changing = self.change().await?;
         let _using = self.use_files().await?;
         let directory = self.directory().await?;
-        let is_change = request.was.is_some();
-        if let Some(was) = request.was {
+        let is_change = request.if_label.is_some();
+        if let Some(was) = request.if_label {
             let (directory, place) = (directory.clone(), layer.clone());
             if blocking(move || directory.label(&place)).await? != Some(was) {
                 return Err(WorkerError::Relabelled(layer));

@@ -220,7 +220,7 @@ impl Worker {
         if matches!(place, PoolFile::Image(_)) {
             return self.open_image(place).await;
         }
-        if request.made_for.is_none() && !request.is_coming {
+        if request.created_for.is_none() && !request.is_incoming {
             self.claim(&place).await?;
         }
         let _changing = self.change().await?;
@@ -228,25 +228,25 @@ impl Worker {
         let directory = self.directory().await?;
         let inventory = self.inventory(&directory).await?;
         let chain = inventory.files.check_write(&place)?;
-        if let Some(owner) = request.made_for {
+        if let Some(owner) = request.created_for {
             check_owner(&directory, &place, owner).await?;
             return Ok((OpenReply { bases: Vec::new(), layers: Vec::new() }, Vec::new()));
         }
         let (top, below) = (chain.0[0].clone(), Chain(chain.0[1..].to_vec()));
         if self.pool.spec().driver.is_block()
-            && !request.is_coming
+            && !request.is_incoming
             && let Some((layer @ PoolFile::Layer(..), _format)) = below.0.first()
         {
             // QEMU does not see the locks of a node that was lost in the middle of a freeze.
             self.claim(layer).await?;
             check_free(&directory, &inventory, &place, top.1).await?;
         }
-        let written = match request.is_coming {
+        let written = match request.is_incoming {
             // For an incoming live migration, QEMU locks the file itself when the other QEMU has released its locks.
             true => open_file(&directory, &top.0, top.1, OFlags::RDWR).await?,
             false => open_for_writing(&directory, &top.0, top.1).await?,
         };
-        if !request.is_coming {
+        if !request.is_incoming {
             self.release_unwanted(&place, &written).await;
         }
         let mut files = vec![OwnedFd::from(self.device(written, top.1).await?)];
@@ -322,7 +322,7 @@ impl Worker {
         if free == 0 || needed.is_some_and(|needed| needed.bytes() > free) {
             return Err(WorkerError::NoSpace { free: ByteSize(free), needed });
         }
-        if space.lacks_files() { Err(WorkerError::NoFiles) } else { Ok(()) }
+        if space.is_out_of_inodes() { Err(WorkerError::NoFiles) } else { Ok(()) }
     }
 
     /// Returns whether the space is available without using the reserve.

@@ -113,7 +113,7 @@ impl Model {
     async fn forget(&mut self, random: &mut Random) {
         let all: Vec<_> = self.snapshots.keys().cloned().collect();
         let Some((name, layer)) = random.one_of(&all).cloned() else { return };
-        let request = api::KeepRequest { volume: name.clone(), layer, label: None, was: None };
+        let request = api::KeepRequest { volume: name.clone(), layer, label: None, if_label: None };
         self.rig.client().call::<api::Keep>(request).await.expect("not kept any more");
         self.snapshots.remove(&(name, layer));
     }

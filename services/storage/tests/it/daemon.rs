@@ -249,8 +249,8 @@ async fn a_volume_is_opened_cloned_and_enlarged() {
         let request = api::OpenVolumeRequest {
             pool: name("default"),
             volume: name(volume),
-            is_coming: false,
-            made_for: None,
+            is_incoming: false,
+            created_for: None,
             owner: None,
         };
         let client = node.client();
@@ -402,8 +402,8 @@ async fn a_hung_worker_fails_its_pool_and_is_replaced() {
     let volume = api::OpenVolumeRequest {
         pool: name("default"),
         volume: name("a"),
-        is_coming: false,
-        made_for: None,
+        is_incoming: false,
+        created_for: None,
         owner: None,
     };
     let hung = client.clone().deadline(std::time::Duration::from_secs(1));
@@ -471,8 +471,13 @@ async fn a_removed_pool_is_forgotten() {
     let spec = serde_json::json!({ "nodes": ["elsewhere"] });
     node.cluster.declare(Kind::Pool, "far", spec);
     node.create_volume("a", None).await.expect("made");
-    let far =
-        api::OpenVolumeRequest { pool: name("far"), volume: name("a"), is_coming: false, made_for: None, owner: None };
+    let far = api::OpenVolumeRequest {
+        pool: name("far"),
+        volume: name("a"),
+        is_incoming: false,
+        created_for: None,
+        owner: None,
+    };
     let failure = node.client().call_fds::<api::OpenVolume>(far, Vec::new()).await.expect_err("another node's");
     assert_eq!(failure.message, "there is no pool far on node test; to create it: acpctl pool create far");
     node.cluster.delete(Kind::Pool, "default");

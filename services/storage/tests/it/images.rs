@@ -54,7 +54,7 @@ async fn a_truncated_file_is_rejected() {
         let header = PieceHeader { holes: 0, bytes: u32::try_from(piece.len()).expect("short") };
         near.write_all(&[&header.to_bytes()[..], piece].concat()).expect("sent");
     }
-    let request = api::ImportRequest { in_pieces: Some(ByteSize(1024)), ..import_request(1, None) };
+    let request = api::ImportRequest { sparse_bytes: Some(ByteSize(1024)), ..import_request(1, None) };
     let failure = rig.import_as(request, vec![far.into()]).await.expect_err("half of it is missing");
     assert_eq!(failure.message, "only a part of the file has arrived");
     assert!(rig.files().is_empty());
@@ -379,8 +379,8 @@ mod slow {
             }
             assert_eq!(position, length);
         };
-        let in_pieces = Some(ByteSize(length));
-        let request = api::ImportRequest { in_pieces, sha256: Some(sum.clone()), ..import_request(1, None) };
+        let sparse_bytes = Some(ByteSize(length));
+        let request = api::ImportRequest { sparse_bytes, sha256: Some(sum.clone()), ..import_request(1, None) };
         let ((), received) = tokio::join!(sending, target.import_as(request, vec![far.into()]));
         assert_eq!(received.expect("taken").sha256, Some(sum));
         let copy = fs::File::open(target.file(&image_path(1, "raw"))).expect("there");

@@ -52,7 +52,7 @@ fn holds(path: &Path, pattern: u8) {
 }
 
 pub(crate) async fn forget(rig: &Rig, layer: u32) {
-    let request = api::KeepRequest { volume: "a".into(), layer, label: None, was: None };
+    let request = api::KeepRequest { volume: "a".into(), layer, label: None, if_label: None };
     rig.client().call::<api::Keep>(request).await.expect("not kept any more");
 }
 
@@ -173,7 +173,7 @@ async fn deleting_snapshots_frees_space_while_a_machine_runs() {
     let stats = rig.scan().await.expect("scans").stats;
     assert!(stats.snapshots_bytes == 0 && stats.volumes_bytes < 7 << 20, "{stats:?}");
     // The incomplete layer cannot become a snapshot again.
-    let request = api::KeepRequest { volume: "a".into(), layer: 1, label: Some(label("late", None)), was: None };
+    let request = api::KeepRequest { volume: "a".into(), layer: 1, label: Some(label("late", None)), if_label: None };
     rig.client().call::<api::Keep>(request).await.expect_err("it is not whole");
 
     let reads = |pattern: u8, range: &str| {
@@ -205,7 +205,7 @@ async fn a_guest_that_runs_keeps_no_other_volume_from_being_merged_nor_does_a_da
     // Only the header of this file can be read.
     File::options().write(true).open(rig.file("volumes/b@00000001.qcow2")).expect("there").set_len(4096).expect("cut");
     for name in ["a", "b", "c"] {
-        let request = api::KeepRequest { volume: name.into(), layer: 1, label: None, was: None };
+        let request = api::KeepRequest { volume: name.into(), layer: 1, label: None, if_label: None };
         rig.client().call::<api::Keep>(request).await.expect("not kept any more");
     }
     rig.wait_files("the last to be merged", |files| !files.contains(&"volumes/c@00000001.qcow2".into())).await;
@@ -351,7 +351,7 @@ pub(crate) async fn node_with_snapshot() -> Node {
         pool: name("default"),
         volume: name("a"),
         layer: 1,
-        back_to: None,
+        revert_to: None,
         label: Some(label("one", None)),
         layers_free: 0,
         is_running: false,

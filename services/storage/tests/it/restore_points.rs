@@ -169,7 +169,7 @@ async fn only_layers_in_use_delay_their_merge() {
     let (_reply, connection) = disk.open(2, None).await.expect("opened");
     for name in ["a", "b"] {
         for layer in [1, 2] {
-            let request = api::KeepRequest { volume: name.into(), layer, label: None, was: None };
+            let request = api::KeepRequest { volume: name.into(), layer, label: None, if_label: None };
             rig.client().call::<api::Keep>(request).await.expect("not kept any more");
         }
     }
@@ -297,7 +297,7 @@ async fn a_frozen_raw_disk_becomes_the_lowest_layer() {
     rig.client().call::<api::Freeze>(freeze(2, Some(1), Some("two"))).await.expect("back");
     holds("qcow2", "volumes/a.qcow2", 1);
     for layer in [1, 2] {
-        let request = api::KeepRequest { volume: "a".into(), layer, label: None, was: None };
+        let request = api::KeepRequest { volume: "a".into(), layer, label: None, if_label: None };
         rig.client().call::<api::Keep>(request).await.expect("not kept any more");
     }
     rig.wait_files("the second layer to go", |files| files.len() == 2).await;

@@ -113,7 +113,7 @@ impl Rig {
     }
 
     pub(crate) async fn open(&self, name: &str) -> Result<(Vec<Layer>, Vec<OwnedFd>), Failure> {
-        let request = api::OpenRequest { file: volume(name), is_coming: false, made_for: None, owner: None };
+        let request = api::OpenRequest { file: volume(name), is_incoming: false, created_for: None, owner: None };
         let (reply, fds) = self.client().call_fds::<api::Open>(request, Vec::new()).await?;
         Ok((reply.layers, fds))
     }
@@ -185,7 +185,7 @@ pub(crate) fn import_request(number: u128, url: Option<String>) -> api::ImportRe
         firmware: Vec::new(),
         registry: None,
         file: image(number),
-        in_pieces: None,
+        sparse_bytes: None,
         format: None,
         url,
         layer: None,

@@ -73,8 +73,8 @@ async fn staged_files_belong_to_their_node_until_it_ends() {
 async fn an_existing_volume_is_reused_only_by_its_system() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (dead, next) = (Rig::sharing(directory.path()), Rig::sharing(directory.path()));
-    let owner = |system: u128, made_from: &str| {
-        Some(VolumeOwner { system: Uid::from_u128(system), made_from: made_from.to_owned(), has_files: false })
+    let owner = |system: u128, origin: &str| {
+        Some(VolumeOwner { system: Uid::from_u128(system), origin: origin.to_owned(), has_files: false })
     };
     let [own, foreign, otherwise] = [owner(7, ""), owner(8, ""), owner(7, "debian")];
     let make = async |rig: &Rig, owner: &Option<VolumeOwner>| {
@@ -85,9 +85,9 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
             CreateRequest { name, format, size_bytes, backing: None, owner, has_files: false, reserve: false };
         rig.client().call::<Create>(request).await.map_err(|failure| failure.code)
     };
-    let look = async |made_for: &Option<VolumeOwner>| {
-        let made_for = made_for.clone();
-        let request = OpenRequest { file: volume("a"), is_coming: false, made_for, owner: None };
+    let look = async |created_for: &Option<VolumeOwner>| {
+        let created_for = created_for.clone();
+        let request = OpenRequest { file: volume("a"), is_incoming: false, created_for, owner: None };
         next.client().call_fds::<Open>(request, Vec::new()).await.map(drop).map_err(|failure| failure.code)
     };
     assert_eq!(look(&own).await, Err(Code::NotFound));
@@ -98,7 +98,7 @@ async fn an_existing_volume_is_reused_only_by_its_system() {
     assert_eq!(make(&next, &own).await.expect("found").identity, made.identity);
 
     let open = async |owner: &Option<VolumeOwner>| {
-        let request = OpenRequest { file: volume("a"), is_coming: false, made_for: None, owner: owner.clone() };
+        let request = OpenRequest { file: volume("a"), is_incoming: false, created_for: None, owner: owner.clone() };
         next.client().call_fds::<Open>(request, Vec::new()).await.map(drop).expect("a guest has it");
     };
     open(&own).await;

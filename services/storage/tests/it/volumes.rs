@@ -33,7 +33,7 @@ async fn a_volume_is_created_once() {
     assert_eq!(mode & 0o777, 0o600);
     let scan = rig.scan().await.expect("scans");
     assert_eq!((scan.stats.volumes, scan.stats.images), (2, 0));
-    assert_eq!(scan.stats.promised_bytes, 2 * SIZE.bytes(), "though nothing is written yet");
+    assert_eq!(scan.stats.provisioned_bytes, 2 * SIZE.bytes(), "though nothing is written yet");
     let other = rig.create("a", Some(ByteSize::mib(9))).await.expect_err("another size");
     assert_eq!(
         (other.code, other.message.as_str()),

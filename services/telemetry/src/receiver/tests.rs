@@ -24,7 +24,7 @@ async fn hand_over(bodies: &[Value], answer: fn(&[Message]) -> Result<(), Failur
     let messages: Vec<Message> = (1..).zip(bodies).map(message).collect();
     queue.append(1, BootInstant::default(), &messages).expect("room");
     let (uid, name) = (Uid::from_u128(1), "p".parse().expect("a name"));
-    let spec = serde_json::from_value(json!({"takes": ["m"]})).expect("a spec");
+    let spec = serde_json::from_value(json!({"inputs": ["m"]})).expect("a spec");
     let pipeline = Arc::new(Pipeline { uid, name, version: 1, spec });
     let progress = Progresses::start(directory.path(), &context).expect("new");
     let (target, all) = (Target::Played(answer), progress.clone());
@@ -48,7 +48,7 @@ async fn a_receiver_that_comes_back_between_two_tries_loses_nothing() {
         if calls.contains(&vec![2]) { Ok(()) } else { Err(Failure::precondition("it is away")) }
     }
     let noted = hand_over(&[json!(1), json!(2)], answer).await;
-    assert_eq!((noted.taken, noted.lost), (2, 0));
+    assert_eq!((noted.accepted, noted.lost), (2, 0));
     let calls = CALLS.lock();
     assert_eq!(calls[calls.len() - 3..], [[2], [1], [2]], "what came last is said last");
 }
@@ -60,7 +60,7 @@ async fn a_message_that_nobody_can_take_is_left_out() {
         if is_bad { Err(Failure::precondition("it is bad")) } else { Ok(()) }
     }
     let noted = hand_over(&[json!(1), json!("bad"), json!(3), json!(4)], answer).await;
-    assert_eq!((noted.next, noted.taken, noted.lost), (5, 3, 1));
+    assert_eq!((noted.next, noted.accepted, noted.lost), (5, 3, 1));
 }
 
 #[tokio::test]
@@ -71,7 +71,7 @@ async fn a_batch_of_large_messages_fits_into_a_call() {
         Ok(())
     }
     let noted = hand_over(&vec![json!("x".repeat(8_000)); 300], answer).await;
-    assert!(noted.taken > 50 && noted.lost == 0, "{noted:?}");
+    assert!(noted.accepted > 50 && noted.lost == 0, "{noted:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -84,7 +84,7 @@ async fn one_rejected_message_of_many_holds_up_none() {
     (bodies[300], bodies[301]) = (json!("bad"), json!("bad"));
     let begun = tokio::time::Instant::now();
     let noted = hand_over(&bodies, answer).await;
-    assert_eq!((noted.next, noted.taken, noted.lost), (501, 498, 2));
+    assert_eq!((noted.next, noted.accepted, noted.lost), (501, 498, 2));
     assert!(begun.elapsed() < Duration::from_secs(1), "{:?}", begun.elapsed());
 }
 
@@ -97,7 +97,7 @@ async fn who_is_busy_gets_the_time_that_it_asks_for() {
         if calls.len() > 3 { Ok(()) } else { Err(Failure::precondition(format!("n2: status 429: {WAIT}5 s"))) }
     }
     let noted = hand_over(&[json!(1), json!(2)], answer).await;
-    assert_eq!((noted.taken, noted.lost), (2, 0));
+    assert_eq!((noted.accepted, noted.lost), (2, 0));
     let calls = CALLS.lock();
     let pauses: Vec<u64> = calls.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
     assert_eq!(pauses, [5, 5, 5]);

@@ -101,7 +101,7 @@ pub(super) async fn keep(mut seen: watch::Receiver<Option<Work>>, output: Output
 
 /// Returns whether the program runs on its own, as opposed to once for each batch of messages.
 fn is_kept(work: &Work) -> bool {
-    work.asked.spec.takes.is_empty() || work.asked.spec.to.is_some()
+    work.asked.spec.inputs.is_empty() || work.asked.spec.to.is_some()
 }
 
 /// Runs the program repeatedly, as configured. Returns when it must not run again.
@@ -239,7 +239,7 @@ async fn keep_line(line: &mut Vec<u8>, work: &Work, output: &Output) {
     if text.is_empty() {
         return;
     }
-    if work.asked.spec.gives.is_none() {
+    if work.asked.spec.output_type.is_none() {
         log(&text);
     } else {
         output.push(text).await;

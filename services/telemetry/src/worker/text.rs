@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn an_alarm_reads_the_same_in_a_chat_and_in_a_mail() {
         let spec = json!({
-            "by": 1, "rule": "reason", "of": "system", "object": "mail", "at": "n4", "severity": "error", "text": "QEMU crashed",
+            "by": 1, "rule": "reason", "object_kind": "system", "object": "mail", "at": "n4", "severity": "error", "text": "QEMU crashed",
             "remedy": "acpctl system start mail", "since_ms": 1_795_269_720_000_u64, "count": 1,
         });
         let spec = serde_json::from_value(spec).expect("an alarm");

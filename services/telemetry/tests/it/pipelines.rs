@@ -26,17 +26,17 @@ async fn what_is_sent_is_taken_once_and_in_order_also_over_a_restart() {
     assert!(refused.code == Code::InvalidArgument && refused.message.contains("there are none yet"), "{refused}");
     // The program fails at first, so everything has to be sent again.
     let program = format!("test -e {0}.ready && cat >> {0}", file.display());
-    world.declare("sink", json!({"takes": ["metrics"], "only": "hashrate>=2", "run": program}));
+    world.declare("sink", json!({"inputs": ["metrics"], "filter": "hashrate>=2", "run": program}));
     world.until("sink", Facet::Status, |said| said["state"] == "idle").await;
     let all: Vec<Message> = (1..=4).map(|number| message("metrics", number, json!({ "hashrate": number }))).collect();
     let reply = world.send(all.clone()).await.expect("taken");
-    assert_eq!((reply.taken, reply.repeated), (4, 0));
+    assert_eq!((reply.accepted, reply.repeated), (4, 0));
     let reason = world.until("sink", Facet::Status, |said| said["state"] == "failed").await["reason"].to_string();
     assert!(reason.contains("its program ended with exit status: 1"), "{reason}");
     world.restart().await;
     assert_eq!(world.send(all).await.expect("known").repeated, 4, "also after a restart");
     std::fs::write(file.with_extension("ready"), "").expect("room");
-    let stats = world.until("sink", Facet::Stats, |said| said["taken_total"] == 3).await;
+    let stats = world.until("sink", Facet::Stats, |said| said["received_total"] == 3).await;
     assert_eq!((&stats["lost_total"], &stats["waiting"]), (&json!(0), &json!(0)));
     let taken = std::fs::read_to_string(&file).expect("written");
     let taken: Vec<u64> = taken
@@ -50,18 +50,21 @@ async fn what_is_sent_is_taken_once_and_in_order_also_over_a_restart() {
 #[tokio::test]
 async fn programs_give_messages_and_dashboards_show_the_newest() {
     let world = World::new();
-    world.declare("board", json!({"takes": ["heat"], "to": "dashboard"}));
-    world.declare("probe", json!({"run": "echo '{\"celsius\": 41}'; echo no-json", "every_s": 1, "gives": "heat"}));
+    world.declare("board", json!({"inputs": ["heat"], "to": "dashboard"}));
+    world.declare(
+        "probe",
+        json!({"run": "echo '{\"celsius\": 41}'; echo no-json", "every_s": 1, "output_type": "heat"}),
+    );
     let status = world.until("probe", Facet::Status, |said| said["reason"] != "" && !said.is_null()).await;
     assert!(status["reason"].to_string().contains("its output is not JSON"), "{status}");
-    world.until("board", Facet::Stats, |said| said["taken_total"].as_u64() > Some(1)).await;
+    world.until("board", Facet::Stats, |said| said["received_total"].as_u64() > Some(1)).await;
     let slots = world.until_slots(|slots| slots.contains(&json!({"celsius": 41}))).await;
     assert!(slots.iter().any(|said| said["type"] == "heat" && said["reason"] == ""), "{slots:?}");
     // A message is accepted even if the sender's clock is wrong by years.
     world.send(vec![message("heat", 1, json!({"celsius": 7}))]).await.expect("taken");
     let slots = world.until_slots(|slots| slots.contains(&json!({"celsius": 7}))).await;
     assert!(slots.iter().filter(|said| said["type"] == "heat").all(|said| said["reason"] == ""), "{slots:?}");
-    world.declare("probe", json!({"run": "exit 64", "gives": "heat"}));
+    world.declare("probe", json!({"run": "exit 64", "output_type": "heat"}));
     let is_given_up = |said: &Value| said["reason"].to_string().contains("it is not run again");
     let status = world.until("probe", Facet::Status, is_given_up).await;
     assert_eq!(status["observed"], 5, "the fifth entry of the log changed it: {status}");
@@ -72,18 +75,18 @@ async fn programs_give_messages_and_dashboards_show_the_newest() {
 async fn a_source_that_falls_silent_is_missed_once() {
     let mut world = World::new();
     let file = world.directory.path().join("taken");
-    world.declare("board", json!({"takes": ["heat"], "to": "dashboard", "silent_s": 1}));
-    world.declare("sink", json!({"takes": ["heat"], "run": format!("cat >> {}", file.display())}));
+    world.declare("board", json!({"inputs": ["heat"], "to": "dashboard", "stale_after_s": 1}));
+    world.declare("sink", json!({"inputs": ["heat"], "run": format!("cat >> {}", file.display())}));
     world.until("sink", Facet::Status, |said| said["state"] == "idle").await;
     world.send(vec![message("heat", 1, json!({"celsius": 41}))]).await.expect("taken");
-    world.until("sink", Facet::Stats, |said| said["taken_total"] == 2).await;
+    world.until("sink", Facet::Stats, |said| said["received_total"] == 2).await;
     let is_missed = |slots: &[Value]| slots.iter().any(|said| said["reason"].to_string().contains("has not reported"));
     world.until_slots(is_missed).await;
     // The restarted dashboard begins with the last values, and knows that the notification was sent.
     world.restart().await;
     world.until_slots(is_missed).await;
     world.send(vec![message("heat", 2, json!({"celsius": 42}))]).await.expect("taken");
-    world.until("sink", Facet::Stats, |said| said["taken_total"].as_u64() >= Some(4)).await;
+    world.until("sink", Facet::Stats, |said| said["received_total"].as_u64() >= Some(4)).await;
     let taken = std::fs::read_to_string(&file).expect("written");
     let bodies = taken.lines().map(|line| serde_json::from_str::<Message>(line).expect("a message").body);
     let silent = json!({"silent": true});
@@ -124,9 +127,9 @@ async fn alarms_are_handed_over_at_once_and_each_receiver_answers() {
     let world = World::new();
     let (good, heard) = webhook(vec![200]);
     let (bad, _) = webhook(vec![500]);
-    world.declare("chat", json!({"takes": ["alarm"], "only": "severity=error", "as": "text", "to": good}));
-    world.declare("ops", json!({"takes": ["alarm"], "to": bad}));
-    world.declare("other", json!({"takes": ["alarm"], "only": "severity=note", "to": "http://127.0.0.1:9/"}));
+    world.declare("chat", json!({"inputs": ["alarm"], "filter": "severity=error", "as": "text", "to": good}));
+    world.declare("ops", json!({"inputs": ["alarm"], "to": bad}));
+    world.declare("other", json!({"inputs": ["alarm"], "filter": "severity=note", "to": "http://127.0.0.1:9/"}));
     for name in ["chat", "ops", "other"] {
         world.until(name, Facet::Status, |said| said["state"] == "idle").await;
     }
@@ -136,7 +139,7 @@ async fn alarms_are_handed_over_at_once_and_each_receiver_answers() {
     let request = DeliverRequest { messages: vec![alarm], pipelines: None };
     let mut reply = world.telemetry.client.service("telemetry").call::<Deliver>(request).await.expect("delivered");
     reply.deliveries.sort_by(|one, other| one.pipeline.cmp(&other.pipeline));
-    let said: Vec<_> = reply.deliveries.iter().map(|one| (one.pipeline.as_str(), one.is_taken)).collect();
+    let said: Vec<_> = reply.deliveries.iter().map(|one| (one.pipeline.as_str(), one.is_accepted)).collect();
     assert_eq!(said, [("chat", true), ("ops", false)], "none that wants no such alarm");
     let reason = &reply.deliveries[1].reason;
     assert!(reason.contains("500") && !reason.contains("hush"), "{reason}");

@@ -210,8 +210,8 @@ impl HalfDone {
         };
         let (cloned, imported) = (job(Self::COPY)?, job(Self::IMAGE)?);
         ensure!(cloned["state"] == "succeeded", "the copy was not taken up: {cloned}");
-        let why = imported["error"]["message"].as_str().unwrap_or_default();
-        ensure!(imported["state"] == "failed" && why.contains("import the image again"), "{imported}");
+        let reason = imported["error"]["message"].as_str().unwrap_or_default();
+        ensure!(imported["state"] == "failed" && reason.contains("import the image again"), "{imported}");
         let images = world.node.json(&["image", "list"])?;
         ensure!(!images.to_string().contains(Self::IMAGE), "an image was declared that is not whole: {images}");
         for volume in [Self::COPY, Self::SOURCE] {

@@ -115,7 +115,7 @@ fn compare<K: Ord + std::fmt::Debug>(
 
 fn shown(layout: &Layout) -> Result<ReplicaView> {
     let mut conversation = Conversation::open(&layout.socket("cluster"))?;
-    let asked = json!({ "here": false });
+    let asked = json!({ "local": false });
     conversation.send(&json!({ "method": "acp.cluster.List", "parameters": asked, "more": true }))?;
     let mut shown = ReplicaView { at: Instant::now(), objects: BTreeMap::new(), said: BTreeMap::new() };
     for _batch in 0..BATCHES_MAX {

@@ -81,12 +81,12 @@ def diff(plan):
 def delete(module, api, found):
     kind, name = module.params["kind"], module.params["name"]
     if not found:
-        return {"changed": False, "restart": [], "loses": []}
+        return {"changed": False, "restart": [], "data_loss": []}
     path, force = path_of(kind, found["uid"]), {"force": "true"} if kind == "system" else {}
     plan = api.send("DELETE", path, plan="true", **force)
     if not module.check_mode:
         api.send("DELETE", path, **force)
-    return {"changed": True, "restart": [], "loses": plan["loses"], "diff": {"before": {kind: name}, "after": {}}}
+    return {"changed": True, "restart": [], "data_loss": plan["data_loss"], "diff": {"before": {kind: name}, "after": {}}}
 
 
 def write(module, api, found):
@@ -104,13 +104,13 @@ def write(module, api, found):
         if not (module.check_mode and error.code == "NotFound"):
             raise
         module.warn(f"{kind} {name} needs an object that an earlier task must create: {error}")
-        return {"changed": True, "spec": {}, "restart": [], "loses": []}
+        return {"changed": True, "spec": {}, "restart": [], "data_loss": []}
     is_changed, after = not found or bool(plan["changes"]), plan["after"]
     if is_changed and not module.check_mode:
         uid = api.send(*request)["uid"]
         # Unlike the object itself, the plan of an empty patch contains no secrets.
         after = api.send("PATCH", path_of(kind, uid), {}, plan="true")["after"]
-    return {"changed": is_changed, "spec": after, "restart": plan["restart"], "loses": plan["loses"], "diff": diff(plan)}
+    return {"changed": is_changed, "spec": after, "restart": plan["restart"], "data_loss": plan["data_loss"], "diff": diff(plan)}
 
 
 def main():

@@ -26,6 +26,6 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: AlarmSpec) -> Res
 
 /// Whether only the notified receivers and the acknowledgement differ.
 fn is_the_same(old: &AlarmSpec, new: &AlarmSpec) -> bool {
-    let AlarmSpec { acknowledged, told, told_end, .. } = old.clone();
-    *old == AlarmSpec { acknowledged, told, told_end, ..new.clone() }
+    let AlarmSpec { acknowledged, notified, notified_resolved, .. } = old.clone();
+    *old == AlarmSpec { acknowledged, notified, notified_resolved, ..new.clone() }
 }

@@ -9,8 +9,9 @@ use acp_wire_model::{
     image::ImageFormat,
     registry::RegistrySpec,
     resource::CONCEALED,
-    system::{DiskSpec, Restart, SystemSpec, SystemType},
+    system::{DiskSpec, Restart, SystemSpec, Workload},
 };
+use serde_json::json;
 
 use super::{
     Subject, certificates,
@@ -68,11 +69,11 @@ fn admit_mounts(spec: &SystemSpec) -> Result<(), Refusal> {
     let disks = spec.disks.0.iter().filter(|(name, _disk)| name.as_str() != ROOT);
     let all = (disks.map(|(name, disk)| ("disks", name, "mount", disk.mount.clone())))
         .chain(spec.shares.0.iter().map(|(name, share)| ("shares", name, "mount", share.mount.clone())))
-        .chain(spec.tmpfs.0.iter().map(|(name, tmpfs)| ("tmpfs", name, "mount", Some(tmpfs.mount.clone()))))
-        .chain(spec.files.0.iter().map(|(name, file)| ("files", name, "path", Some(file.absolute_path()))));
+        .chain(spec.container.tmpfs.0.iter().map(|(name, tmpfs)| ("tmpfs", name, "mount", Some(tmpfs.mount.clone()))))
+        .chain(spec.container.files.0.iter().map(|(name, file)| ("files", name, "path", Some(file.absolute_path()))));
     let mut taken = BTreeSet::new();
     for (parts, name, field, path) in all {
-        let refuse = |why: String| Err(Refusal::invalid(format!("{field}: {why}")).at(format!("{parts}.{name}")));
+        let refuse = |reason: String| Err(Refusal::invalid(format!("{field}: {reason}")).at(format!("{parts}.{name}")));
         let Some(path) = path else {
             return refuse("give the path in the container, like mount=/var/lib/data".to_owned());
         };
@@ -95,40 +96,48 @@ fn admit_mounts(spec: &SystemSpec) -> Result<(), Refusal> {
 
 /// Checks the fields that describe the program.
 fn admit_program(spec: &SystemSpec) -> Result<(), Refusal> {
-    let check = |field: &str, is_valid: bool, why: &str| match is_valid {
+    let check = |field: &str, is_valid: bool, reason: &str| match is_valid {
         true => Ok(()),
-        false => Err(Refusal::invalid(format!("{field}: {why}"))),
+        false => Err(Refusal::invalid(format!("{field}: {reason}"))),
     };
-    for (field, line) in [("command", &spec.command), ("arguments", &spec.arguments), ("check", &spec.check)] {
+    for (field, line) in [
+        ("command", &spec.container.command),
+        ("arguments", &spec.container.arguments),
+        ("check", &spec.container.health_check.probe),
+    ] {
         let Some(line) = line else { continue };
         long_text(field, line)?;
         let words = words(line).map_err(|error| Refusal::invalid(format!("{field}: {error}")))?;
         check(field, field == "arguments" || !words.is_empty(), "the command is empty; omit it instead")?;
     }
-    let is_probe = spec.check.is_none() || spec.health_check().is_some();
+    let is_probe = spec.container.health_check.probe.is_none() || spec.health_check().is_some();
     check("check", is_probe, "write http:8080/health, tcp:5432, or a command")?;
-    let can_restart = spec.check.is_some() && spec.restart != Some(Restart::Never);
-    let why = "this needs a health check, and a restart policy other than never";
-    check("restart_unhealthy", !spec.restart_unhealthy || can_restart, why)?;
-    let is_signal = spec.stop_signal.as_deref().is_none_or(|signal| stop_signal(signal).is_some());
+    let can_restart = spec.container.health_check.probe.is_some() && spec.container.restart != Some(Restart::Never);
+    let reason = "this needs a health check, and a restart policy other than never";
+    check("restart_unhealthy", !spec.container.restart_unhealthy || can_restart, reason)?;
+    let is_signal = spec.container.stop_signal.as_deref().is_none_or(|signal| stop_signal(signal).is_some());
     check("stop_signal", is_signal, "use SIGTERM, SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGWINCH or SIGKILL")?;
-    spec.user.iter().try_for_each(|user| text("user", user))?;
-    spec.workdir.iter().try_for_each(|path| text("workdir", path))?;
-    check("workdir", spec.workdir.as_ref().is_none_or(|path| path.starts_with('/')), "the path must begin with /")?;
-    for (name, value) in &spec.env {
+    spec.container.user.iter().try_for_each(|user| text("user", user))?;
+    spec.container.workdir.iter().try_for_each(|path| text("workdir", path))?;
+    check(
+        "workdir",
+        spec.container.workdir.as_ref().is_none_or(|path| path.starts_with('/')),
+        "the path must begin with /",
+    )?;
+    for (name, value) in &spec.container.env {
         text("env", name)?;
         check("env", !name.is_empty() && !name.contains('='), "the name of a variable is empty or contains =")?;
         long_text(&format!("env.{name}"), value)?;
     }
-    for (name, address) in &spec.hosts.0 {
+    for (name, address) in &spec.container.hosts.0 {
         check(&format!("hosts.{name}"), address.parse::<IpAddr>().is_ok(), "this is not an IP address")?;
     }
-    for (name, value) in &spec.sysctls.0 {
+    for (name, value) in &spec.container.sysctls.0 {
         let (field, is_own) = (format!("sysctls.{name}"), name.as_str().starts_with("net."));
         check(&field, is_own, "a container can only set parameters that begin with net.; set others on its node")?;
         text(&field, value)?;
     }
-    for (name, file) in &spec.files.0 {
+    for (name, file) in &spec.container.files.0 {
         long_text(&format!("files.{name}.content"), &file.content)?;
         file.owner.iter().try_for_each(|owner| text(&format!("files.{name}.owner"), owner))?;
         check(&format!("files.{name}.mode"), file.permissions().is_some(), "write octal digits, like 640")?;
@@ -138,17 +147,17 @@ fn admit_program(spec: &SystemSpec) -> Result<(), Refusal> {
 
 /// Refuses dependencies on virtual machines, and cycles. The other containers may be created later.
 pub(super) fn admit_dependencies(state: &State, name: &Name, spec: &SystemSpec) -> Result<(), Refusal> {
-    let refuse = |why: String| Err(Refusal::invalid(format!("depends_on: {why}")));
-    if spec.depends_on.0.len() > DEPENDENCIES_MAX {
+    let refuse = |reason: String| Err(Refusal::invalid(format!("depends_on: {reason}")));
+    if spec.container.depends_on.0.len() > DEPENDENCIES_MAX {
         return refuse(format!("a container can have at most {DEPENDENCIES_MAX} dependencies"));
     }
-    let (mut next, mut seen) = (Vec::from_iter(spec.depends_on.0.keys()), BTreeSet::new());
+    let (mut next, mut seen) = (Vec::from_iter(spec.container.depends_on.0.keys()), BTreeSet::new());
     while let Some(other) = next.pop() {
         if other == name {
             return refuse(format!("{name} would wait for itself; remove a dependency of the cycle"));
         }
         match state.require(Kind::System, other).ok().filter(|_| seen.insert(other)).map(|record| &record.spec) {
-            Some(Spec::System(found)) if found.is_container() => next.extend(found.depends_on.0.keys()),
+            Some(Spec::System(found)) if found.is_container() => next.extend(found.container.depends_on.0.keys()),
             Some(_) => return refuse(format!("{other} is a virtual machine; to start it earlier, use --start-order")),
             None => {}
         }
@@ -158,7 +167,7 @@ pub(super) fn admit_dependencies(state: &State, name: &Name, spec: &SystemSpec) 
 
 /// Checks a text that may have several lines.
 fn long_text(field: &str, text: &str) -> Result<(), Refusal> {
-    let why = match text {
+    let reason = match text {
         CONCEALED => "*** is shown in place of a secret: give the secret itself".to_owned(),
         _ if text.contains('\0') => {
             "it contains a zero byte; for binary data, see acpctl system copy --help".to_owned()
@@ -166,7 +175,7 @@ fn long_text(field: &str, text: &str) -> Result<(), Refusal> {
         _ if text.len() > TEXT_BYTES_MAX => format!("it has {} bytes; the maximum is {TEXT_BYTES_MAX}", text.len()),
         _ => return Ok(()),
     };
-    Err(Refusal::invalid(format!("{field}: {why}")))
+    Err(Refusal::invalid(format!("{field}: {reason}")))
 }
 
 pub(super) fn admit_registry(spec: &RegistrySpec) -> Result<(), Refusal> {
@@ -185,7 +194,7 @@ pub(super) fn admit_registry(spec: &RegistrySpec) -> Result<(), Refusal> {
 /// Checks the content and the size of each disk except the image.
 fn admit_disks(spec: &SystemSpec) -> Result<(), Refusal> {
     for (name, disk) in spec.disks.0.iter().filter(|(name, _disk)| name.as_str() != ROOT) {
-        let refuse = |why: String| Err(Refusal::invalid(why).at(format!("disks.{name}")));
+        let refuse = |reason: String| Err(Refusal::invalid(reason).at(format!("disks.{name}")));
         if disk.image.is_some() {
             return refuse("a container's disk is created empty or from a snapshot: omit the image".to_owned());
         }
@@ -211,9 +220,9 @@ fn complete_root(state: &State, disk: &mut DiskSpec) -> Result<(), Refusal> {
         )));
     }
     if disk.size_bytes.is_some() || disk.volume.is_some() || disk.mount.is_some() {
-        let why = "this disk is the image, which has no size, volume or mount point; to limit what the container \
+        let reason = "this disk is the image, which has no size, volume or mount point; to limit what the container \
              writes: --disk own,size=5GiB,mount=/";
-        return Err(Refusal::invalid(why));
+        return Err(Refusal::invalid(reason));
     }
     disk.pool = Some(image.pool.clone());
     Ok(())
@@ -234,57 +243,24 @@ pub(super) fn admit(old: Option<&SystemSpec>, spec: &SystemSpec) -> Result<(), R
         )
         .at(format!("disks.{name}")));
     }
-    let of_containers = [
-        ("command", spec.command.is_some()),
-        ("arguments", spec.arguments.is_some()),
-        ("env", !spec.env.is_empty()),
-        ("user", spec.user.is_some()),
-        ("workdir", spec.workdir.is_some()),
-        ("hostname", spec.hostname.is_some()),
-        ("hosts", !spec.hosts.is_empty()),
-        ("sysctls", !spec.sysctls.is_empty()),
-        ("files", !spec.files.is_empty()),
-        ("tmpfs", !spec.tmpfs.is_empty()),
-        ("read_only", spec.read_only),
-        ("check", spec.check.is_some() || spec.check_failures.is_some() || spec.check_grace_s.is_some()),
-        ("check", spec.check_every_s.or(spec.check_timeout_s).or(spec.check_start_every_s).is_some()),
-        ("restart_unhealthy", spec.restart_unhealthy),
-        ("depends_on", !spec.depends_on.is_empty()),
-        ("stop_signal", spec.stop_signal.is_some()),
-        ("burst", spec.burst_memory || spec.burst_cpus),
-        ("layered_disks", spec.layered_disks),
-        ("hold", spec.hold),
-        ("previous_image", spec.previous_image.is_some()),
-        ("mount", spec.shares.0.values().any(|share| share.mount.is_some())),
-        ("restart", spec.restart.is_some()),
-        ("init", spec.init.is_some()),
-    ];
-    let of_machines = [
-        ("firmware", spec.firmware.is_some()),
-        ("os", spec.os.is_some()),
-        ("secure_boot", spec.secure_boot.is_some()),
-        ("tpm", spec.tpm.is_some()),
-        ("devices", !spec.devices.is_empty()),
-        ("hotplug", spec.hotplug),
-        ("hugepages", spec.hugepages),
-        ("numa_nodes", spec.numa_nodes.is_some()),
-        ("nic_queues", spec.nic_queues.is_some()),
-        ("cpu_model", spec.cpu_model.is_some()),
-        ("cpu_features", !spec.cpu_features.is_empty()),
-        ("time_zone", spec.time_zone.is_some()),
-        ("clock", spec.clock.is_some()),
-        ("watchdog", spec.watchdog),
-        ("boot_from_cd", spec.boot_from_cd),
-        ("reserve", spec.disks.0.values().any(|disk| disk.reserve)),
-        ("bus", spec.disks.0.values().any(|disk| disk.bus.is_some())),
-        ("model", spec.nics.0.values().any(|nic| nic.model.is_some())),
-    ];
-    let (fields, others): (&[(&str, bool)], _) = match spec.r#type {
-        SystemType::Vm => (&of_containers, "only containers support this field"),
-        SystemType::Container => (&of_machines, "containers do not support this field"),
+    let disks = || spec.disks.0.values();
+    let (section, settings, parts, reason) = match spec.workload() {
+        Workload::Vm(_) => {
+            let parts = vec![("mount", spec.shares.0.values().any(|share| share.mount.is_some()))];
+            ("container", json!(spec.container), parts, "only containers support this field")
+        }
+        Workload::Container(_) => {
+            let parts = vec![
+                ("devices", !spec.devices.is_empty()),
+                ("reserve", disks().any(|disk| disk.reserve)),
+                ("bus", disks().any(|disk| disk.bus.is_some())),
+                ("model", spec.nics.0.values().any(|nic| nic.model.is_some())),
+            ];
+            ("vm", json!(spec.vm), parts, "containers do not support this field")
+        }
     };
-    match fields.iter().find(|(_field, is_given)| *is_given) {
-        Some((field, _)) => Err(Refusal::invalid(format!("{field}: {others}"))),
-        None => Ok(()),
-    }
+    let in_section =
+        settings.as_object().and_then(|fields| fields.keys().next()).map(|field| format!("{section}.{field}"));
+    let in_part = || parts.iter().find(|(_field, is_given)| *is_given).map(|(field, _)| (*field).to_owned());
+    in_section.or_else(in_part).map_or(Ok(()), |field| Err(Refusal::invalid(format!("{field}: {reason}"))))
 }

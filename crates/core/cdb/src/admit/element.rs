@@ -7,8 +7,8 @@ use crate::{refusal::Refusal, spec::Spec, state::State};
 
 /// Checks the texts and the nodes.
 pub(super) fn admit(state: &State, subject: Subject<'_>, mut spec: ElementSpec) -> Result<ElementSpec, Refusal> {
-    let ElementSpec { model, serial, place, url, support_until, source, .. } = &spec;
-    let texts = [("model", model), ("serial", serial), ("place", place), ("url", url), ("source", source)];
+    let ElementSpec { model, serial, location, url, support_until, source, .. } = &spec;
+    let texts = [("model", model), ("serial", serial), ("location", location), ("url", url), ("source", source)];
     texts.into_iter().try_for_each(|(field, given)| text(field, given))?;
     let host = ["http://", "https://"].into_iter().find_map(|scheme| url.strip_prefix(scheme)?.split('/').next());
     if !url.is_empty() && host.is_none_or(|host| host.is_empty() || host.contains('@')) {
@@ -19,11 +19,11 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, mut spec: ElementSpec) 
         return Err(Refusal::invalid("support_until: give a day like 2028-03-31"));
     }
     let before = match subject.old {
-        Some(Spec::Element(old)) => old.serves.as_slice(),
+        Some(Spec::Element(old)) => old.dependent_nodes.as_slice(),
         _ => &[],
     };
-    super::require_added_nodes(state, before, &spec.serves)?;
-    spec.serves.sort();
-    spec.serves.dedup();
+    super::require_added_nodes(state, before, &spec.dependent_nodes)?;
+    spec.dependent_nodes.sort();
+    spec.dependent_nodes.dedup();
     Ok(spec)
 }

@@ -11,13 +11,13 @@ pub(super) fn admit(spec: FirewallSpec) -> Result<FirewallSpec, Refusal> {
         return Err(Refusal::invalid(format!("rules has {count} entries; a firewall can have at most {RULES_MAX}")));
     }
     for (name, rule) in &spec.rules.0 {
-        let why = match rule.protocol {
+        let reason = match rule.protocol {
             Some(Protocol::Tcp | Protocol::Udp) => continue,
             _ if rule.port.is_none() => continue,
             Some(Protocol::Icmp) => "port: ICMP has no ports",
             None => "port: give the protocol as well, like protocol=tcp",
         };
-        return Err(Refusal::invalid(why.to_owned()).at(format!("rules.{name}")));
+        return Err(Refusal::invalid(reason.to_owned()).at(format!("rules.{name}")));
     }
     Ok(spec)
 }

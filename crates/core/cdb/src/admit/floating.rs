@@ -4,25 +4,18 @@
 //! storage locks out a node that writes too late.
 
 use acp_base::Name;
-use acp_wire_model::{
-    Kind,
-    system::{PowerIntent, SystemSpec},
-};
+use acp_wire_model::{Kind, system::SystemSpec};
 
 use super::{Subject, share};
 use crate::{refusal::Refusal, spec::Spec, state::State};
 
-pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &mut SystemSpec) -> Result<(), Refusal> {
+pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &SystemSpec) -> Result<(), Refusal> {
     if !spec.floating {
-        return pin(subject, spec);
+        return Ok(());
     }
-    spec.power.get_or_insert(PowerIntent::Off);
     if spec.is_container() {
         admit_container(state, subject, spec)?;
     }
-    let volumes = spec.disks.0.values().filter_map(|disk| disk.place());
-    let volumes: Vec<String> = volumes.map(|(pool, volume)| format!("{pool}/{volume}")).collect();
-    spec.made.iter_mut().for_each(|made| made.retain(|volume| volumes.contains(volume)));
     let disks = spec.disks.0.iter().filter_map(|(name, disk)| {
         let remedy = match (subject.old, &disk.volume) {
             (Some(_), Some(_)) => {
@@ -49,8 +42,8 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: &mut SystemSpec) 
 
 /// Checks that another node would find the image of a container, and the files that it writes outside its volumes.
 fn admit_container(state: &State, subject: Subject<'_>, spec: &SystemSpec) -> Result<(), Refusal> {
-    let refuse = |why: String| {
-        Err(Refusal::precondition(format!("{} cannot be floating: {why} ({})", subject.name, shared(state))))
+    let refuse = |reason: String| {
+        Err(Refusal::precondition(format!("{} cannot be floating: {reason} ({})", subject.name, shared(state))))
     };
     if !spec.has_own_disk() {
         return refuse("its files would stay on its node: add `--disk own,size=10GiB,mount=/,pool=NAME`".to_owned());
@@ -61,24 +54,6 @@ fn admit_container(state: &State, subject: Subject<'_>, spec: &SystemSpec) -> Re
             "its image {image} is in pool {pool}, which is not shared: import it under another name with `--pool NAME`"
         )),
         None => Ok(()),
-    }
-}
-
-/// Resets the fields that only floating systems use. For a pinned system, only its node stores whether it should run
-/// and which volumes were created for it.
-fn pin(subject: Subject<'_>, spec: &mut SystemSpec) -> Result<(), Refusal> {
-    let has_floated = matches!(subject.old, Some(Spec::System(old)) if old.floating);
-    spec.made.iter_mut().for_each(Vec::clear);
-    match spec.power {
-        None | Some(PowerIntent::Off) => Ok(()),
-        Some(PowerIntent::On) if has_floated => {
-            spec.power = Some(PowerIntent::Off);
-            Ok(())
-        }
-        Some(PowerIntent::On) => Err(Refusal::precondition(format!(
-            "power: system {name} is pinned, so only its node can start or stop it: acpctl system start {name}",
-            name = subject.name
-        ))),
     }
 }
 

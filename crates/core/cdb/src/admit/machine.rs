@@ -19,21 +19,21 @@ pub(super) fn windows_template() -> Value {
 
 /// Fills in the firmware, the clock, and the hardware of Windows.
 pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
-    spec.cpu_features.sort_unstable();
-    spec.cpu_features.dedup();
+    spec.vm.cpu_features.sort_unstable();
+    spec.vm.cpu_features.dedup();
     if spec.has_secure_boot() {
-        spec.firmware.get_or_insert(Firmware::Uefi);
+        spec.vm.firmware.get_or_insert(Firmware::Uefi);
     }
-    if spec.time_zone.is_some() {
-        spec.clock.get_or_insert(Clock::Local);
+    if spec.vm.time_zone.is_some() {
+        spec.vm.clock.get_or_insert(Clock::Local);
     }
     if !spec.is_windows() {
         return;
     }
-    let is_uefi = *spec.firmware.get_or_insert(old.map_or(Firmware::Uefi, SystemSpec::firmware)) == Firmware::Uefi;
-    spec.secure_boot.get_or_insert(is_uefi && old.is_none_or(SystemSpec::has_secure_boot));
-    spec.tpm.get_or_insert(old.map_or(is_uefi, SystemSpec::has_tpm));
-    spec.clock.get_or_insert(old.map_or(Clock::Local, |old| old.clock.unwrap_or_default()));
+    let is_uefi = *spec.vm.firmware.get_or_insert(old.map_or(Firmware::Uefi, SystemSpec::firmware)) == Firmware::Uefi;
+    spec.vm.secure_boot.get_or_insert(is_uefi && old.is_none_or(SystemSpec::has_secure_boot));
+    spec.vm.tpm.get_or_insert(old.map_or(is_uefi, SystemSpec::has_tpm));
+    spec.vm.clock.get_or_insert(old.map_or(Clock::Local, |old| old.vm.clock.unwrap_or_default()));
     // A new device gets the type of an existing one, because the guest has that driver.
     for (name, disk) in &mut spec.disks.0 {
         let like = old.and_then(|old| old.disks.0.get(name).or_else(|| Some(old.first_disk()?.1)));
@@ -49,11 +49,13 @@ pub(super) fn complete(old: Option<&SystemSpec>, spec: &mut SystemSpec) {
 
 pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
     if spec.has_secure_boot() && spec.firmware().is_bios() {
-        return Err(Refusal::invalid("secure_boot: Secure Boot needs UEFI; give --firmware uefi, or --secure-boot=no"));
-    }
-    if spec.time_zone.is_some() && spec.clock == Some(Clock::Utc) {
         return Err(Refusal::invalid(
-            "time_zone: a clock in UTC has no time zone; give --clock local, or --unset time-zone",
+            "vm.secure_boot: Secure Boot needs UEFI; give --firmware uefi, or --secure-boot=no",
+        ));
+    }
+    if spec.vm.time_zone.is_some() && spec.vm.clock == Some(Clock::Utc) {
+        return Err(Refusal::invalid(
+            "vm.time_zone: a clock in UTC has no time zone; give --clock local, or --unset time-zone",
         ));
     }
     if !spec.huge_memory().0.is_multiple_of(SystemSpec::HUGE_PAGE.0) {
@@ -65,20 +67,20 @@ pub(super) fn admit(spec: &SystemSpec) -> Result<(), Refusal> {
     }
     if spec.has_tpm() && !spec.has_volumes() {
         return Err(Refusal::invalid(
-            "tpm: a TPM is stored with the boot disk; add one with --disk root,size=64GiB, or give --tpm=no",
+            "vm.tpm: a TPM is stored with the boot disk; add one with --disk root,size=64GiB, or give --tpm=no",
         ));
     }
-    let queues: u32 = spec.nics.0.values().map(|nic| nic.queues(spec.nic_queues).get()).sum();
-    if spec.nic_queues.is_some() && queues > QUEUES_MAX {
+    let queues: u32 = spec.nics.0.values().map(|nic| nic.queues(spec.vm.nic_queues).get()).sum();
+    if spec.vm.nic_queues.is_some() && queues > QUEUES_MAX {
         return Err(Refusal::invalid(format!(
-            "nic_queues: its interfaces would have {queues} queues in total, and the maximum is {QUEUES_MAX}; give fewer --nic-queues"
+            "vm.nic_queues: its interfaces would have {queues} queues in total, and the maximum is {QUEUES_MAX}; give fewer --nic-queues"
         )));
     }
     let model = spec.cpu_model();
     if let Some(feature) =
-        spec.cpu_features.iter().find(|feature| model != CpuModel::Host && model < feature.model_min())
+        spec.vm.cpu_features.iter().find(|feature| model != CpuModel::Host && model < feature.model_min())
     {
-        return Err(Refusal::invalid(format!("cpu_features: {feature} needs --cpu-model {}", feature.model_min())));
+        return Err(Refusal::invalid(format!("vm.cpu_features: {feature} needs --cpu-model {}", feature.model_min())));
     }
     admit_numa(spec)
 }
@@ -88,7 +90,7 @@ fn admit_numa(spec: &SystemSpec) -> Result<(), Refusal> {
     let step = ByteSize(SystemSpec::HUGE_PAGE.0 * u64::from(nodes));
     let problem = match nodes {
         1 => return Ok(()),
-        _ if spec.hotplug => "a guest with NUMA nodes cannot grow while it runs; give --hotplug=no".to_owned(),
+        _ if spec.vm.hotplug => "a guest with NUMA nodes cannot grow while it runs; give --hotplug=no".to_owned(),
         _ if !spec.cpus.get().is_multiple_of(nodes) => {
             format!("all have the same size; give a multiple of {nodes} as --cpus")
         }
@@ -97,5 +99,5 @@ fn admit_numa(spec: &SystemSpec) -> Result<(), Refusal> {
         }
         _ => return Ok(()),
     };
-    Err(Refusal::invalid(format!("numa_nodes: {problem}")))
+    Err(Refusal::invalid(format!("vm.numa_nodes: {problem}")))
 }

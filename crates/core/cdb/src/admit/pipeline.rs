@@ -19,7 +19,7 @@ const UNIT_CHARS_MAX: usize = 12;
 fn check_fields(spec: &PipelineSpec) -> Result<(), Refusal> {
     let is_invalid = |unit: &String| unit.chars().count() > UNIT_CHARS_MAX || unit.contains(char::is_control);
     for (name, field) in &spec.fields.0 {
-        let why = if spec.to.as_ref().is_none_or(|to| to.reveal() != "dashboard") {
+        let reason = if spec.to.as_ref().is_none_or(|to| to.reveal() != "dashboard") {
             "only a pipeline to the dashboard shows numbers".to_owned()
         } else if field.unit.as_ref().is_some_and(is_invalid) {
             format!("a unit has at most {UNIT_CHARS_MAX} printable characters")
@@ -28,38 +28,40 @@ fn check_fields(spec: &PipelineSpec) -> Result<(), Refusal> {
         } else {
             continue;
         };
-        return Err(Refusal::invalid(why).at(format!("fields.{name}")));
+        return Err(Refusal::invalid(reason).at(format!("fields.{name}")));
     }
     Ok(())
 }
 
 /// Checks that the pipeline runs a program or sends messages, and that all limits are met.
 pub(super) fn admit(spec: PipelineSpec) -> Result<PipelineSpec, Refusal> {
-    let refuse = |why: String| Err(Refusal::invalid(why));
-    let (takes, run, to) = (!spec.takes.is_empty(), spec.run.is_some(), spec.to.is_some());
+    let refuse = |reason: String| Err(Refusal::invalid(reason));
+    let (takes, run, to) = (!spec.inputs.is_empty(), spec.run.is_some(), spec.to.is_some());
     if !run && !to {
         return refuse("the pipeline does nothing: set a program with `run`, or an address with `to`".to_owned());
     }
     if to && !takes {
-        return refuse("to: the pipeline receives no messages to send; set their types with `takes`".to_owned());
+        return refuse("to: the pipeline receives no messages to send; set their types with `inputs`".to_owned());
     }
-    if spec.gives.is_some() && !run {
-        return refuse("gives: only a program can produce messages; set one with `run`".to_owned());
+    if spec.output_type.is_some() && !run {
+        return refuse("output_type: only a program can produce messages; set one with `run`".to_owned());
     }
-    if spec.gives.as_ref().is_some_and(|gives| gives.as_str() == EVENT) {
-        return refuse(format!("gives: only the cluster log produces {EVENT}; give your messages a type of their own"));
+    if spec.output_type.as_ref().is_some_and(|gives| gives.as_str() == EVENT) {
+        return refuse(format!(
+            "output_type: only the cluster log produces {EVENT}; give your messages a type of their own"
+        ));
     }
     if spec.every_s.is_some() && (takes || !run) {
         return refuse("every_s: only a program that receives no messages can run periodically".to_owned());
     }
-    if spec.alive_s.is_some() && !spec.takes.iter().any(|r#type| r#type.as_str() == ALARM) {
-        return refuse(format!("alive_s: heartbeats are sent as alarms, so `takes` must contain {ALARM}"));
+    if spec.heartbeat_s.is_some() && !spec.inputs.iter().any(|r#type| r#type.as_str() == ALARM) {
+        return refuse(format!("heartbeat_s: heartbeats are sent as alarms, so `inputs` must contain {ALARM}"));
     }
-    if spec.takes.len() > TYPES_MAX {
-        return refuse(format!("takes has {} types; the maximum is {TYPES_MAX}", spec.takes.len()));
+    if spec.inputs.len() > TYPES_MAX {
+        return refuse(format!("takes has {} types; the maximum is {TYPES_MAX}", spec.inputs.len()));
     }
-    if spec.gives.as_ref().is_some_and(|gives| spec.takes.contains(gives)) {
-        return refuse("gives: the pipeline would receive its own messages in an endless loop".to_owned());
+    if spec.output_type.as_ref().is_some_and(|gives| spec.inputs.contains(gives)) {
+        return refuse("output_type: the pipeline would receive its own messages in an endless loop".to_owned());
     }
     if spec.run.as_ref().is_some_and(|run| run.trim().is_empty() || run.len() > COMMAND_BYTES_MAX || run.contains('\0'))
     {
@@ -79,7 +81,7 @@ pub(super) fn admit(spec: PipelineSpec) -> Result<PipelineSpec, Refusal> {
             );
         }
         if to == "dashboard" && spec.takes_events() {
-            return refuse("takes: a dashboard cannot show events; see: acpctl event list".to_owned());
+            return refuse("inputs: a dashboard cannot show events; see: acpctl event list".to_owned());
         }
         if to == "dashboard" && run {
             return refuse("to: a pipeline to the dashboard cannot run a program".to_owned());

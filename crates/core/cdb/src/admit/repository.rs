@@ -16,9 +16,9 @@ pub(super) fn admit(subject: Subject<'_>, spec: RepositorySpec) -> Result<Reposi
     if spec.location.len() > PATH_BYTES_MAX {
         return Err(Refusal::invalid(format!("location: it is longer than {PATH_BYTES_MAX} bytes")));
     }
-    let location: Location = spec.location.parse().map_err(|why| Refusal::invalid(format!("location: {why}")))?;
+    let location: Location = spec.location.parse().map_err(|reason| Refusal::invalid(format!("location: {reason}")))?;
     let login = spec.login.as_ref().map(Secret::reveal);
-    location.check_login(login).map_err(|why| Refusal::invalid(format!("login: {why}")))?;
+    location.check_login(login).map_err(|reason| Refusal::invalid(format!("login: {reason}")))?;
     let length = spec.key.as_ref().map_or(0, |key| key.reveal().len());
     if length < KEY_BYTES_MIN {
         return Err(Refusal::invalid(format!("key: it has {length} characters; it needs at least {KEY_BYTES_MIN}")));

@@ -10,11 +10,11 @@ pub(super) fn admit(state: &State, subject: Subject<'_>, spec: WindowSpec) -> Re
     if spec.minute().is_none() {
         return Err(Refusal::invalid(format!("at: {:?} is not a time of day; write it like 02:30, in UTC", spec.at)));
     }
-    if spec.does.is_empty() {
-        return Err(Refusal::invalid("does: give one or more of updates, reboots and balance"));
+    if spec.tasks.is_empty() {
+        return Err(Refusal::invalid("tasks: give one or more of updates, reboots and balance"));
     }
     once_each("days", &spec.days)?;
-    once_each("does", &spec.does)?;
+    once_each("tasks", &spec.tasks)?;
     let Some(nodes) = &spec.nodes else { return Ok(spec) };
     if nodes.is_empty() {
         return Err(Refusal::invalid("nodes: give at least one node, or pause the window"));

@@ -16,7 +16,7 @@ pub(super) fn admit(mut spec: ZoneSpec) -> Result<ZoneSpec, Refusal> {
     }
     let mut labels = BTreeSet::new();
     for (name, record) in &mut spec.records.0 {
-        let refuse = |why: String| Err(Refusal::invalid(why).at(format!("records.{name}")));
+        let refuse = |reason: String| Err(Refusal::invalid(reason).at(format!("records.{name}")));
         if !labels.insert(name.host_name()) {
             return refuse(format!("another record already has the host name {}", name.host_name()));
         }

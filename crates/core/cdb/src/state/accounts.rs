@@ -39,7 +39,7 @@ impl State {
     /// Returns a user with account and permissions; `None` for other objects.
     pub fn account_of(&self, record: &Record) -> Option<UserAccount> {
         let Spec::User(spec) = &record.spec else { return None };
-        let account = self.standing.accounts.get(&record.uid).cloned().unwrap_or_default();
+        let account = self.header.accounts.get(&record.uid).cloned().unwrap_or_default();
         let grants = self.objects(Kind::Grant).filter_map(|grant| match &grant.spec {
             Spec::Grant(spec) => Some((&grant.name, spec)),
             _ => None,
@@ -100,23 +100,23 @@ impl State {
                 self.follow_user(changed.uid, old, Some(new).filter(|_new| *effect != Effect::Delete));
             }
             for (user, _name) in self.unlinked_by(old, changed) {
-                let account = self.standing.accounts.entry(user).or_default();
+                let account = self.header.accounts.entry(user).or_default();
                 (account.is_unlinked, account.confirmed_ms) = (true, None);
-                sign_out(account, self.standing.time.0);
+                sign_out(account, self.header.time.0);
             }
         }
         if self.users() != before {
-            self.standing.members.users_changed();
+            self.header.members.users_changed();
         }
         Ok(effects)
     }
 
     fn follow_user(&mut self, user: Uid, old: &UserSpec, new: Option<&UserSpec>) {
         let Some(new) = new else {
-            self.standing.accounts.remove(&user);
-            return self.standing.members.revoke_keys_of(user);
+            self.header.accounts.remove(&user);
+            return self.header.members.revoke_keys_of(user);
         };
-        let account = self.standing.accounts.entry(user).or_default();
+        let account = self.header.accounts.entry(user).or_default();
         if old.provider != new.provider {
             // The login was meant for the old provider. After a first sign-in, it is the subject there.
             let is_unlinked = new.provider.is_some() && new.login.is_some() && old.login == new.login;
@@ -124,19 +124,20 @@ impl State {
         }
         // The sessions must not return when the user is enabled again.
         if old.provider != new.provider || (new.disabled && !old.disabled) {
-            sign_out(account, self.standing.time.0);
+            sign_out(account, self.header.time.0);
         }
     }
 
     /// Applies a change of an account.
     pub(super) fn change_account(&mut self, user: Uid, change: AccountChange) -> Result<EntryEffects, Refusal> {
         self.living(Kind::User, user)?;
-        let now_ms = self.standing.time.0;
-        let mut account = self.standing.accounts.get(&user).cloned().unwrap_or_default();
+        let now_ms = self.header.time.0;
+        let mut account = self.header.accounts.get(&user).cloned().unwrap_or_default();
         account.sessions.retain(|session| session.ends_ms > now_ms);
         account.ended.retain(|session| session.ends_ms > now_ms);
         let is_newest = |sign_in| account.identity.as_ref().is_some_and(|identity| identity.sign_in == sign_in);
-        let outdated = |what: &str| Err(Refusal::new(Code::Conflict, format!("{what} in the meantime: try again")));
+        let outdated =
+            |description: &str| Err(Refusal::new(Code::Conflict, format!("{description} in the meantime: try again")));
         match change {
             AccountChange::Refused => return Ok(EntryEffects::none()),
             AccountChange::SignedIn { session, code_step } => {
@@ -146,8 +147,8 @@ impl State {
                 add_session(&mut account, session, now_ms);
             }
             AccountChange::SessionEnded(ended) => end_session(&mut account, ended, now_ms),
-            AccountChange::Credentials { credentials, signs_out, what } => {
-                admit::text("what", &what)?;
+            AccountChange::Credentials { credentials, signs_out, description } => {
+                admit::text("description", &description)?;
                 if credentials.version != account.credentials.version + 1 {
                     return outdated("the credentials have changed");
                 }
@@ -174,7 +175,7 @@ impl State {
                 sign_out(&mut account, now_ms);
             }
         }
-        self.standing.accounts.insert(user, account);
+        self.header.accounts.insert(user, account);
         Ok(EntryEffects::none())
     }
 
@@ -185,7 +186,7 @@ impl State {
             _ => None,
         };
         let is_same = |other: &ProviderIdentity| other.subject == identity.subject;
-        let is_taken = self.standing.accounts.iter().filter(|(_uid, other)| !other.is_unlinked).any(|(uid, other)| {
+        let is_taken = self.header.accounts.iter().filter(|(_uid, other)| !other.is_unlinked).any(|(uid, other)| {
             *uid != user && other.identity.as_ref().is_some_and(is_same) && provider(*uid) == provider(user)
         });
         if is_taken || account.is_unlinked || provider(user).is_none() || !account.identity.as_ref().is_none_or(is_same)

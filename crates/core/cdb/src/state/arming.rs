@@ -33,26 +33,24 @@ impl FailoverState {
 impl State {
     /// Returns the state of automatic failover.
     pub const fn arming(&self) -> FailoverState {
-        self.standing.arming
+        self.header.arming
     }
 
     pub(super) fn arm(&mut self, act: &ArmingAct) -> Result<EntryEffects, Refusal> {
         match *act {
             ArmingAct::Disarm { for_ms } if (1..=DISARMED_MAX_MS).contains(&for_ms) => {
-                self.standing.arming.disarmed_until = Some(WallTime(self.standing.time.0.saturating_add(for_ms)));
+                self.header.arming.disarmed_until = Some(WallTime(self.header.time.0.saturating_add(for_ms)));
             }
             ArmingAct::Disarm { .. } => {
                 return Err(Refusal::invalid("for_ms: the duration must be more than 0 and at most 7 days"));
             }
-            ArmingAct::Arm if self.standing.arming.disarmed_until.is_none() => {
+            ArmingAct::Arm if self.header.arming.disarmed_until.is_none() => {
                 return Err(Refusal::new(
                     Code::Conflict,
                     "failover is already enabled: systems start on other nodes when their node fails",
                 ));
             }
-            ArmingAct::Arm => {
-                self.standing.arming = FailoverState { disarmed_until: None, floor: self.standing.last_term }
-            }
+            ArmingAct::Arm => self.header.arming = FailoverState { disarmed_until: None, floor: self.header.last_term },
             ArmingAct::Vouch { node } => return self.confirm_node_off(node),
         }
         Ok(EntryEffects::none())
@@ -66,8 +64,8 @@ impl State {
                 "node {name} is online: it is not switched off, and its systems may be running"
             )));
         }
-        let index = self.standing.index;
-        for lease in self.standing.leases.values_mut().filter(|lease| lease.holder == Some(node)) {
+        let index = self.header.index;
+        for lease in self.header.leases.values_mut().filter(|lease| lease.holder == Some(node)) {
             (lease.holder, lease.index) = (None, index);
         }
         Ok(EntryEffects::none())

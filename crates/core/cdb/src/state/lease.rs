@@ -36,12 +36,12 @@ const fn has_stayed(elsewhere: &[Option<WallTime>; STARTS_ELSEWHERE_KEPT]) -> bo
 impl State {
     /// Returns the lease of a system, or `None` if it was never granted.
     pub fn lease(&self, system: Uid) -> Option<LeaseRecord> {
-        self.standing.leases.get(&system).copied()
+        self.header.leases.get(&system).copied()
     }
 
     /// Returns all leases by system ID.
     pub const fn leases(&self) -> &BTreeMap<Uid, LeaseRecord> {
-        &self.standing.leases
+        &self.header.leases
     }
 
     pub(super) fn lease_act(&mut self, system: Uid, act: &LeaseAct) -> Result<EntryEffects, Refusal> {
@@ -79,23 +79,22 @@ impl State {
 
     /// Grants the lease to a node with a new term.
     pub(super) fn give_lease(&mut self, system: Uid, node: Uid) {
-        self.standing.last_term += 1;
-        let lease = self.standing.leases.entry(system).or_default();
-        (lease.holder, lease.term, lease.index) = (Some(node), self.standing.last_term, self.standing.index);
+        self.header.last_term += 1;
+        let lease = self.header.leases.entry(system).or_default();
+        (lease.holder, lease.term, lease.index) = (Some(node), self.header.last_term, self.header.index);
     }
 
     /// Records a failover of a system.
     pub(super) fn note_start_elsewhere(&mut self, system: Uid) {
-        if let Some(lease) = self.standing.leases.get_mut(&system) {
+        if let Some(lease) = self.header.leases.get_mut(&system) {
             lease.elsewhere.rotate_right(1);
-            lease.elsewhere[0] = Some(self.standing.time);
+            lease.elsewhere[0] = Some(self.header.time);
         }
     }
 
     fn end_lease(&mut self, system: Uid, node: Uid, term: u64) -> Result<EntryEffects, Refusal> {
-        let index = self.standing.index;
-        let held =
-            self.standing.leases.get_mut(&system).filter(|lease| (lease.holder, lease.term) == (Some(node), term));
+        let index = self.header.index;
+        let held = self.header.leases.get_mut(&system).filter(|lease| (lease.holder, lease.term) == (Some(node), term));
         let Some(lease) = held else {
             let (holder, system) = (self.describe(node), self.describe(system));
             return Err(Refusal::new(
@@ -119,17 +118,15 @@ impl State {
 
     /// Checks that each lease belongs to an existing system, and that each holder is a node.
     pub(super) fn leases_are_of_systems(&self) -> Result<(), String> {
-        for (system, lease) in &self.standing.leases {
+        for (system, lease) in &self.header.leases {
             if !self.has_system(*system) {
                 return Err(format!("the lease of {system} belongs to no system"));
             }
-            if lease.holder.is_some_and(|holder| self.node_of(holder).is_err()) || lease.term > self.standing.last_term
-            {
+            if lease.holder.is_some_and(|holder| self.node_of(holder).is_err()) || lease.term > self.header.last_term {
                 return Err(format!("the lease of {system} has a holder that cannot hold it"));
             }
         }
-        if let Some((system, _version)) =
-            self.standing.left.iter().find(|(system, _version)| !self.has_system(**system))
+        if let Some((system, _version)) = self.header.left.iter().find(|(system, _version)| !self.has_system(**system))
         {
             return Err(format!("{system} has left a node but is not a system"));
         }

@@ -41,7 +41,7 @@ impl State {
             let named = self.objects.named(kind, name).filter(|_| is_stored(kind));
             named.and_then(|named| named.uid.to_string().parse().ok())
         };
-        record.changed(record.version, |spec| spec.refer(uid))
+        record.changed(record.version, |spec| spec.refer(uid)).refer_in_runtime(uid)
     }
 
     /// Returns the objects of a kind, sorted by name.
@@ -66,12 +66,12 @@ impl State {
 
     /// Whether the ID belongs or belonged to a declared object.
     pub fn is_spent(&self, uid: Uid) -> bool {
-        self.get(uid).is_some() || self.standing.tombstones.contains(&uid)
+        self.get(uid).is_some() || self.header.tombstones.contains(&uid)
     }
 
     /// Returns the IDs of deleted objects in ascending order.
     pub fn tombstones(&self) -> impl Iterator<Item = Uid> {
-        self.standing.tombstones.iter().copied()
+        self.header.tombstones.iter().copied()
     }
 
     pub(crate) const fn claims(&self) -> &Claims {
@@ -79,7 +79,7 @@ impl State {
     }
 
     pub(crate) fn cluster(&self) -> Uid {
-        self.standing.identity.as_ref().map_or(Uid::from_u128(0), |identity| identity.cluster)
+        self.header.identity.as_ref().map_or(Uid::from_u128(0), |identity| identity.cluster)
     }
 
     /// Returns the kind and name of an object for messages, such as `system "a"`.

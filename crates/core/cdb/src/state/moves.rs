@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use acp_base::{Code, Name, Uid};
-use acp_wire_model::{Kind, entry::NodeStanding, snapshot::FrozenVolume};
+use acp_wire_model::{Kind, entry::NodeStanding, runtime::Power, snapshot::FrozenVolume};
 use serde_json::{Value, json};
 
 use super::{EntryEffects, Record, State};
@@ -25,6 +25,7 @@ impl State {
         version: u64,
         term: Option<u64>,
         replica: Option<Uid>,
+        is_migration: bool,
     ) -> Result<EntryEffects, Refusal> {
         let old = Arc::clone(self.living(Kind::System, system)?);
         let (source, target) = (self.node_of(from)?.name.clone(), self.node_of(to)?.name.clone());
@@ -46,26 +47,34 @@ impl State {
             use_replica(&mut asked, restore_point);
         }
         let spec = Spec::read(Kind::System, &asked)?;
+        let moved = |value, spec| Record {
+            runtime: old.runtime.clone(),
+            ..Record::new(Kind::System, old.name.clone(), system, version, value, spec)
+        };
         if from == to {
             // The spec stays valid even if the objects that it refers to have changed. A guest may be waiting for this
             // entry.
-            return Ok(self.put(Kind::System, old.name.clone(), system, asked, spec));
+            return Ok(self.put(moved(asked, spec)));
         }
         // Only the node changes; addresses and slots are kept.
         let spec = admit::admit(self, Subject { uid: system, name: &old.name, old: Some(&spec) }, spec.clone())?;
         let value = keep_unknown(asked, spec.to_value());
         if is_leased {
             self.give_lease(system, to);
-        } else if matches!(&old.spec, Spec::System(spec) if spec.is_to_run_anywhere()) {
+        } else if old.runtime.is_on() {
             self.note_start_elsewhere(system);
         }
-        Ok(self.put(Kind::System, old.name.clone(), system, value, spec))
+        let mut new = moved(value, spec);
+        if !is_migration {
+            new.runtime.power = new.runtime.power.map(Power::after_failover);
+        }
+        Ok(self.put(new))
     }
 
     /// Checks that a system may continue from a replica: it is pinned, and its node does not respond.
     fn check_promotion(&self, system: Uid, (from, to): (Uid, Uid), names: (&Name, &Name)) -> Result<(), Refusal> {
         let ((source, target), object) = (names, self.describe(system));
-        let why = if from == to {
+        let reason = if from == to {
             format!("{object} is on {target} already")
         } else if self.floats(system) {
             format!("{object} is floating, and fails over by itself")
@@ -75,14 +84,14 @@ impl State {
         } else {
             return Ok(());
         };
-        Err(Refusal::precondition(why))
+        Err(Refusal::precondition(reason))
     }
 
     /// Returns the version of the spec with which a system left its previous node, or 0 if it has always been on the
     /// same one. A `Move` is valid for one version, so this tells which `Move` brought the system to its node, and
     /// whether it has been elsewhere since some version.
-    pub fn left_version(&self, system: Uid) -> u64 {
-        self.standing.left.get(&system).copied().unwrap_or_default()
+    pub fn moved_at_version(&self, system: Uid) -> u64 {
+        self.header.left.get(&system).copied().unwrap_or_default()
     }
 
     /// Records that a system leaves its node, if its new spec names another one. When a node is renamed, the specs of
@@ -93,7 +102,7 @@ impl State {
             && before.node != after.node
         {
             let version = old.version;
-            self.standing.left.insert(system, version);
+            self.header.left.insert(system, version);
         }
     }
 
@@ -146,8 +155,8 @@ impl State {
         // Keep the cloud-init disk. Without it, a guest created from an image would run its first-boot setup again at
         // the next start.
         let is_seeded = matches!(&old.spec, Spec::System(old) if old.is_seeded());
-        if is_of_image && is_seeded && spec.get("cloud").is_none() {
-            spec["cloud"] = json!({});
+        if is_of_image && is_seeded && spec["vm"]["cloud_init"].is_null() {
+            spec["vm"]["cloud_init"] = json!({});
         }
         spec
     }

@@ -75,7 +75,7 @@ impl State {
                         Spec::Mapping(spec) => serde_json::json!({ "devices": spec.devices }),
                         _ => serde_json::json!({ "nodes": moved.nodes.named() }),
                     };
-                    actions.push(Action::Update { kind, uid, patch, if_version: None });
+                    actions.push(Action::Update { kind, uid, patch, runtime: None, if_version: None });
                 }
                 continue;
             }
@@ -84,7 +84,8 @@ impl State {
                 let other = free_name(into, kind, &name, node);
                 renamed.push((kind, std::mem::replace(&mut name, other.clone()), other));
             }
-            actions.push(Action::Create { kind, name, uid, spec: Value::clone(&moved.value) });
+            let moved = renamed.iter().fold(moved, |moved, (kind, from, to)| moved.rename_in_runtime(*kind, from, to));
+            actions.extend(recreation(Record { name, ..moved }));
         }
         actions
     }
@@ -115,13 +116,15 @@ impl State {
     pub fn alone_with(&self, node: Uid, name: &Name, epoch: EpochId, cluster: Uid, runs: impl Fn(Uid) -> bool) -> Self {
         let genesis = Action::Genesis { cluster, node, node_name: name.clone() };
         // The objects were written at this feature level.
-        let level = Some(self.standing.level).filter(|level| *level > 0).map(|level| Action::FeatureLevel { level });
+        let level = Some(self.header.level).filter(|level| *level > 0).map(|level| Action::FeatureLevel { level });
         let known = self.get(node).filter(|record| record.kind == Kind::Node);
-        let described = known.map(|record| Value::clone(&record.value));
-        let describe = described.map(|patch| Action::Update { kind: Kind::Node, uid: node, patch, if_version: None });
+        let describe = known.map(|record| {
+            let (patch, runtime) = (Value::clone(&record.value), Some(serde_json::json!(record.runtime)));
+            Action::Update { kind: Kind::Node, uid: node, patch, runtime, if_version: None }
+        });
         let own = known.into_iter().flat_map(|known| self.on_node(&known.name));
-        let declare = own.map(|record| {
-            let moved = record.changed(0, |spec| {
+        let declare = own.flat_map(|record| {
+            let mut moved = record.changed(0, |spec| {
                 if let Some(known) = known {
                     spec.differ_on(|other| *other == known.name);
                     spec.rename(Kind::Node, &known.name, name);
@@ -131,19 +134,15 @@ impl State {
                     Home::Nodes(Some(nodes)) => *nodes = vec![name.clone()],
                     Home::Nodes(None) | Home::Cluster => {}
                 }
-                if let Spec::System(system) = spec
-                    && system.floating
-                    && !runs(record.uid)
-                {
-                    system.power = Some(PowerIntent::Off);
-                }
             });
-            let spec = Value::clone(&moved.value);
-            Action::Create { kind: record.kind, name: record.name.clone(), uid: record.uid, spec }
+            if moved.runtime.is_on() && !runs(record.uid) {
+                moved.runtime.power = moved.runtime.power.map(|power| power.after_request(PowerIntent::Off));
+            }
+            recreation(moved)
         });
         let mut state = Self::default();
         for action in [genesis].into_iter().chain(level).chain(describe).chain(declare) {
-            let (index, time) = (state.standing.index + 1, self.standing.time);
+            let (index, time) = (state.header.index + 1, self.header.time);
             let entry = Entry { index, epoch, time, actor: "root".to_owned(), request: String::new(), action };
             // The objects were accepted under the same rules, so no replica of this version rejects them.
             drop(state.apply(&encode(&entry)));
@@ -161,4 +160,18 @@ fn free_name(into: &State, kind: Kind, name: &Name, node: &Name) -> Name {
     });
     // If no name is free, creating the object is rejected, and the caller reports that.
     tried.into_iter().find(|name| into.objects.named(kind, name).is_none()).unwrap_or_else(|| name.clone())
+}
+
+/// Returns the actions that create an object in another log, with its runtime state.
+fn recreation(Record { kind, name, uid, value, runtime, .. }: Record) -> Vec<Action> {
+    let create = Action::Create { kind, name, uid, spec: Value::clone(&value) };
+    let runtime = (!runtime.is_empty()).then(|| serde_json::json!(runtime));
+    let update = runtime.is_some().then(|| Action::Update {
+        kind,
+        uid,
+        patch: serde_json::json!({}),
+        runtime,
+        if_version: None,
+    });
+    [create].into_iter().chain(update).collect()
 }

@@ -62,17 +62,16 @@ impl State {
         }
         let action = Action::Create { kind, name: name.clone(), uid, spec: spec.clone() };
         self.shares_no_subnet(&action)?;
-        let (value, spec) = self.created(kind, name, uid, spec)?;
-        let after = Record::new(kind, name.clone(), uid, self.index(), value, spec);
+        let after = self.created(kind, name, uid, spec)?;
         Ok(Preview { action, before: None, after: Some(Arc::new(after)) })
     }
 
     fn preview_patch(&self, old: &Record, patch: Value, if_version: Option<u64>) -> Result<(Action, Record), Refusal> {
         let (kind, uid) = (old.kind, old.uid);
-        let (_old, value, spec) = self.updated(kind, uid, &patch, if_version)?;
-        let action = Action::Update { kind, uid, patch, if_version };
+        let (_old, after) = self.updated(kind, uid, &patch, None, if_version)?;
+        let action = Action::Update { kind, uid, patch, runtime: None, if_version };
         self.shares_no_subnet(&action)?;
-        Ok((action, Record::new(kind, old.name.clone(), uid, old.version, value, spec)))
+        Ok((action, after))
     }
 }
 

@@ -31,6 +31,10 @@ impl State {
         let mut asked = json!({});
         merge(&mut asked, spec);
         self.reveal(kind, uid, &mut asked);
+        if old.value["vm"].is_object() && asked["vm"].is_null() {
+            // The cluster sets fields in this section.
+            asked["vm"] = json!({});
+        }
         let server_set = KindInfo::of(kind).map_or(&[][..], |about| about.server_set);
         for path in server_set.iter().filter(|path| !KEPT_BY_RULES.contains(path)) {
             keep(&old.value, &mut asked, &path.split('.').collect::<Vec<_>>());
@@ -39,8 +43,8 @@ impl State {
         let mut known = old.spec.to_value();
         known[NOTES] = old.value[NOTES].clone();
         let mut patch = difference(&known, &asked);
-        let (_old, after, _spec) = self.updated(kind, uid, &patch, None)?;
-        drop_unchanged(&mut patch, &old.value, &after);
+        let (_old, after) = self.updated(kind, uid, &patch, None, None)?;
+        drop_unchanged(&mut patch, &old.value, &after.value);
         Ok(patch)
     }
 

@@ -8,6 +8,7 @@ use acp_wire_model::{
     Kind,
     entry::{Action, Entry},
     notes::with_notes,
+    section::SECTIONS,
 };
 use serde_json::{Map, Value};
 
@@ -25,6 +26,10 @@ impl State {
             Action::Create { kind, uid, .. } => self.undo_create(entry.index, *kind, *uid),
             Action::Update { kind, patch, .. } if is_progress(*kind, patch) => Err(Refusal::precondition(format!(
                 "entry {} cannot be undone: it records the progress of an alarm, an upgrade or a maintenance",
+                entry.index
+            ))),
+            Action::Update { runtime: Some(_), .. } | Action::Power { .. } => Err(Refusal::precondition(format!(
+                "entry {} cannot be undone: it records a start, a stop, or a step of an operation",
                 entry.index
             ))),
             Action::Update { kind, uid, .. } => self.undo_update(entry, *kind, *uid, before),
@@ -97,7 +102,7 @@ impl State {
             )
         })?;
         let patch = patch.ok_or_else(nothing)?;
-        Ok(Action::Update { kind, uid, patch, if_version: Some(record.version) })
+        Ok(Action::Update { kind, uid, patch, runtime: None, if_version: Some(record.version) })
     }
 }
 
@@ -115,7 +120,10 @@ fn reversal(before: &Value, after: &Value, now: &Value, path: &str) -> Result<Op
     if before == after {
         return Ok(None);
     }
-    let (Value::Object(old), Value::Object(new), Value::Object(current)) = (before, after, now) else {
+    let (empty, is_section) =
+        (Value::Object(Map::new()), path.strip_prefix("spec.").is_some_and(|path| SECTIONS.contains(&path)));
+    let parts = [before, after, now].map(|value| if is_section && value.is_null() { &empty } else { value });
+    let [Value::Object(old), Value::Object(new), Value::Object(current)] = parts else {
         return if after == now { Ok(Some(before.clone())) } else { Err(path.to_owned()) };
     };
     let mut patch = Map::new();

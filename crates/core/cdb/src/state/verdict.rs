@@ -15,12 +15,12 @@ use crate::{admit, refusal::Refusal};
 impl State {
     /// Returns the recorded standing of a member. A member without a verdict is online.
     pub fn verdict(&self, node: Uid) -> NodeStanding {
-        self.standing.verdicts.get(&node).copied().unwrap_or(NodeStanding::Online)
+        self.header.verdicts.get(&node).copied().unwrap_or(NodeStanding::Online)
     }
 
     pub(super) fn judge(&mut self, node: Uid, standing: NodeStanding, evidence: &str) -> Result<EntryEffects, Refusal> {
         admit::text("evidence", evidence)?;
-        if !self.standing.members.members().contains_key(&node) {
+        if !self.header.members.members().contains_key(&node) {
             return Err(Refusal::new(Code::NotFound, format!("there is no member with the uid {node}")));
         }
         if self.verdict(node) == standing {
@@ -28,8 +28,8 @@ impl State {
             return Err(Refusal::new(Code::Conflict, format!("{name} is already recorded as {word}")));
         }
         match standing {
-            NodeStanding::Online => self.standing.verdicts.remove(&node),
-            other => self.standing.verdicts.insert(node, other),
+            NodeStanding::Online => self.header.verdicts.remove(&node),
+            other => self.header.verdicts.insert(node, other),
         };
         Ok(EntryEffects::none())
     }
@@ -37,9 +37,9 @@ impl State {
     /// Checks that all verdicts concern members, and that `online` is not stored explicitly.
     pub(super) fn verdicts_are_on_members(&self) -> Result<(), String> {
         let is_off = |(node, standing): &(&Uid, &NodeStanding)| {
-            **standing == NodeStanding::Online || !self.standing.members.members().contains_key(node)
+            **standing == NodeStanding::Online || !self.header.members.members().contains_key(node)
         };
-        match self.standing.verdicts.iter().find(is_off) {
+        match self.header.verdicts.iter().find(is_off) {
             None => Ok(()),
             Some((node, standing)) => {
                 Err(format!("the verdict {} about {node} is not about a member", standing.word()))

@@ -33,11 +33,12 @@ impl State {
     pub fn check_writer_network(&self, action: &Action, limits: &WriterLimits) -> Result<(), Refusal> {
         match action {
             Action::Create { kind: kind @ (Kind::Network | Kind::System), name, uid, spec } => {
-                let (_value, after) = self.created(*kind, name, *uid, spec.clone())?;
+                let after = self.created(*kind, name, *uid, spec.clone())?.spec;
                 limits.check(None, Some(&after))
             }
-            Action::Update { kind: kind @ (Kind::Network | Kind::System), uid, patch, if_version } => {
-                let (before, _value, after) = self.updated(*kind, *uid, patch, *if_version)?;
+            Action::Update { kind: kind @ (Kind::Network | Kind::System), uid, patch, if_version, .. } => {
+                let (before, super::Record { spec: after, .. }) =
+                    self.updated(*kind, *uid, patch, None, *if_version)?;
                 limits.check(Some(&before.spec), Some(&after))
             }
             Action::Delete { kind: Kind::Network, uid } => {

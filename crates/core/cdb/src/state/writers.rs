@@ -55,8 +55,8 @@ impl State {
     }
 
     fn check_open(&self, name: &Name, spec: &Spec) -> Result<(), Refusal> {
-        self.admin_reason(spec).map_or(Ok(()), |why| {
-            let text = format!("{} {name} needs the scope admin: {why}", spec.kind());
+        self.admin_reason(spec).map_or(Ok(()), |reason| {
+            let text = format!("{} {name} needs the scope admin: {reason}", spec.kind());
             Err(Refusal::new(Code::PermissionDenied, text))
         })
     }

@@ -14,7 +14,9 @@ fn a_system_from_a_containers_image_is_a_container_and_has_only_what_one_has() {
     world.create(Kind::Image, "nginx", with(image("default"), "format", json!("oci"))).expect("an image");
     let root = |image: &str| json!({"node": "n1", "disks": {"root": {"image": image}}});
     let spec = with(root("nginx"), "command", json!("nginx -g 'daemon off;'"));
-    world.create(Kind::System, "web", with(spec, "depends_on", json!({"other": {}}))).expect("a container");
+    world
+        .create(Kind::System, "web", with(spec, "container", json!({"depends_on": {"other": {}}})))
+        .expect("a container");
     let spec = world.spec_of(Kind::System, "web");
     assert_eq!(
         (&spec["type"], &spec["disks"]["root"]),
@@ -33,10 +35,10 @@ fn a_system_from_a_containers_image_is_a_container_and_has_only_what_one_has() {
             "no size, volume or mount point",
         ),
         (with(root("nginx"), "floating", json!(true)), "its files would stay on its node"),
-        (with(root("nginx"), "command", json!("sh -c 'x")), "command: a quote in it is not closed"),
-        (with(root("nginx"), "restart_unhealthy", json!(true)), "this needs a health check"),
-        (with(root("nginx"), "depends_on", json!({"web": {}})), "other would wait for itself"),
-        (with(root("base"), "env", json!({"A": "b"})), "env: only containers support this field"),
+        (with(root("nginx"), "container", json!({"command": "sh -c 'x"})), "command: a quote in it is not closed"),
+        (with(root("nginx"), "container", json!({"restart_unhealthy": true})), "this needs a health check"),
+        (with(root("nginx"), "container", json!({"depends_on": {"web": {}}})), "other would wait for itself"),
+        (with(root("base"), "container", json!({"env": {"A": "b"}})), "env: only containers support this field"),
     ] {
         let refused = world.create(Kind::System, "other", spec).expect_err(expected);
         assert!(refused.message.contains(expected), "{refused}");

@@ -88,7 +88,7 @@ fn a_step_of_a_maintenance_cannot_be_undone() {
     let node = world.state().find(Kind::Node, "n1").expect("it is a member").uid;
     let mut entry = decode(&world.log[0], 1).expect("it was ordered");
     let patch = json!({"maintenance": {"step": "check"}});
-    entry.action = Action::Update { kind: Kind::Node, uid: node, patch, if_version: None };
+    entry.action = Action::Update { kind: Kind::Node, uid: node, patch, runtime: None, if_version: None };
     let refusal = world.state().undo(&entry, world.state()).expect_err("the host would go down again");
     assert!(refusal.message.contains("records the progress"), "{refusal}");
 }

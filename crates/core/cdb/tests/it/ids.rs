@@ -28,9 +28,7 @@ fn stored(world: &World) -> Value {
 #[test]
 fn a_stored_spec_is_the_same_after_every_rename() {
     let mut world = World::furnished();
-    let mut spec = guest("n1", "a");
-    spec["made"] = json!(["default/a"]);
-    world.create(Kind::System, "a", spec).expect("free");
+    world.create(Kind::System, "a", guest("n1", "a")).expect("free");
     let before = stored(&world);
     let pool = world.uid_of(Kind::Pool, "default").to_string();
     assert!(before.to_string().contains(&pool), "{before}");

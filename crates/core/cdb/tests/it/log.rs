@@ -57,8 +57,13 @@ fn an_update_merges_and_can_be_tied_to_a_version() {
         (&stored["cpus"], &stored["newer"]["kept"], &stored["autostart"]),
         (&json!(4), &json!(true), &json!(false))
     );
-    let stale =
-        Action::Update { kind: Kind::System, uid: created.uid, patch: json!({}), if_version: Some(created.version) };
+    let stale = Action::Update {
+        kind: Kind::System,
+        uid: created.uid,
+        patch: json!({}),
+        runtime: None,
+        if_version: Some(created.version),
+    };
     assert!(matches!(world.order(stale), Outcome::Refused(refusal) if refusal.code == Code::Conflict));
     let same = world.update(Kind::System, created.uid, json!({"cpus": 4})).expect("valid");
     assert_eq!((same.effect, same.record.version), (Effect::Unchanged, updated.record.version));

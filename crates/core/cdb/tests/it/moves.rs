@@ -6,6 +6,7 @@ use acp_core_membership::Command;
 use acp_wire_model::{
     Kind,
     entry::{Action, LeaseAct, NodeStanding},
+    system::PowerIntent,
 };
 use serde_json::json;
 
@@ -29,8 +30,8 @@ fn order(
     version: u64,
     term: Option<u64>,
 ) -> Result<EntryEffects, Refusal> {
-    let (from, to, why) = (uid(from), uid(to), "asked".to_owned());
-    decided(world.order(Action::Move { system, from, to, version, term, replica: None, why }))
+    let (from, to, reason) = (uid(from), uid(to), "asked".to_owned());
+    decided(world.order(Action::Move { system, from, to, version, term, replica: None, is_migration: true, reason }))
 }
 
 #[test]
@@ -45,7 +46,8 @@ fn a_pinned_system_goes_with_all_it_has_when_its_own_node_says_so() {
         version: web.version,
         term: None,
         replica: None,
-        why: String::new(),
+        is_migration: true,
+        reason: String::new(),
     };
     assert_eq!(world.state().may_propose(uid(1), &action(1)), Ok(()));
     let refused = world.state().may_propose(uid(2), &action(1)).expect_err("another node's");
@@ -59,7 +61,7 @@ fn a_pinned_system_goes_with_all_it_has_when_its_own_node_says_so() {
     let mut expected = serde_json::Value::clone(&web.value);
     expected["node"] = json!("n2");
     expected["disks"]["d00"].as_object_mut().expect("a disk").remove("image");
-    expected["cloud"] = json!({});
+    expected["vm"]["cloud_init"] = json!({});
     assert_eq!(
         now, expected,
         "its addresses stay, its disk stands without the image, which is not there, and it is told who it is"
@@ -100,8 +102,9 @@ fn whoever_keeps_a_system_has_no_earlier_order_to_fear() {
 fn the_lease_goes_along_with_a_new_term() {
     let mut world = of_level_1();
     let mut spec = guest("n1", "web");
-    (spec["floating"], spec["power"]) = (json!(true), json!("on"));
+    spec["floating"] = json!(true);
     let web = world.create(Kind::System, "web", spec).expect("free").record;
+    world.request_power(web.uid, PowerIntent::On).expect("it is floating");
     decided(world.order(Action::Lease { system: web.uid, act: LeaseAct::Grant { node: uid(1) } })).expect("free");
     for term in [None, Some(2)] {
         let refused = order(&mut world, web.uid, 1, 2, web.version, term).expect_err("another term");
@@ -123,7 +126,7 @@ fn the_lease_goes_along_with_a_new_term() {
 #[test]
 fn the_state_tells_with_which_version_a_system_left_its_previous_node() {
     let mut world = of_level_1();
-    let left = |world: &World, system| world.state().left_version(system);
+    let left = |world: &World, system| world.state().moved_at_version(system);
     let web = world.create(Kind::System, "web", guest("n1", "web")).expect("free").record;
     order(&mut world, web.uid, 1, 1, web.version, None).expect("it stays");
     assert_eq!(left(&world, web.uid), 0, "it has not left yet");
@@ -143,7 +146,7 @@ fn the_state_tells_with_which_version_a_system_left_its_previous_node() {
     assert_eq!(left(&world, db.uid), db.version, "by a change of its spec, too");
 
     let restored = State::restore(&world.state().image().expect("founded").encode()).expect("its own snapshot");
-    assert_eq!((&restored, restored.left_version(db.uid)), (world.state(), db.version));
+    assert_eq!((&restored, restored.moved_at_version(db.uid)), (world.state(), db.version));
     world.delete(Kind::System, db.uid).expect("nobody runs it");
     assert_eq!((left(&world, db.uid), world.state().verify()), (0, Ok(())));
 }
@@ -153,12 +156,21 @@ fn a_replica_is_promoted_only_by_a_controller_and_while_its_source_is_down() {
     let mut world = of_level_1();
     let web = world.create(Kind::System, "web", guest("n2", "web")).expect("free").record;
     let (system, version, replica) = (web.uid, web.version, Some(uid(77)));
-    let promote = Action::Move { system, from: uid(2), to: uid(1), version, term: None, replica, why: String::new() };
+    let promote = Action::Move {
+        system,
+        from: uid(2),
+        to: uid(1),
+        version,
+        term: None,
+        replica,
+        is_migration: true,
+        reason: String::new(),
+    };
     assert_eq!(world.state().may_propose(uid(1), &promote), Ok(()));
     let refused = world.state().may_propose(uid(2), &promote).expect_err("it is no controller");
     assert_eq!(refused.code, Code::PermissionDenied);
     assert_eq!(decided(world.order(promote.clone())).expect_err("it is online").code, Code::FailedPrecondition);
-    let down = Action::Verdict { node: uid(2), standing: NodeStanding::Down, evidence: String::new(), unsaid: 0 };
+    let down = Action::Verdict { node: uid(2), state: NodeStanding::Down, evidence: String::new(), omitted: 0 };
     decided(world.order(down)).expect("a member");
     decided(world.order(promote)).expect("it is down");
     let spec = world.spec_of(Kind::System, "web");
@@ -173,25 +185,38 @@ fn a_disk_changes_its_pool_only_at_the_end_of_a_move() {
     world.create(Kind::Pool, "other", json!({})).expect("pool");
     let system = world.create(Kind::System, "web", crate::world::plain_system()).expect("valid").record.uid;
     let begin = json!({"moving_to": "other"});
-    let cancel = json!({"moving_to": null, "leftover_in": "other"});
-    let commit = json!({"pool": "other", "moving_to": null, "leftover_in": "default"});
-    for (disk, is_accepted) in [
-        (json!({"size_bytes": 512}), true),
-        (json!({"leftover_in": "default"}), false),
-        (commit.clone(), false),
-        (begin.clone(), true),
-        (json!({"pool": "other"}), false),
-        (json!({"size_bytes": 1024}), false),
-        (json!(null), false),
-        (cancel.clone(), true),
+    let (cancel, commit) = (json!({"moving_to": null}), json!({"pool": "other", "moving_to": null}));
+    let mut change = |disk: &serde_json::Value| {
+        let result = match disk["stale_copies"].is_object() {
+            true => world.change_runtime(system, disk.clone()),
+            false => world.update(Kind::System, system, json!({"disks": {"data": disk}})),
+        };
+        result
+            .ok()
+            .map(|outcome| outcome.record.runtime.stale_copies.0.values().map(ToString::to_string).collect::<String>())
+    };
+    // The result is the pool with the stale copy; `None`: the change is refused.
+    for (disk, stale) in [
+        (json!({"size_bytes": 512}), Some("")),
+        (commit.clone(), None),
+        (begin.clone(), Some("")),
+        (json!({"pool": "other"}), None),
+        (json!({"size_bytes": 1024}), None),
+        (json!(null), None),
+        (cancel.clone(), Some("other")),
         // A delayed request must not choose the copy that is being deleted.
-        (commit.clone(), false),
-        (json!({"leftover_in": null}), true),
-        (begin, true),
-        (commit, true),
-        (cancel, false),
+        (commit.clone(), None),
+        (begin.clone(), None),
+        (json!(null), None),
+        (json!({"stale_copies": {"data": null}}), Some("")),
+        (begin, Some("")),
+        (commit, Some("default")),
+        (cancel, Some("default")),
     ] {
-        let result = world.update(Kind::System, system, json!({"disks": {"data": disk}}));
-        assert_eq!(result.is_ok(), is_accepted, "{disk}: {:?}", result.err());
+        assert_eq!(change(&disk).as_deref(), stale, "{disk}");
     }
+    let pool = world.uid_of(Kind::Pool, "default");
+    decided(world.order(Action::Rename { kind: Kind::Pool, uid: pool, name: name("old") })).expect("free");
+    assert_eq!(json!(world.state().get(system).expect("it exists").runtime), json!({"stale_copies": {"data": "old"}}));
+    assert_eq!(world.state().verify(), Ok(()));
 }

@@ -37,17 +37,16 @@ fn world() -> World {
 
 fn fullest_system() -> Value {
     json!({
-        "node": "n2", "cpus": 4, "memory_bytes": 64 << 20, "firmware": "uefi", "clock": "local", "autostart": true,
-        "start_order": 3, "floating": true, "apart": "web", "shares": {"files": {"read_only": true}},
-        "together": "shop", "only": "ssd zone=a", "balance": false, "cpu_max_percent": 150,
-        "cpu_reserve_percent": 50, "priority": "high", "cpu_model": "x86-64-v3", "devices": {"gpu": {}},
-        "cpu_features": ["svm"],
-        "disks": {"root": {"image": "base", "bus": "sata"}, "data": {"size_bytes": 1 << 20, "volume": "v", "slot": 7}},
-        "nics": {
-            "lan": {"mac": "52:54:00:AA:BB:CC", "firewall": "open", "trusted": false, "forwards": {"ssh": "2222:22/tcp"}},
-            "out": {"network": "wire", "model": "e1000e", "default_route": true},
-        },
-        "cloud": {"keys": ["ssh-ed25519 AAAA me"], "password": PASSWORD, "user_data": "#!/bin/sh"},
+        "node": "n2", "cpus": 4, "memory_bytes": 64 << 20, "vm": {"firmware": "uefi", "clock": "local",
+        "cpu_model": "x86-64-v3", "cpu_features": ["svm"], "cloud_init": {"keys": ["ssh-ed25519 AAAA me"],
+        "password": PASSWORD, "user_data": "#!/bin/sh"}}, "autostart": true, "start_order": 3, "floating": true,
+        "placement": {"anti_affinity": "web", "affinity": "shop", "node_selector": "ssd zone=a",
+        "balance": false}, "shares": {"files": {"read_only": true}}, "cpu_max_percent": 150,
+        "cpu_reserve_percent": 50, "priority": "high", "devices": {"gpu": {}}, "disks": {"root": {"image": "base",
+        "bus": "sata"}, "data": {"size_bytes": 1 << 20, "volume": "v", "slot": 7}}, "nics": {
+        "lan": {"mac": "52:54:00:AA:BB:CC", "firewall": "open", "trusted": false,
+        "forwards": {"ssh": "2222:22/tcp"}},             "out": {"network": "wire", "model": "e1000e",
+        "default_route": true},         },
     })
 }
 
@@ -80,9 +79,9 @@ fn examples(kind: Kind) -> Vec<Value> {
             json!([{"node": "n1"}, {"node": "n1", "disks": {"root": {"image": "sized"}}}, fullest_system()])
         }
         Kind::Pipeline => {
-            json!([{"run": "true"}, {"nodes": ["n1"], "run": "cat", "gives": "copy", "changed_only": true,
-            "takes": ["alarm"], "only": "severity=error", "to": "https://example.org/a", "as": "text", "on": false,
-            "start": "by_hand", "restart": "never", "restarts_max": 3, "silent_s": 60, "alive_s": 60,
+            json!([{"run": "true"}, {"nodes": ["n1"], "run": "cat", "output_type": "copy", "changed_only": true,
+            "inputs": ["alarm"], "filter": "severity=error", "to": "https://example.org/a", "as": "text", "on": false,
+            "start": "manual", "restart": "never", "restarts_max": 3, "stale_after_s": 60, "heartbeat_s": 60,
             "environment": {"TOKEN": "secret"}, "memory_bytes": 64 << 20, "cpu_percent": 50}])
         }
         Kind::Zone => json!([{}, {"nodes": ["n1"], "domain": "example.org", "public": true,
@@ -93,10 +92,10 @@ fn examples(kind: Kind) -> Vec<Value> {
             {"issuer": "https://id.example.org/", "client_id": "acp", "client_secret": "secret", "groups_claim": "roles",
              "scopes": ["email"], "recheck_s": 60, "grace_s": 600}]),
         Kind::Registry => json!([{"host": "a"}, {"host": "a:1", "user": "b", "password": "c", "insecure": true}]),
-        Kind::Element => json!([{"type": "ups"}, {"type": "switch", "model": "a", "serial": "b", "place": "c",
-            "url": "https://10.0.0.2/", "support_until": "2028-02-29", "serves": ["n1"], "source": "d@n1"}]),
-        Kind::Window => json!([{"at": "02:00", "does": ["balance"]},
-            {"at": "23:00", "for_s": 7200, "days": ["sun", "sat"], "does": ["reboots", "updates"], "paused": true}]),
+        Kind::Element => json!([{"type": "ups"}, {"type": "switch", "model": "a", "serial": "b", "location": "c",
+            "url": "https://10.0.0.2/", "support_until": "2028-02-29", "dependent_nodes": ["n1"], "source": "d@n1"}]),
+        Kind::Window => json!([{"at": "02:00", "tasks": ["balance"]},
+            {"at": "23:00", "for_s": 7200, "days": ["sun", "sat"], "tasks": ["reboots", "updates"], "paused": true}]),
         Kind::Issuer => json!([{}, {"url": "https://ca.example.org/directory", "key": "a"}]),
         Kind::Certificate => {
             json!([{"host": "example.org", "issued_by": "a", "chain": "b", "key": "c", "renew_ms": 1, "expires_ms": 2}])
@@ -106,9 +105,9 @@ fn examples(kind: Kind) -> Vec<Value> {
             json!([{"groups": ["a"], "may": "read"}, {"users": [], "groups": ["a"], "may": "admin", "until_ms": 5}])
         }
         Kind::Primary => json!([{"node": "n1"}]),
-        Kind::Mute => json!([{}, {"only": "severity=warning", "until_ms": 5, "note": "disks"}]),
-        Kind::Rule => json!([{"of": "system", "when": "cpu>=90"},
-            {"of": "pool", "when": "used>=90", "for_s": 0, "severity": "error", "text": "full", "remedy": "delete"}]),
+        Kind::Mute => json!([{}, {"filter": "severity=warning", "until_ms": 5, "note": "disks"}]),
+        Kind::Rule => json!([{"object_kind": "system", "condition": "cpu>=90"},
+            {"object_kind": "pool", "condition": "used>=90", "for_s": 0, "severity": "error", "text": "full", "remedy": "delete"}]),
         Kind::Repository => json!([{"location": "/srv/b", "key": "the key of a test"},
             {"location": "/srv/b", "key": "the key of a test", "nodes": ["n1"], "append_only": true}]),
         Kind::Schedule => json!([{"systems": "*"}, {"systems": "db", "replicate": ["n2"], "keep": 3},
@@ -143,7 +142,7 @@ fn writing_the_same_spec_again_needs_no_entry() {
             for mut spec in [written, read, concealed] {
                 assert_eq!(world.state().replacement(kind, uid, &spec), Ok(json!({})), "PUT {kind} {spec}");
                 world.state().reveal(kind, uid, &mut spec);
-                let action = Action::Update { kind, uid, patch: spec, if_version: None };
+                let action = Action::Update { kind, uid, patch: spec, runtime: None, if_version: None };
                 assert!(world.state().unchanged_by(&action).is_some(), "PATCH {action:?}");
             }
         }
@@ -160,10 +159,10 @@ fn omitted_fields_return_to_their_defaults_unless_the_cluster_has_set_them() {
     let smaller = json!({"floating": true, "disks": {"root": {"image": "base"}}, "nics": {"lan": {}}});
     let new = replace(&mut world, Kind::System, "web", &smaller).expect("valid");
     assert_eq!((&new["cpus"], &new["autostart"]), (&json!(1), &json!(false)));
-    for gone in ["/cloud", "/notes", "/disks/data", "/disks/root/bus", "/nics/out", "/nics/lan/firewall"] {
+    for gone in ["/vm/cloud_init", "/notes", "/disks/data", "/disks/root/bus", "/nics/out", "/nics/lan/firewall"] {
         assert_eq!(new.pointer(gone), None, "{gone}");
     }
-    for kept in ["/node", "/firmware", "/newer", "/disks/root/size_bytes", "/nics/lan/mac", "/nics/lan/address"] {
+    for kept in ["/node", "/vm/firmware", "/newer", "/disks/root/size_bytes", "/nics/lan/mac", "/nics/lan/address"] {
         assert!(new.pointer(kept).is_some() && new.pointer(kept) == old.pointer(kept), "{kept}");
     }
     world.create(Kind::Network, "dmz", json!({"address": "10.2.0.1/24"})).expect("valid");
@@ -173,7 +172,7 @@ fn omitted_fields_return_to_their_defaults_unless_the_cluster_has_set_them() {
     assert_eq!((&nic["mac"], &nic["address"]), (&old["nics"]["lan"]["mac"], &json!("10.2.0.2")));
     let repository = replace(&mut world, Kind::Repository, "nas", &json!({"location": "/srv/nas"})).expect("valid");
     assert_eq!(repository["key"], "the key of a test");
-    let refused = replace(&mut world, Kind::System, "db", &json!({"cloud": {"password": "***"}}));
+    let refused = replace(&mut world, Kind::System, "db", &json!({"vm": {"cloud_init": {"password": "***"}}}));
     assert!(refused.expect_err("it has no password to keep").message.contains("not a password hash"));
 }
 

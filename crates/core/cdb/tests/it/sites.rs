@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::world::World;
 
 fn guest(nic: Value) -> Value {
-    json!({"node": "n1", "disks": {"root": {"image": "base"}}, "nics": {"dmz": nic}, "stop_s": 600})
+    json!({"node": "n1", "disks": {"root": {"image": "base"}}, "nics": {"dmz": nic}, "stop_timeout_s": 600})
 }
 
 #[test]
@@ -15,24 +15,24 @@ fn a_guest_gets_only_addresses_that_can_work() {
     world.create(Kind::Network, "wire", json!({"uplink": "eth1"})).expect("valid");
     world.create(Kind::Network, "dmz", json!({"trunk": "wire", "vlan": 40})).expect("valid");
     let dmz = world.uid_of(Kind::Network, "dmz");
-    let refused = |world: &mut World, nic: Value, why: &str| {
-        let refusal = world.create(Kind::System, "x", guest(nic)).expect_err(why);
-        assert!(refusal.message.contains(why), "{refusal:?}");
+    let refused = |world: &mut World, nic: Value, reason: &str| {
+        let refusal = world.create(Kind::System, "x", guest(nic)).expect_err(reason);
+        assert!(refusal.message.contains(reason), "{refusal:?}");
     };
     refused(&mut world, json!({"address": "10.5.0.9"}), "acpctl network set dmz --subnet");
     refused(&mut world, json!({"address6": "fd00::9"}), "static IPv6 address");
     refused(&mut world, json!({"network": "wire", "address6": "fd00::9"}), "static IPv6 address");
     refused(&mut world, json!({"forwards": {"ssh": "2222:22"}}), "leave out the port forwarding");
 
-    for (patch, why) in [
+    for (patch, reason) in [
         (json!({"gateway": "10.5.0.1"}), "need a subnet"),
         (json!({"subnet": "10.5.0.1/24"}), "is not an IPv4 subnet"),
         (json!({"subnet": "fd00::/16"}), "is not an IPv4 subnet"),
         (json!({"subnet": "10.5.0.0/24", "gateway": "10.6.0.1"}), "is not the address of a host"),
         (json!({"subnet": "10.5.0.0/24", "dns": ["ns1"]}), "is not an IPv4 address"),
     ] {
-        let refusal = world.update(Kind::Network, dmz, patch).expect_err(why);
-        assert!(refusal.message.contains(why), "{refusal:?}");
+        let refusal = world.update(Kind::Network, dmz, patch).expect_err(reason);
+        assert!(refusal.message.contains(reason), "{refusal:?}");
     }
     world.update(Kind::Network, dmz, json!({"subnet": "10.5.0.0/24", "gateway": "10.5.0.1"})).expect("valid");
     for address in ["10.5.0.0", "10.5.0.1", "10.5.0.255", "10.6.0.9"] {

@@ -29,7 +29,10 @@ fn a_node_has_each_subnet_once() {
         assert_eq!(asked(&world, free), Ok(()));
     }
     let changed = |world: &World, uid, patch| {
-        world.state().shares_no_subnet(&Action::Update { kind: Kind::Network, uid, patch, if_version: None }).is_ok()
+        world
+            .state()
+            .shares_no_subnet(&Action::Update { kind: Kind::Network, uid, patch, runtime: None, if_version: None })
+            .is_ok()
     };
     assert!(changed(&world, lan, json!({"address": "10.0.0.1/16"})), "its own");
     assert!(!changed(&world, lan, json!({"address": "10.7.0.1/16"})));

@@ -11,7 +11,7 @@ use acp_wire_model::{
 use crate::world::{World, decided, name, uid};
 
 fn verdict(node: u128, standing: NodeStanding) -> Action {
-    Action::Verdict { node: uid(node), standing, evidence: "no session for 2 s".to_owned(), unsaid: 0 }
+    Action::Verdict { node: uid(node), state: standing, evidence: "no session for 2 s".to_owned(), omitted: 0 }
 }
 
 fn of_level_1() -> World {
@@ -39,7 +39,7 @@ fn a_change_is_told_once_whoever_tells_it() {
     }
     assert_eq!(code(world.order(verdict(9, NodeStanding::Down))), Code::NotFound);
     let control =
-        Action::Verdict { node: uid(2), standing: NodeStanding::Down, evidence: "a\u{1b}[2J".to_owned(), unsaid: 0 };
+        Action::Verdict { node: uid(2), state: NodeStanding::Down, evidence: "a\u{1b}[2J".to_owned(), omitted: 0 };
     assert_eq!(code(world.order(control)), Code::InvalidArgument);
     assert_eq!(world.state().verify(), Ok(()));
 }

@@ -29,7 +29,7 @@ pub(super) fn declared(known: &RuleInput<'_>) -> impl Iterator<Item = Finding> {
             uid: *uid,
             lies_on: node.iter().map(|node| (Kind::Node, node.to_string())).collect(),
             node,
-            text: if spec.text.is_empty() { spec.when.clone() } else { spec.text.clone() },
+            text: if spec.text.is_empty() { spec.condition.clone() } else { spec.text.clone() },
             since_ms: None,
             about: None,
             remedy: remedy::of_operators(&spec.remedy),

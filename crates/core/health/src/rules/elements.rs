@@ -26,8 +26,11 @@ pub(super) fn with_elements(wall: WallTime, known: &RuleInput<'_>, mut found: Ve
         own.extend(support(wall, spec).map(|text| finding(SUPPORT, element, text)));
         own.extend(outage(known, spec).map(|text| finding(OUTAGE, element, text)));
         for of_source in found.iter().filter(|finding| is_about(finding, spec)) {
-            let served =
-                if spec.serves.is_empty() { String::new() } else { format!("; it serves {}", names(&spec.serves)) };
+            let served = if spec.dependent_nodes.is_empty() {
+                String::new()
+            } else {
+                format!("; it serves {}", names(&spec.dependent_nodes))
+            };
             let text = format!("source {}: {}{served}", spec.source, of_source.text);
             own.push(Finding {
                 kind: Kind::Element,
@@ -55,7 +58,8 @@ fn support(wall: WallTime, spec: &ElementSpec) -> Option<String> {
 
 /// Describes an outage. A single offline node says nothing about the element.
 fn outage(known: &RuleInput<'_>, spec: &ElementSpec) -> Option<String> {
-    let served = || known.nodes.iter().filter(|node| !node.node.parked && spec.serves.contains(&node.node.name));
+    let served =
+        || known.nodes.iter().filter(|node| !node.node.parked && spec.dependent_nodes.contains(&node.node.name));
     let nodes: Vec<Name> = served().map(|node| node.node.name.clone()).collect();
     (nodes.len() > 1 && !served().any(is_online))
         .then(|| format!("all nodes that depend on this {} are offline: {}", spec.r#type, names(&nodes)))

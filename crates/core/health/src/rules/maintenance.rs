@@ -68,12 +68,12 @@ pub(super) fn with_downtimes(wall: WallTime, known: &RuleInput<'_>, mut found: V
         };
         let name = &node.node.name;
         // The upgrade reports the failure of a turn.
-        let is_own = spec.maintenance.is_none() && spec.ended_turn.is_none();
-        let failure = spec.maintenance_failure.as_ref().filter(|why| is_own && !is_cancellation(why));
-        found.extend(failure.map(|why| Finding {
+        let is_own = spec.maintenance.is_none() && spec.last_upgrade_turn.is_none();
+        let failure = spec.maintenance_failure.as_ref().filter(|reason| is_own && !is_cancellation(reason));
+        found.extend(failure.map(|reason| Finding {
             lies_on: Vec::new(),
             remedy: vec![remedy::undrain(name)],
-            ..of_node(FAILED, Strength::Raises, (node.node.uid, name), format!("{why}; try again, or dismiss this"))
+            ..of_node(FAILED, Strength::Raises, (node.node.uid, name), format!("{reason}; try again, or dismiss this"))
         }));
         let is_down = |step| !matches!(step, MaintenanceStep::Migrate | MaintenanceStep::Restore);
         let Some(maintenance) = spec.maintenance.as_ref().filter(|one| is_down(one.step)) else { continue };

@@ -15,7 +15,7 @@ pub(super) fn misplaced(known: &RuleInput<'_>) -> Vec<Finding> {
     let systems = known.subjects.values().filter_map(|system| {
         let (only, home) = (system.only.as_deref()?, system.home.as_ref()?);
         let node = known.nodes.iter().find(|node| node.node.name == *home)?;
-        let why = node_filter::mismatch(only, &known.subjects.get(&node.node.uid)?.tags)?;
+        let reason = node_filter::mismatch(only, &known.subjects.get(&node.node.uid)?.tags)?;
         Some(Finding {
             rule: MISPLACED,
             strength: Strength::Raises,
@@ -23,7 +23,7 @@ pub(super) fn misplaced(known: &RuleInput<'_>) -> Vec<Finding> {
             name: system.name.clone(),
             uid: system.uid,
             node: Some(home.clone()),
-            text: format!("its node {why}"),
+            text: format!("its node {reason}"),
             since_ms: None,
             about: None,
             lies_on: Vec::new(),
@@ -48,7 +48,7 @@ pub(super) fn out_of_failovers(known: &RuleInput<'_>) -> impl Iterator<Item = Fi
             about: None,
             // The lost node is not given as the cause, because that would hide this problem.
             lies_on: Vec::new(),
-            remedy: vec![remedy::why(&system.name)],
+            remedy: vec![remedy::reason(&system.name)],
         })
     })
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use acp_base::{BootInstant, Name, Uid, WallTime};
 use acp_core_health::{Alarm, Alarms, Order, is_muted, is_outdated, message};
-use acp_wire_api::monitor::{AffectedObjects, Line, Score, Severity, Step, Trouble};
+use acp_wire_api::monitor::{AffectedObjects, Problem, ProblemGroup, Score, Severity, Step};
 use acp_wire_model::{Kind, alarm::MuteSpec, merge};
 
 /// A cluster log that executes all orders of the primary.
@@ -15,8 +15,8 @@ struct World {
     entries: u64,
 }
 
-fn score(troubles: &[&str]) -> Score {
-    let trouble = |name: &&str| Trouble {
+fn score(problems: &[&str]) -> Score {
+    let problem = |name: &&str| Problem {
         name: (*name).to_owned(),
         uid: Uid::from_u128(1),
         node: None,
@@ -24,17 +24,17 @@ fn score(troubles: &[&str]) -> Score {
         since_ms: 1,
         first_ms: None,
         cause: None,
-        with: Vec::new(),
-        remedy: Vec::new(),
+        affected: Vec::new(),
+        remedies: Vec::new(),
     };
-    let line = Line {
+    let line = ProblemGroup {
         rule: "away".to_owned(),
         kind: Kind::Node,
         severity: Severity::Error,
-        points: 10,
+        penalty: 10,
         count: 1,
         total: 9,
-        troubles: troubles.iter().map(trouble).collect(),
+        problems: problems.iter().map(problem).collect(),
     };
     Score::of(vec![line], Vec::new())
 }
@@ -45,8 +45,8 @@ impl World {
     }
 
     /// Lets this number of seconds pass with these problems.
-    fn pass(&mut self, seconds: u64, troubles: &[&str]) {
-        let score = score(troubles);
+    fn pass(&mut self, seconds: u64, problems: &[&str]) {
+        let score = score(problems);
         for _ in 0..seconds {
             self.second += 1;
             let now = BootInstant::default() + Duration::from_secs(self.second);
@@ -121,11 +121,11 @@ fn many_alarms_are_sent_gradually_and_old_ones_are_dropped() {
 fn a_remedy_that_is_too_long_is_omitted() {
     let mut score = score(&["n3"]);
     let step = |command: String| Step { command, host: None, post: None };
-    score.lines[0].troubles[0].remedy = vec![step("a".to_owned()), step("b".repeat(1_024))];
+    score.groups[0].problems[0].remedies = vec![step("a".to_owned()), step("b".repeat(1_024))];
     let orders = Alarms::new(1).step(BootInstant::default(), WallTime(1), 7, &score, &BTreeMap::new());
     let [Order::Create(_, spec)] = orders.as_slice() else { panic!("{orders:?}") };
     assert_eq!(spec.remedy, "");
-    score.lines[0].troubles[0].remedy = vec![Step { host: "n3".parse().ok(), ..step("a".to_owned()) }];
+    score.groups[0].problems[0].remedies = vec![Step { host: "n3".parse().ok(), ..step("a".to_owned()) }];
     let orders = Alarms::new(1).step(BootInstant::default(), WallTime(1), 7, &score, &BTreeMap::new());
     let [Order::Create(_, spec)] = orders.as_slice() else { panic!("{orders:?}") };
     assert_eq!(spec.remedy, "on the host n3: a");
@@ -150,22 +150,22 @@ fn a_worse_alarm_is_raised_again_with_the_new_cause() {
     let mut step = |score: &Score, alarms: &BTreeMap<Name, Alarm>, second| {
         rules.step(BootInstant::default() + Duration::from_secs(second), WallTime(1), 7, score, alarms)
     };
-    score.lines[0].severity = Severity::Warning;
+    score.groups[0].severity = Severity::Warning;
     let orders = step(&score, &alarms, 1);
     let [Order::Create(name, spec)] = orders.as_slice() else { panic!("{orders:?}") };
     alarms.insert(name.clone(), Alarm { uid: Uid::from_u128(1), version: 1, spec: spec.clone() });
-    "it is away for 7 s".clone_into(&mut score.lines[0].troubles[0].text);
+    "it is away for 7 s".clone_into(&mut score.groups[0].problems[0].text);
     "it is away for 8 s".clone_into(&mut alarms.get_mut(name).expect("it began").spec.text);
     assert_eq!(step(&score, &alarms, 2), [], "numbers change all the time");
-    "its disk is full".clone_into(&mut score.lines[0].troubles[0].text);
+    "its disk is full".clone_into(&mut score.groups[0].problems[0].text);
     let orders = step(&score, &alarms, 3);
     let [Order::Change(_, _, patch)] = orders.as_slice() else { panic!("it has another cause: {orders:?}") };
-    assert!(patch["text"] == "its disk is full" && patch["told"].is_null(), "{patch}");
+    assert!(patch["text"] == "its disk is full" && patch["notified"].is_null(), "{patch}");
     assert_eq!(step(&score, &alarms, 4), [], "a cause that changes all the time does not fill the log");
-    score.lines[0].severity = Severity::Error;
+    score.groups[0].severity = Severity::Error;
     let orders = step(&score, &alarms, 5);
     let [Order::Change(_, _, patch)] = orders.as_slice() else { panic!("it is worse: {orders:?}") };
-    assert!(patch["severity"] == "error" && patch["told"] == serde_json::json!([]), "{patch}");
+    assert!(patch["severity"] == "error" && patch["notified"] == serde_json::json!([]), "{patch}");
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn a_mute_covers_its_selection_until_it_ends() {
     world.pass(1, &["n3"]);
     let (name, alarm) = world.only();
     let mute = |only: &str| MuteSpec {
-        only: serde_json::from_value(only.into()).ok(),
+        filter: serde_json::from_value(only.into()).ok(),
         until_ms: Some(9),
         note: String::new(),
     };
@@ -194,11 +194,11 @@ fn a_mute_covers_its_selection_until_it_ends() {
 #[test]
 fn a_chat_message_names_the_problem_its_place_and_its_start() {
     let mut score = score(&["mail"]);
-    score.lines[0].kind = Kind::System;
-    let trouble = &mut score.lines[0].troubles[0];
-    (trouble.node, trouble.since_ms) = ("n4".parse().ok(), 1_795_269_720_000);
-    "QEMU was killed because its memory limit was reached".clone_into(&mut trouble.text);
-    trouble.with = vec![AffectedObjects { kind: Kind::Ingress, count: 2 }];
+    score.groups[0].kind = Kind::System;
+    let problem = &mut score.groups[0].problems[0];
+    (problem.node, problem.since_ms) = ("n4".parse().ok(), 1_795_269_720_000);
+    "QEMU was killed because its memory limit was reached".clone_into(&mut problem.text);
+    problem.affected = vec![AffectedObjects { kind: Kind::Ingress, count: 2 }];
     let orders = Alarms::new(1).step(BootInstant::default(), WallTime(1), 7, &score, &BTreeMap::new());
     let [Order::Create(name, spec)] = orders.as_slice() else { panic!("{orders:?}") };
     let mut alarm = Alarm { uid: Uid::from_u128(1), version: 1, spec: spec.clone() };
@@ -210,6 +210,6 @@ fn a_chat_message_names_the_problem_its_place_and_its_start() {
     assert_eq!(title(&alarm, true), format!("[home] ERROR (repeated) {text}. Since 2026-11-21 14:02 UTC"));
     alarm.spec.ended_ms = Some(alarm.spec.since_ms + 14 * 60_000);
     assert_eq!(title(&alarm, false), format!("[home] RESOLVED after 14 min: {text}"));
-    (alarm.spec.of, alarm.spec.object) = (Kind::Node, "n4".to_owned());
+    (alarm.spec.object_kind, alarm.spec.object) = (Kind::Node, "n4".to_owned());
     assert!(title(&alarm, false).contains(": node n4: QEMU"));
 }

@@ -110,10 +110,10 @@ fn a_system_without_a_recent_backup_is_reported_regardless_of_its_jobs() {
             story(&mut world, hour);
             world.second = hour * HOUR;
             let score = world.after(1);
-            let late = score.lines.iter().find(|line| line.rule == "late");
-            if let Some(trouble) = late.map(|line| &line.troubles[0]).filter(|_late| found.is_none()) {
-                assert_eq!(trouble.remedy[0].command, "acpctl backup create nas/web", "{what}");
-                found = Some((hour, trouble.text.clone()));
+            let late = score.groups.iter().find(|line| line.rule == "late");
+            if let Some(problem) = late.map(|line| &line.problems[0]).filter(|_late| found.is_none()) {
+                assert_eq!(problem.remedies[0].command, "acpctl backup create nas/web", "{what}");
+                found = Some((hour, problem.text.clone()));
             }
         }
         match (expected, &found) {
@@ -210,8 +210,8 @@ fn data_that_no_backup_contains_is_named() {
         }
     };
     let named = |world: &mut World, seconds| {
-        let lines = world.after(seconds).lines.into_iter().filter(|line| line.rule == "omitted");
-        let mut names: Vec<String> = lines.flat_map(|line| line.troubles).map(|trouble| trouble.name).collect();
+        let lines = world.after(seconds).groups.into_iter().filter(|line| line.rule == "omitted");
+        let mut names: Vec<String> = lines.flat_map(|line| line.problems).map(|problem| problem.name).collect();
         names.sort();
         names.join(" ")
     };

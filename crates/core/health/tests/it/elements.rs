@@ -15,7 +15,7 @@ fn with_switch(spec: Value) -> World {
 
 #[test]
 fn an_element_is_suspected_when_all_its_nodes_are_offline_and_hides_none_of_them() {
-    let mut world = with_switch(json!({"type": "switch", "serves": ["n4", "n5", "removed"]}));
+    let mut world = with_switch(json!({"type": "switch", "dependent_nodes": ["n4", "n5", "removed"]}));
     assert_eq!(world.says(200), "100");
     world.judged(4, MemberLiveness::Down);
     assert!(!world.says(10).contains("sw-1"));
@@ -27,7 +27,7 @@ fn an_element_is_suspected_when_all_its_nodes_are_offline_and_hides_none_of_them
 
 #[test]
 fn the_problem_of_its_source_is_reported_once_and_names_the_nodes() {
-    let mut world = with_switch(json!({"type": "switch", "serves": ["n2"], "source": "snmp@n1"}));
+    let mut world = with_switch(json!({"type": "switch", "dependent_nodes": ["n2"], "source": "snmp@n1"}));
     world.put(Kind::Source, 51, "snmp@n1", Value::Null, "telemetry@n1", json!({"reason": "it is silent"}));
     assert_eq!(world.says(15), "98\n-2 reason element | sw-1; source snmp@n1: it is silent; it serves n2; ; ");
 }

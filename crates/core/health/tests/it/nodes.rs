@@ -22,7 +22,7 @@ fn a_new_problem_is_mentioned_immediately() {
     "this hub hears no majority".clone_into(&mut world.degraded);
     let score = world.after(1);
     assert_eq!(score.summary, "New problem: nothing can be changed: this hub hears no majority.");
-    assert!(score.score == 100 && score.lines.is_empty(), "it costs nothing until it has lasted");
+    assert!(score.score == 100 && score.groups.is_empty(), "it costs nothing until it has lasted");
 }
 
 #[test]
@@ -40,9 +40,12 @@ fn a_planned_reboot_is_no_problem_until_it_takes_too_long() {
 #[test]
 fn a_failed_reboot_is_reported_unless_it_was_cancelled() {
     let mut world = World::new(3);
-    for (uid, node, why) in [(2, "n2", "anna has cancelled the reboot"), (3, "n3", "the reboot has failed: no D-Bus")] {
-        let spec = json!({ "maintenance_failure": why });
-        world.put(Kind::Node, uid, node, spec, &format!("hypervisor@{node}"), json!({}));
+    for (uid, node, reason) in
+        [(2, "n2", "anna has cancelled the reboot"), (3, "n3", "the reboot has failed: no D-Bus")]
+    {
+        world.put(Kind::Node, uid, node, json!({}), &format!("hypervisor@{node}"), json!({}));
+        let node = world.objects.get_mut(&acp_base::Uid::from_u128(uid)).expect("it was added");
+        node.runtime.maintenance_failure = Some(reason.to_owned());
     }
     let said = world.says(5);
     assert!(said.contains("n3; the reboot has failed: no D-Bus") && !said.contains("anna"), "{said}");
@@ -166,12 +169,12 @@ fn times_follow_the_clock_of_the_majority() {
     let now = START + day.unsigned_abs() + 21_000;
     assert_eq!(score.at_ms, now);
     let since: BTreeMap<&str, u64> =
-        score.lines.iter().map(|line| (line.rule.as_str(), now - line.troubles[0].since_ms)).collect();
+        score.groups.iter().map(|line| (line.rule.as_str(), now - line.problems[0].since_ms)).collect();
     assert_eq!((since["away"], since["reason"]), (19_000, 21_000));
     // An operator corrects the clocks.
     world.clocks = vec![(name("n2"), 0), (name("n3"), 0)];
     let score = world.after(1);
-    assert_eq!((score.at_ms, score.at_ms - score.lines[0].troubles[0].since_ms), (START + 22_000, 20_000));
+    assert_eq!((score.at_ms, score.at_ms - score.groups[0].problems[0].since_ms), (START + 22_000, 20_000));
 }
 
 #[test]

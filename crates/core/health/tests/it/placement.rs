@@ -9,12 +9,22 @@ use crate::world::World;
 fn a_system_is_reported_while_its_node_lacks_its_tags() {
     let mut world = World::new(3);
     let status = json!({"state": "running", "intent": "on", "reason": "", "node": "n2"});
-    world.put(Kind::System, 50, "db-9", json!({"node": "n2", "only": "ssd"}), "hypervisor@n2", status);
+    world.put(
+        Kind::System,
+        50,
+        "db-9",
+        json!({"node": "n2", "placement": {"node_selector": "ssd"}}),
+        "hypervisor@n2",
+        status,
+    );
     world.put(Kind::Node, 2, "n2", json!({"notes": {"tags": {"ssd": ""}}}), "hypervisor@n2", json!({}));
     assert!(!world.says(70).contains("misplaced"));
     world.put(Kind::Node, 2, "n2", json!({}), "hypervisor@n2", json!({}));
     let said = world.says(70);
-    assert!(said.contains("its node does not match --only ssd") && said.contains("acpctl system move db-9"), "{said}");
+    assert!(
+        said.contains("its node does not match --node-selector ssd") && said.contains("acpctl system move db-9"),
+        "{said}"
+    );
 }
 
 #[test]

@@ -27,8 +27,8 @@ fn a_lasting_problem_costs_points_until_it_ends() {
 fn a_recurring_problem_shows_its_first_and_latest_start() {
     let mut world = World::new(3);
     let times = |world: &mut World, seconds| {
-        let trouble = &world.after(seconds).lines[0].troubles[0];
-        (trouble.since_ms, trouble.first_ms)
+        let problem = &world.after(seconds).groups[0].problems[0];
+        (problem.since_ms, problem.first_ms)
     };
     world.judged(3, MemberLiveness::Down);
     assert_eq!(times(&mut world, 10), (START + 1_000, None));
@@ -77,7 +77,7 @@ fn a_blocked_router_guest_gets_the_command_to_allow_it() {
 fn a_user_defined_rule_has_its_own_line() {
     let mut world = World::new(1);
     world.system(10, "web", "n1", "running", "");
-    let rule = json!({"of": "system", "when": "cpu>=90", "for_s": 300, "severity": "error", "remedy": "call somebody"});
+    let rule = json!({"object_kind": "system", "condition": "cpu>=90", "for_s": 300, "severity": "error", "remedy": "call somebody"});
     let rule: RuleSpec = serde_json::from_value(rule).expect("a rule");
     world.declared = vec![(name("busy"), Arc::new(rule), Uid::from_u128(10))];
     assert_eq!(world.says(300), "100", "it may pass");
@@ -182,7 +182,7 @@ fn a_value_at_its_threshold_causes_one_problem() {
     for round in 0..60 {
         world.pool(if round % 2 == 0 { 851 } else { 849 });
         let score = world.after(1);
-        lines.insert((score.score, score.lines[0].troubles[0].since_ms));
+        lines.insert((score.score, score.groups[0].problems[0].since_ms));
     }
     assert_eq!(lines, [(98, START + 2_000)].into());
     world.pool(799);
@@ -195,7 +195,7 @@ fn a_value_at_its_threshold_causes_one_problem() {
 fn undoing_the_cause_is_the_first_remedy() {
     let mut world = World::new(1);
     let status = json!({
-        "state": "failed", "intent": "on", "reason": "out of memory", "about": "memory_bytes", "node": "n1", "since_ms": START,
+        "state": "failed", "intent": "on", "reason": "out of memory", "problem_field": "memory_bytes", "node": "n1", "since_ms": START,
     });
     world.put(Kind::System, 10, "mail", json!({"node": "n1"}), "hypervisor@n1", status);
     world.after(11);

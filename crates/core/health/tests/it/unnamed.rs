@@ -68,7 +68,7 @@ const STORIES: &[(&str, Scenario, &str)] = &[
                 "shop",
                 spec,
                 "ingress@n1",
-                json!({"reason": "", "observed": 7, "reached": []}),
+                json!({"reason": "", "observed": 7, "backends": []}),
             );
         },
         "-2 unapplied ingress | shop; has no reachable target: none of its nodes can reach the systems that it names",
@@ -180,7 +180,7 @@ fn unapplied_and_repeatedly_failing_objects_are_reported() {
 fn a_pipeline_with_a_secret_is_expected_only_on_its_own_nodes() {
     let mut world = World::new(2);
     world.unit(10, "telemetry", "n1", "ready", "");
-    let spec = json!({"takes": ["alarm"], "to": "***", "nodes": ["n2"]});
+    let spec = json!({"inputs": ["alarm"], "to": "***", "nodes": ["n2"]});
     status(&mut world, Kind::Pipeline, "page", spec, "telemetry@n2", json!({"observed": 7}));
     assert_eq!(world.says(130), "100");
 }
@@ -218,7 +218,7 @@ fn a_problem_of_a_running_system_is_not_dated_to_its_start() {
     world.after(100);
     let unhealthy = running("stopped", 7, "its health check fails");
     status(&mut world, Kind::System, "web", json!({"node": "n2"}), "hypervisor@n2", unhealthy);
-    assert_eq!(world.after(20).lines[0].troubles[0].since_ms, START + 101_000);
+    assert_eq!(world.after(20).groups[0].problems[0].since_ms, START + 101_000);
 }
 
 #[test]

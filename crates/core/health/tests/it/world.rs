@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _, sync::Arc, time::Duration};
 use acp_base::{BootInstant, Name, Uid, WallTime};
 use acp_core_health::{Health, Measurements, RuleInput, Subject};
 use acp_wire_api::{
-    hub::{Judgement, Member, MemberLiveness, NodePresence, Role, Verdict},
+    hub::{Liveness, Member, MemberLiveness, NodePresence, Role, Verdict},
     monitor::Score,
 };
 use acp_wire_model::{Kind, Object, alarm::RuleSpec};
@@ -56,7 +56,7 @@ impl World {
             node: member(number),
             online: true,
             verdict: Verdict::Online,
-            judged: None,
+            liveness: None,
             for_ms: None,
         };
         let mut world = Self {
@@ -108,9 +108,9 @@ impl World {
         self.put(Kind::Service, uid, noun, Value::Null, &format!("framework@{node}"), status);
     }
 
-    pub(crate) fn judged(&mut self, node: usize, standing: MemberLiveness) {
+    pub(crate) fn judged(&mut self, node: usize, state: MemberLiveness) {
         let evidence = "no session for 2 s".to_owned();
-        self.nodes[node - 1].judged = Some(Judgement { standing, for_ms: 0, evidence });
+        self.nodes[node - 1].liveness = Some(Liveness { state, for_ms: 0, evidence });
     }
 
     /// Evaluates every second for this time and returns the last score.
@@ -148,12 +148,13 @@ impl World {
     pub(crate) fn says(&mut self, seconds: u64) -> String {
         let score = self.after(seconds);
         let mut text = score.score.to_string();
-        for line in &score.lines {
-            write!(text, "\n-{} {} {}", line.points, line.rule, line.kind).expect("a string");
-            for trouble in &line.troubles {
-                let with: Vec<String> = trouble.with.iter().map(|one| format!("+{} {}", one.count, one.kind)).collect();
-                let steps: Vec<&str> = trouble.remedy.iter().map(|step| step.command.as_str()).collect();
-                let parts = [trouble.name.clone(), trouble.text.clone(), with.join(" "), steps.join(" && ")];
+        for line in &score.groups {
+            write!(text, "\n-{} {} {}", line.penalty, line.rule, line.kind).expect("a string");
+            for problem in &line.problems {
+                let with: Vec<String> =
+                    problem.affected.iter().map(|one| format!("+{} {}", one.count, one.kind)).collect();
+                let steps: Vec<&str> = problem.remedies.iter().map(|step| step.command.as_str()).collect();
+                let parts = [problem.name.clone(), problem.text.clone(), with.join(" "), steps.join(" && ")];
                 write!(text, " | {}", parts.join("; ")).expect("a string");
             }
         }

@@ -6,8 +6,7 @@ use acp_base::{BootInstant, Name, WallTime, listed};
 use acp_core_placement::View;
 use acp_wire_model::{
     entry::NodeStanding,
-    maintenance::{Maintenance, MaintenanceAction},
-    node::NodeSpec,
+    maintenance::{Maintenance, MaintenanceAction, MaintenanceState},
     upgrade::{UpgradeNode, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeTurn},
 };
 
@@ -47,7 +46,7 @@ pub struct Facts<'a> {
     /// Version of the upgrade in the log.
     pub version: u64,
     /// Specs of all nodes, from the same state of the log as the upgrade.
-    pub specs: &'a BTreeMap<Name, NodeSpec>,
+    pub specs: &'a BTreeMap<Name, MaintenanceState>,
     /// Nodes and systems of the cluster.
     pub view: &'a View,
     /// Current errors; `None` if no monitor answers.
@@ -66,7 +65,7 @@ pub enum Decision {
     /// Replace the spec of the upgrade.
     Upgrade(Box<UpgradeSpec>),
     /// Replace the spec of a node.
-    Node(Name, Box<NodeSpec>),
+    Node(Name, Box<MaintenanceState>),
 }
 
 /// Measures how long the current node has been well or unwell. If this is lost, the wait begins again.
@@ -112,9 +111,9 @@ impl Coordinator {
     /// Waits for the end of a turn.
     fn follow(&mut self, upgrade: UpgradeSpec, name: &Name, node: &UpgradeNode, facts: &Facts<'_>) -> UpgradeSpec {
         let spec = &facts.specs[name];
-        if spec.ended_turn == node.turn {
+        if spec.last_upgrade_turn == node.turn {
             return match &spec.maintenance_failure {
-                Some(why) => paused(set(upgrade, name, UpgradeNodeState::Failed), format!("{name}: {why}")),
+                Some(reason) => paused(set(upgrade, name, UpgradeNodeState::Failed), format!("{name}: {reason}")),
                 None => set(upgrade, name, UpgradeNodeState::Watching),
             };
         }
@@ -130,19 +129,19 @@ impl Coordinator {
     /// The health gate: waits until a node has been without new errors for its time.
     fn watch(&mut self, upgrade: UpgradeSpec, name: &Name, node: &UpgradeNode, facts: &Facts<'_>) -> UpgradeSpec {
         let is_done = |other: &UpgradeNode| other.state == UpgradeNodeState::Done && other.turn.is_some();
-        let is_first = !upgrade.work.back && !upgrade.nodes.0.values().any(is_done);
+        let is_first = !upgrade.work.rollback && !upgrade.nodes.0.values().any(is_done);
         let has_followers = !upgrade.nodes_in(UpgradeNodeState::Waiting).is_empty();
         let time = Duration::from_secs(upgrade.watch_s.into());
         let time = if is_first && has_followers { time } else { time.min(LATER_WATCH) };
-        let trouble = new_error(name, node, facts).filter(|_| !time.is_zero());
-        let (lasted, watched) = self.observe(node, trouble.is_none(), facts.instant);
-        match trouble {
+        let problem = new_error(name, node, facts).filter(|_| !time.is_zero());
+        let (lasted, watched) = self.observe(node, problem.is_none(), facts.instant);
+        match problem {
             None if lasted >= time => UpgradeSpec { reason: None, ..set(upgrade, name, UpgradeNodeState::Done) },
             None => UpgradeSpec { reason: None, ..upgrade },
             // An error that comes and goes must not keep the upgrade waiting forever.
-            Some(why) if lasted >= TROUBLE_LIMIT || watched >= TROUBLE_LIMIT + time => paused(upgrade, why),
+            Some(reason) if lasted >= TROUBLE_LIMIT || watched >= TROUBLE_LIMIT + time => paused(upgrade, reason),
             // The first text is kept, because figures in it change all the time.
-            Some(why) => UpgradeSpec { reason: upgrade.reason.clone().or(Some(why)), ..upgrade },
+            Some(reason) => UpgradeSpec { reason: upgrade.reason.clone().or(Some(reason)), ..upgrade },
         }
     }
 
@@ -159,16 +158,16 @@ impl Coordinator {
 }
 
 /// Returns the spec with which a node begins its turn, unless it has begun.
-fn begun(upgrade: &UpgradeSpec, name: &Name, node: &UpgradeNode, facts: &Facts<'_>) -> Option<NodeSpec> {
+fn begun(upgrade: &UpgradeSpec, name: &Name, node: &UpgradeNode, facts: &Facts<'_>) -> Option<MaintenanceState> {
     let spec = &facts.specs[name];
     let work = if upgrade.automatic { facts.windows.work_on(&upgrade.work, name) } else { upgrade.work.clone() };
-    let number = node.turn.filter(|number| spec.ended_turn != Some(*number))?;
+    let number = node.turn.filter(|number| spec.last_upgrade_turn != Some(*number))?;
     match &spec.maintenance {
         Some(own) if own.turn.as_ref().is_some_and(|turn| turn.number == number) => None,
         // An operator was faster.
-        Some(other) => Some(NodeSpec {
+        Some(other) => Some(MaintenanceState {
             maintenance_failure: Some(format!("the upgrade has met the {} by {}", other.action.word(), other.by)),
-            ended_turn: Some(number),
+            last_upgrade_turn: Some(number),
             ..spec.clone()
         }),
         None => Some(with(Maintenance {
@@ -198,7 +197,7 @@ fn choose(mut upgrade: UpgradeSpec, facts: &Facts<'_>) -> UpgradeSpec {
     if upgrade.state == UpgradeState::Waiting && facts.now.0.saturating_sub(upgrade.started_ms) > WAITING_MS_MAX {
         return skip_all(upgrade);
     }
-    let is_busy = |(name, spec): &(&Name, &NodeSpec)| {
+    let is_busy = |(name, spec): &(&Name, &MaintenanceState)| {
         let is_working = spec.is_going_down() || (spec.maintenance.is_some() && !spec.is_drained());
         is_working && is_online(facts.view, name)
     };
@@ -210,7 +209,7 @@ fn choose(mut upgrade: UpgradeSpec, facts: &Facts<'_>) -> UpgradeSpec {
         return UpgradeSpec { state: UpgradeState::Waiting, reason: Some(reason), ..upgrade };
     };
     // A rollback must work when the new version has broken the monitors.
-    if facts.errors.is_none() && upgrade.watch_s > 0 && !upgrade.work.back {
+    if facts.errors.is_none() && upgrade.watch_s > 0 && !upgrade.work.rollback {
         return UpgradeSpec { state: UpgradeState::Running, reason: Some(NO_MONITOR.to_owned()), ..upgrade };
     }
     if let Some(node) = upgrade.nodes.0.get_mut(name) {

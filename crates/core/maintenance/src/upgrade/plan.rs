@@ -97,13 +97,14 @@ pub fn plan(
         nodes,
     };
     let failures = found.iter().filter_map(|(name, found)| Some((name, found.as_ref().err()?)));
-    let failures = by_reason(failures).into_iter().map(|(names, why)| format!("{}: {why}", listed(&names, NAMES_MAX)));
+    let failures =
+        by_reason(failures).into_iter().map(|(names, reason)| format!("{}: {reason}", listed(&names, NAMES_MAX)));
     let waiting = upgrade.nodes_in(UpgradeNodeState::Waiting);
     let rebooting: Vec<&Name> =
         waiting.iter().copied().filter(|name| may_reboot(&upgrade.work, packages(name))).collect();
     let stopped = rebooting.iter().filter(|name| missing_voters(view, name).is_some_and(|absent| absent.is_empty()));
     let stopped = stopped.filter_map(|name| quorum_obstacle(view, name));
-    let stopped = stopped.map(|why| format!("{why}; leave out the reboot, or stop these systems"));
+    let stopped = stopped.map(|reason| format!("{reason}; leave out the reboot, or stop these systems"));
     let obstacles = failures.chain(stopped).collect();
     let effects = effects(view, &upgrade.work, &waiting, &rebooting);
     Plan { upgrade, effects, obstacles }
@@ -125,7 +126,7 @@ fn may_reboot(work: &UpgradeWork, packages: Option<&NodePackages>) -> bool {
 
 fn effects(view: &View, work: &UpgradeWork, waiting: &[&Name], rebooting: &[&Name]) -> Vec<String> {
     let late = waiting.iter().filter_map(|name| obstacle(view, name));
-    let mut effects: Vec<String> = late.map(|why| format!("{why}; the upgrade waits for this")).collect();
+    let mut effects: Vec<String> = late.map(|reason| format!("{reason}; the upgrade waits for this")).collect();
     let reboot =
         Maintenance { move_all: work.move_all, ..Maintenance::new(MaintenanceAction::Reboot, String::new(), 0) };
     let is_alone = view.nodes().count() == 1;

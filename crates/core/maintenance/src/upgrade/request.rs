@@ -2,7 +2,7 @@
 
 use acp_base::{Code, Failure, Name, WallTime};
 use acp_wire_model::{
-    node::NodeSpec,
+    maintenance::MaintenanceState,
     upgrade::{UpgradeNode, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeWork},
 };
 
@@ -25,7 +25,7 @@ pub fn may_start(last: &UpgradeSpec) -> Result<(), Failure> {
 ///
 /// # Errors
 /// `Conflict` if the turn of the node is just beginning or ending.
-pub fn may_maintain(upgrade: &UpgradeSpec, name: &Name, spec: &NodeSpec) -> Result<(), Failure> {
+pub fn may_maintain(upgrade: &UpgradeSpec, name: &Name, spec: &MaintenanceState) -> Result<(), Failure> {
     let has_turn = upgrade.nodes.0.get(name).is_some_and(|node| node.state == UpgradeNodeState::Working);
     if has_turn && spec.maintenance.is_none() {
         let text = format!("{name} has its turn in the {}; see: acpctl upgrade show", upgrade.work.title());
@@ -80,7 +80,7 @@ pub fn skip(upgrade: &UpgradeSpec, name: &Name, is_online: bool) -> Result<Upgra
     let Some(node) = changed.nodes.0.get_mut(name) else {
         return Err(Failure::not_found(format!("node {name} is not part of the {title}; see: acpctl upgrade show")));
     };
-    let why = match node.state {
+    let reason = match node.state {
         UpgradeNodeState::Done => "it is already done",
         UpgradeNodeState::Working if is_online => "it has its turn; wait until that has ended",
         _ => {
@@ -88,7 +88,7 @@ pub fn skip(upgrade: &UpgradeSpec, name: &Name, is_online: bool) -> Result<Upgra
             return Ok(changed);
         }
     };
-    Err(Failure::precondition(format!("cannot skip {name}: {why}")))
+    Err(Failure::precondition(format!("cannot skip {name}: {reason}")))
 }
 
 /// Turns an upgrade into its rollback. The nodes that may have the new version go back, the last one first.
@@ -97,7 +97,7 @@ pub fn skip(upgrade: &UpgradeSpec, name: &Name, is_online: bool) -> Result<Upgra
 /// The upgrade has not changed ACP's package, it is a rollback itself, or a node has its turn.
 pub fn back(upgrade: &UpgradeSpec, by: &str, now: WallTime) -> Result<UpgradeSpec, Failure> {
     let title = upgrade.work.title();
-    if upgrade.work.back {
+    if upgrade.work.rollback {
         let text = format!("only one step back is possible; to see the {title}: acpctl upgrade show");
         return Err(Failure::precondition(text));
     }
@@ -122,7 +122,7 @@ pub fn back(upgrade: &UpgradeSpec, by: &str, now: WallTime) -> Result<UpgradeSpe
         reason: None,
         earlier_version: None,
         nodes: nodes.collect(),
-        work: UpgradeWork { version: Some(version), back: true, ..UpgradeWork::default() },
+        work: UpgradeWork { version: Some(version), rollback: true, ..UpgradeWork::default() },
         ..upgrade.clone()
     })
 }

@@ -9,15 +9,14 @@ use acp_core_placement::{Node, View};
 use acp_dev_seeded_rng::{Tier, tiers};
 use acp_wire_model::{
     entry::NodeStanding,
-    maintenance::{Maintenance, MaintenanceAction, MaintenanceStep, MovedSystem},
-    node::NodeSpec,
+    maintenance::{Maintenance, MaintenanceAction, MaintenanceState, MaintenanceStep, MovedSystem},
 };
 
 const NODES: usize = 3;
 const NOW: WallTime = WallTime(0);
 
 /// State of the log after an entry: the spec of each node with its version.
-type Specs = [(NodeSpec, usize); NODES];
+type Specs = [(MaintenanceState, usize); NODES];
 
 #[derive(Clone, Copy, Default)]
 struct Host {
@@ -58,7 +57,7 @@ impl World {
     }
 
     /// Appends an entry if the spec still has this version.
-    fn write(&mut self, node: usize, version: usize, spec: NodeSpec) -> bool {
+    fn write(&mut self, node: usize, version: usize, spec: MaintenanceState) -> bool {
         let mut specs = self.newest();
         let is_accepted = self.has_quorum() && specs[node].1 == version;
         if is_accepted {
@@ -117,7 +116,8 @@ impl World {
             Next::Write(spec) => drop(self.write(node, version, spec)),
             Next::Migrate if !maintenance.is_drained() => {
                 maintenance.moved = vec![MovedSystem { system: Uid::from_u128(1), to: name(node + 1) }];
-                let is_recorded = self.write(node, version, NodeSpec { maintenance: Some(maintenance), ..spec });
+                let is_recorded =
+                    self.write(node, version, MaintenanceState { maintenance: Some(maintenance), ..spec });
                 self.hosts[node].is_system_away |= is_recorded;
             }
             Next::Install | Next::Migrate | Next::StopGuests | Next::Wait => {}

@@ -12,8 +12,7 @@ use acp_core_placement::{Node, View};
 use acp_dev_seeded_rng::{Tier, tiers};
 use acp_wire_model::{
     entry::NodeStanding,
-    maintenance::{Maintenance, MaintenanceAction},
-    node::NodeSpec,
+    maintenance::{Maintenance, MaintenanceAction, MaintenanceState},
     resource::BoundedU32,
     upgrade::{RebootPolicy, UpgradeNodeState, UpgradeSpec, UpgradeState, UpgradeWork},
     window::{WindowSpec, WindowTask},
@@ -27,7 +26,7 @@ const NOW: WallTime = WallTime(0);
 #[derive(Clone)]
 struct Entry {
     upgrade: (UpgradeSpec, usize),
-    nodes: [(NodeSpec, usize); NODES],
+    nodes: [(MaintenanceState, usize); NODES],
 }
 
 #[derive(Clone, Default)]
@@ -60,7 +59,7 @@ fn name(node: usize) -> Name {
     format!("n{node}").parse().expect("a name")
 }
 
-fn view(nodes: &[(NodeSpec, usize); NODES], hosts: &[Host; NODES]) -> View {
+fn view(nodes: &[(MaintenanceState, usize); NODES], hosts: &[Host; NODES]) -> View {
     let mut view = View::default();
     for (node, ((spec, _version), host)) in nodes.iter().zip(hosts).enumerate() {
         let standing = if host.is_off { NodeStanding::Down } else { NodeStanding::Online };
@@ -108,12 +107,13 @@ impl World {
         self.hosts[..VOTERS].iter().filter(|host| !host.is_off).count() * 2 > VOTERS
     }
 
-    fn write_node(&mut self, node: usize, version: usize, spec: NodeSpec) {
+    fn write_node(&mut self, node: usize, version: usize, spec: MaintenanceState) {
         let mut entry = self.newest();
         if self.has_quorum() && entry.nodes[node].1 == version {
             entry.nodes[node] = (spec, self.log.len());
-            let has_turn =
-                |(spec, _): &&(NodeSpec, usize)| spec.maintenance.as_ref().is_some_and(|one| one.turn.is_some());
+            let has_turn = |(spec, _): &&(MaintenanceState, usize)| {
+                spec.maintenance.as_ref().is_some_and(|one| one.turn.is_some())
+            };
             assert!(entry.nodes.iter().filter(has_turn).count() <= 1, "two nodes have a turn");
             self.log.push(entry);
         }
@@ -175,7 +175,7 @@ impl World {
                 self.hosts[node].install = Some((turn.number, Installation::Failed("it does not start".into())));
             }
             (Next::Install, Some(turn)) => {
-                self.hosts[node].is_new = !turn.work.back;
+                self.hosts[node].is_new = !turn.work.rollback;
                 self.hosts[node].install = Some((turn.number, Installation::Done { needs_reboot: false }));
             }
             (Next::GoDown, _) => {
@@ -276,8 +276,8 @@ fn one_node_has_a_turn_the_quorum_holds_and_all_nodes_end_with_one_version(tier:
         }
         let upgrade = world.upgrade();
         assert_eq!(upgrade.state, UpgradeState::Done, "seed {seed}: {upgrade:?}");
-        assert_eq!(world.upgraded().len(), if upgrade.work.back { 0 } else { NODES }, "seed {seed}: {upgrade:?}");
-        rollbacks += u32::from(upgrade.work.back);
+        assert_eq!(world.upgraded().len(), if upgrade.work.rollback { 0 } else { NODES }, "seed {seed}: {upgrade:?}");
+        rollbacks += u32::from(upgrade.work.rollback);
     }
     assert!((runs / 10..runs - runs / 10).contains(&rollbacks), "{rollbacks} of the upgrades were rolled back");
 }
@@ -324,9 +324,9 @@ fn window(does: &[WindowTask], day: u64) -> OpenWindows {
 /// The same for several windows with the numbers of their nodes.
 fn windows(all: &[(&[WindowTask], Option<&[usize]>)], day: u64) -> OpenWindows {
     let for_s = BoundedU32::new(3_600).expect("it is in range");
-    let spec = |(does, nodes): &(&[WindowTask], Option<&[usize]>)| {
-        let (does, nodes) = (does.to_vec(), nodes.map(|nodes| nodes.iter().copied().map(name).collect()));
-        WindowSpec { at: "00:00".into(), for_s, days: Vec::new(), does, nodes, paused: false }
+    let spec = |(tasks, nodes): &(&[WindowTask], Option<&[usize]>)| {
+        let (tasks, nodes) = (tasks.to_vec(), nodes.map(|nodes| nodes.iter().copied().map(name).collect()));
+        WindowSpec { at: "00:00".into(), for_s, days: Vec::new(), tasks, nodes, paused: false }
     };
     let (specs, names): (Vec<_>, Vec<_>) = (all.iter().map(spec).collect(), (0..NODES).map(name).collect());
     OpenWindows::at(names.iter().zip(&specs), &names, WallTime((NOW.0 / 86_400_000 + day) * 86_400_000))

@@ -102,7 +102,7 @@ fn a_token_may_allow_no_key_for_root() {
     let new = NewToken { uid: token, digest: secret, lifetime_ms: HOUR, uses: 1, no_root_key: true };
     done(&mut state, Command::CreateToken(new));
     let plan = state.plan_join(&secret, &with_root_key(2, "root's"), NOW).expect("it can be planned");
-    assert_eq!(plan, Plan { again: false, root_key: false, clashes: Vec::new() });
+    assert_eq!(plan, Plan { again: false, root_key: false, obstacles: Vec::new() });
     done(&mut state, join("plain", with_root_key(2, "root's")));
     assert!(state.directory().expect("there is a cluster").keys.is_empty());
 }
@@ -127,10 +127,10 @@ fn each_clash_is_told_and_the_plan_tells_them_all() {
     done(&mut state, join("t", node(2)));
     done(&mut state, key("ci", "theirs"));
     let by = name("n2");
-    let mut told = |node: NewNode, clashes: Vec<Rejection>| {
+    let mut told = |node: NewNode, obstacles: Vec<Rejection>| {
         let plan = state.plan_join(&digest("t"), &node, NOW).expect("the token is good");
-        assert_eq!(plan.clashes, clashes);
-        assert_eq!(refused(&mut state, join("t", node)), clashes[0]);
+        assert_eq!(plan.obstacles, obstacles);
+        assert_eq!(refused(&mut state, join("t", node)), obstacles[0]);
     };
     told(NewNode { name: by.clone(), ..node(3) }, vec![Rejection::NameTaken { name: by.clone() }]);
     let taken = Rejection::AddressTaken { address: address(2), by: by.clone() };

@@ -97,7 +97,7 @@ fn newer() -> impl Strategy<Value = Command> {
         2 => member().prop_map(|node| Command::SetController { node, checkpoint_key: Some("ab".repeat(32)) }),
         2 => member().prop_map(|node| Command::SetController { node, checkpoint_key: None }),
         1 => (member(), any::<bool>()).prop_map(|(node, is_learner)| Command::SetLearner { node, is_learner }),
-        1 => (0u32..7).prop_map(|wanted| Command::SetVoters { wanted }),
+        1 => (0u32..7).prop_map(|wanted| Command::SetVoters { max_voters: wanted }),
         2 => (role(), few_names("u"), few_names("n"))
             .prop_map(|(name, units, nodes)| Command::SetRole {
                 name,
@@ -130,7 +130,7 @@ fn agrees(state: &State, command: &Command, now_ms: u64, result: &Result<Outcome
     match state.plan_join(token, node, now_ms) {
         Err(rejection) => assert_eq!(result.as_ref(), Err(&rejection)),
         Ok(plan) => {
-            assert_eq!(result.as_ref().err(), plan.clashes.first());
+            assert_eq!(result.as_ref().err(), plan.obstacles.first());
             let is_member = state.members().get(&node.uid).is_some_and(|member| member.key == node.key);
             assert_eq!(plan.again, is_member);
         }

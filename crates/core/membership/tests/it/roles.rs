@@ -103,11 +103,11 @@ fn there_are_one_three_or_five_voters() {
     let mut state = cluster();
     assert_eq!(state.voters_wanted(), 5);
     let revision = state.revision();
-    done(&mut state, Command::SetVoters { wanted: 3 });
-    assert_eq!(done(&mut state, Command::SetVoters { wanted: 3 }), Outcome::Unchanged);
+    done(&mut state, Command::SetVoters { max_voters: 3 });
+    assert_eq!(done(&mut state, Command::SetVoters { max_voters: 3 }), Outcome::Unchanged);
     assert_eq!((state.voters_wanted(), state.revision()), (3, revision));
     for given in [0, 2, 4, 6, 7, u32::MAX] {
-        assert_eq!(refused(&mut state, Command::SetVoters { wanted: given }), Rejection::Voters { given });
+        assert_eq!(refused(&mut state, Command::SetVoters { max_voters: given }), Rejection::Voters { given });
     }
 }
 

@@ -9,7 +9,7 @@ use acp_base::{Name, Uid};
 use acp_wire_model::{
     network::NetworkSpec,
     prefix::Prefix,
-    system::{NicSpec, PowerIntent, SystemSpec},
+    system::{NicSpec, SystemSpec},
 };
 
 use super::{DesiredForward, DesiredState, DesiredTap, NetworkInput, SystemInput};
@@ -34,7 +34,7 @@ impl DesiredState {
                 is_trusted: nic.trusted,
                 has_management: nic.management,
                 is_vhost_user: nic.is_vhost_user(),
-                is_expected: system.spec.autostart || system.spec.power == Some(PowerIntent::On),
+                is_expected: system.spec.autostart || system.runtime.is_on(),
             };
             let Some(bridge) = self.bridges.get(uid) else {
                 self.taps.insert(link, tap);

@@ -27,7 +27,13 @@ impl Rules {
 
     /// Returns the problems of a network on a host with `br_netfilter`, without and with an additional first rule.
     fn problems(self, spec: NetworkSpec, advised: Value) -> [Vec<String>; 2] {
-        let network = NetworkInput { uid: Uid::from_u128(1), name: "lan".parse().expect("a name"), version: 1, spec };
+        let network = NetworkInput {
+            uid: Uid::from_u128(1),
+            name: "lan".parse().expect("a name"),
+            version: 1,
+            runtime: Default::default(),
+            spec,
+        };
         let desired = DesiredState::from_specs(&[], &[network], &[]);
         let sysctls = [(BRIDGE_FILTER_SYSCTL.to_owned(), "1".to_owned())].into();
         let observed = ObservedState { sysctls, ..ObservedState::default() };

@@ -10,7 +10,11 @@ const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 fn a_network() -> DesiredState {
     let spec = serde_json::from_str(r#"{"address": "10.77.0.1/24"}"#).expect("a good spec");
     let name = "lan".parse().expect("a good name");
-    DesiredState::from_specs(&[], &[NetworkInput { uid: Uid::from_u128(1), name, version: 1, spec }], &[])
+    DesiredState::from_specs(
+        &[],
+        &[NetworkInput { uid: Uid::from_u128(1), name, version: 1, runtime: Default::default(), spec }],
+        &[],
+    )
 }
 
 #[test]

@@ -12,7 +12,13 @@ use acp_wire_model::{
 
 fn network(uid: u128, name: &str, address: &str, nat: bool) -> NetworkInput {
     let name = name.parse::<Name>().expect("a good name");
-    NetworkInput { version: 1, uid: Uid::from_u128(uid), name, spec: NetworkSpec { nat, ..NetworkSpec::at(address) } }
+    NetworkInput {
+        version: 1,
+        runtime: Default::default(),
+        uid: Uid::from_u128(uid),
+        name,
+        spec: NetworkSpec { nat, ..NetworkSpec::at(address) },
+    }
 }
 
 fn document(networks: &[NetworkInput]) -> serde_json::Value {
@@ -72,7 +78,8 @@ fn a_port_leads_to_a_guest_unless_somebody_listens_there() {
     let (slot, address) = (SlotNumber::new(1), Some("10.77.0.9".to_owned()));
     let nic = NicSpec { slot, network: Some(name("lan")), address, forwards, ..NicSpec::default() };
     let spec = SystemSpec { nics: [(name("lan"), nic)].into_iter().collect(), ..SystemSpec::on(name("here")) };
-    let system = SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, spec };
+    let system =
+        SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, runtime: Default::default(), spec };
     let mut desired = DesiredState::from_specs(&[], &[network(1, "lan", "10.77.0.1/24", true)], &[system]);
     let observed = ObservedState { listening: [(true, 53), (false, 53)].into(), ..ObservedState::default() };
     let problems: Vec<String> = desired.remove_unusable_forwards(&observed).iter().map(ToString::to_string).collect();
@@ -89,7 +96,8 @@ fn a_port_leads_to_a_guest_unless_somebody_listens_there() {
 fn a_firewall_is_for_packets_from_elsewhere() {
     let spec = serde_json::from_str(r#"{"rules": {}}"#).expect("a good spec");
     let name = |text: &str| text.parse::<Name>().expect("a good name");
-    let firewall = FirewallInput { uid: Uid::from_u128(3), name: name("web"), version: 1, spec };
+    let firewall =
+        FirewallInput { uid: Uid::from_u128(3), name: name("web"), version: 1, runtime: Default::default(), spec };
     let nic = NicSpec {
         slot: SlotNumber::new(1),
         network: Some(name("lan")),
@@ -98,7 +106,8 @@ fn a_firewall_is_for_packets_from_elsewhere() {
         ..NicSpec::default()
     };
     let spec = SystemSpec { nics: [(name("lan"), nic)].into_iter().collect(), ..SystemSpec::on(name("here")) };
-    let system = SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, spec };
+    let system =
+        SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, runtime: Default::default(), spec };
     let document = nft_document(
         &DesiredState::from_specs(&[firewall], &[network(1, "lan", "10.77.0.1/24", true)], &[system]),
         &ObservedState::default(),
@@ -118,13 +127,15 @@ fn firewalls_stand_where_the_kernel_can_keep_them() {
     let rules =
         r#"{"rules": {"web": {"peer": "web"}, "no": {"direction": "out", "action": "drop", "protocol": "icmp"}}}"#;
     let spec = serde_json::from_str(rules).expect("a good spec");
-    let firewall = FirewallInput { uid: Uid::from_u128(3), name: name("web"), version: 1, spec };
+    let firewall =
+        FirewallInput { uid: Uid::from_u128(3), name: name("web"), version: 1, runtime: Default::default(), spec };
     let mut lan = network(1, "lan", "10.77.0.1/24", true);
     (lan.spec.firewall, lan.spec.address6) = (Some(name("web")), Some("fd00:77::1/64".to_owned()));
     let (address, mac) = (Some("10.77.0.9".to_owned()), Some("52:54:00:00:00:09".to_owned()));
     let nic = NicSpec { slot: SlotNumber::new(1), network: Some(name("lan")), address, mac, ..NicSpec::default() };
     let spec = SystemSpec { nics: [(name("lan"), nic)].into_iter().collect(), ..SystemSpec::on(name("here")) };
-    let system = SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, spec };
+    let system =
+        SystemInput { uid: Uid::from_u128(7), name: name("demo"), version: 1, runtime: Default::default(), spec };
     let mut desired = DesiredState::from_specs(&[firewall], &[lan], &[system]);
     let jumps = |document: serde_json::Value| {
         document.to_string().split(r#""jump":{"target":""#).skip(1).filter(|to| !to.starts_with("nfs_")).count()

@@ -24,7 +24,7 @@ fn balancer(view: View, cpu_percent: &[(&str, u64)]) -> Balancer {
 fn plan(mut balancer: Balancer) -> Vec<String> {
     let mut lines = Vec::new();
     while let Some(one) = balancer.best() {
-        lines.push(format!("{} to {}: {}", one.system.name, one.to, one.why));
+        lines.push(format!("{} to {}: {}", one.system.name, one.to, one.reason));
         balancer.accept(&one);
         assert!(lines.len() < 100, "it does not end: {lines:?}");
     }
@@ -37,14 +37,19 @@ fn only_excludes_nodes_and_together_prefers_one() {
     let mut view = view(&[("n1", 64), ("n2", 8), ("n3", 64)]);
     tag(&mut view, "n2", "ssd", "yes");
     tag(&mut view, "n3", "ssd", "no");
-    let db = floating("db", "n2", 4, |spec| (spec.only, spec.together) = (Some("ssd=yes".into()), Some(name("shop"))));
+    let db = floating("db", "n2", 4, |spec| {
+        (spec.placement.node_selector, spec.placement.affinity) = (Some("ssd=yes".into()), Some(name("shop")))
+    });
     assert_eq!(
         refusals(&rank(&view, &db)),
-        ["n1 does not match --only ssd=yes (it has no tag ssd)", "n3 does not match --only ssd=yes (it has ssd=no)"]
+        [
+            "n1 does not match --node-selector ssd=yes (it has no tag ssd)",
+            "n3 does not match --node-selector ssd=yes (it has ssd=no)"
+        ]
     );
     view.put(db);
     let node_for = |gib| {
-        let web = floating("web", "n1", gib, |spec| spec.together = Some(name("shop")));
+        let web = floating("web", "n1", gib, |spec| spec.placement.affinity = Some(name("shop")));
         best(&rank(&view, &web)).expect("there is room").0.clone()
     };
     assert_eq!([node_for(1), node_for(6)], ["n2", "n1"].map(name), "a group is no reason not to start");
@@ -55,20 +60,22 @@ fn rules_move_only_the_systems_that_violate_them() {
     let mut view = view(&[("n1", 64), ("n2", 64), ("n3", 64)]);
     tag(&mut view, "n3", "ssd", "");
     for (called, on) in [("dns-1", "n1"), ("dns-2", "n1"), ("dns-3", "n2"), ("dns-4", "n1")] {
-        view.put(floating(called, on, 1, |spec| spec.apart = Some(name("dns"))));
+        view.put(floating(called, on, 1, |spec| spec.placement.anti_affinity = Some(name("dns"))));
     }
-    view.put(floating("shop-db", "n1", 1, |spec| (spec.together, spec.balance) = (Some(name("shop")), Some(false))));
-    view.put(floating("shop-web", "n2", 1, |spec| spec.together = Some(name("shop"))));
-    view.put(floating("warehouse", "n1", 1, |spec| spec.only = Some("ssd".into())));
+    view.put(floating("shop-db", "n1", 1, |spec| {
+        (spec.placement.affinity, spec.placement.balance) = (Some(name("shop")), Some(false))
+    }));
+    view.put(floating("shop-web", "n2", 1, |spec| spec.placement.affinity = Some(name("shop"))));
+    view.put(floating("warehouse", "n1", 1, |spec| spec.placement.node_selector = Some("ssd".into())));
     view.put(floating("other", "n1", 20, |_spec| {}));
     let mut balancer = balancer(view, &[]);
     balancer.facts.recent.insert(name("warehouse"));
     assert_eq!(
         plan(balancer),
         [
-            "warehouse to n3: n1 does not match --only ssd (it has no tag ssd)",
-            "dns-1 to n3: n1 has several systems of the --apart group dns",
-            "shop-web to n1: the --together group shop is split across nodes",
+            "warehouse to n3: n1 does not match --node-selector ssd (it has no tag ssd)",
+            "dns-1 to n3: n1 has several systems of the --anti-affinity group dns",
+            "shop-web to n1: the --affinity group shop is split across nodes",
         ]
     );
 }
@@ -100,7 +107,7 @@ fn each_system_that_stays_on_a_busy_node_has_a_reason() {
     view.put(system("pinned", "n1", 3));
     view.put(floating("moved", "n1", 3, |_spec| {}));
     for called in ["shop-1", "shop-2"] {
-        view.put(floating(called, "n1", 3, |spec| spec.together = Some(name("shop"))));
+        view.put(floating(called, "n1", 3, |spec| spec.placement.affinity = Some(name("shop"))));
     }
     let mut balancer = balancer(view, &[]);
     balancer.facts.recent.insert(name("moved"));

@@ -121,7 +121,7 @@ fn disks_are_detached_from_the_top_and_attached_from_the_bottom() {
 fn a_disc_is_changed_by_opening_the_drive() {
     let wanted = name("netinst");
     let mut with = spec(&[]);
-    with.cd = Some(wanted.clone());
+    with.vm.cd = Some(wanted.clone());
     let empty = has(&[]);
     assert_eq!(changes(&with, &empty), [Change::ChangeDisc]);
     let steps = change_disc(Some(&wanted), &empty);

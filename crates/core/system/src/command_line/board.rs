@@ -19,7 +19,7 @@ impl Line {
         };
         let is_one_file = memory::is_file(machine.spec) && machine.spec.numa_nodes() == 1;
         let memory = if is_one_file { format!(",memory-backend={MEMORY}") } else { String::new() };
-        let board = machine.spec.machine.map_or_else(|| "q35".to_owned(), |board| board.to_string());
+        let board = machine.spec.vm.machine.map_or_else(|| "q35".to_owned(), |board| board.to_string());
         self.option("-machine", format!("{board},usb=off,vmport=off,hpet=off,graphics=off{flash}{memory}"));
         match machine.accelerator {
             Accelerator::Kvm => self.option("-accel", "kvm"),
@@ -48,12 +48,12 @@ impl Line {
         let Machine { spec, accelerator, vendor, additions, .. } = *machine;
         let ((cpus, cpus_max), (memory, memory_max)) = (additions.cpu_range(spec), additions.memory_range(spec));
         let mut model = cpu::option(spec.cpu_model(), accelerator, vendor, memory_max);
-        model += &cpu::additions(spec.cpu_model(), &spec.cpu_features, accelerator);
+        model += &cpu::additions(spec.cpu_model(), &spec.vm.cpu_features, accelerator);
         if spec.is_windows() && accelerator == Accelerator::Kvm {
             model = format!("{model},{}", cpu::HYPER_V);
         }
         self.option("-cpu", model);
-        let (more_cpus, more_memory) = match spec.hotplug {
+        let (more_cpus, more_memory) = match spec.vm.hotplug {
             true => (format!(",maxcpus={cpus_max}"), format!(",slots={SLOTS},maxmem={}M", memory_max.0 >> 20)),
             false => Default::default(),
         };
@@ -83,7 +83,7 @@ impl Line {
 
     fn clock(&mut self, machine: &Machine<'_>) {
         let base =
-            if machine.spec.clock == Some(Clock::Local) { machine.local_time.unwrap_or("localtime") } else { "utc" };
+            if machine.spec.vm.clock == Some(Clock::Local) { machine.local_time.unwrap_or("localtime") } else { "utc" };
         // Windows counts the interrupts of the clock, so those that it has missed are repeated.
         let counts_ticks = machine.spec.is_windows() && machine.accelerator == Accelerator::Kvm;
         self.option("-rtc", format!("base={base}{}", if counts_ticks { ",driftfix=slew" } else { "" }));

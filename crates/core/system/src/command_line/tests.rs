@@ -38,14 +38,15 @@ fn values<'a>(line: &'a [String], option: &str) -> Vec<&'a str> {
 #[test]
 fn the_disc_boots_after_the_disks_and_the_cloud_init_disk_comes_last() {
     let name = |text: &str| -> Name { text.parse().expect("a name") };
-    let mut spec = SystemSpec { cd: Some(name("netinst")), ..SystemSpec::on(name("n1")) };
+    let mut spec = SystemSpec::on(name("n1"));
+    spec.vm.cd = Some(name("netinst"));
     let line = |spec: &SystemSpec| emulated(&name("demo"), spec, &[], &[]);
     let installs = line(&spec);
     assert_eq!(values(&installs, "-add-fd")[1], "fd={fd:cd.0},set=2,opaque=cd.0=netinst");
     assert_eq!(values(&installs, "-device").last(), Some(&"ide-cd,id=cd,bus=ide.0,bootindex=17,drive=cd.0"));
     let node: Value = serde_json::from_str(values(&installs, "-blockdev")[1]).expect("json");
     assert_eq!((&node["node-name"], &node["read-only"]), (&json!("cd.0"), &json!(true)));
-    (spec.cd, spec.cloud) = (None, Some(CloudSpec::default()));
+    (spec.vm.cd, spec.vm.cloud_init) = (None, Some(CloudSpec::default()));
     let seeded = line(&spec);
     let devices = values(&seeded, "-device");
     assert_eq!(
@@ -141,7 +142,7 @@ fn a_machine_with_shares_has_memory_that_their_servers_write() {
 #[test]
 fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
     let spec = json!({
-        "node": "n1", "clock": "local",
+        "node": "n1", "vm": {"clock": "local"},
         "disks": {"root": {"slot": 1, "bus": "sata"}, "fast": {"slot": 2}, "last": {"slot": 16, "bus": "sata"}},
         "nics": {"lan": {"slot": 1, "model": "e1000e"}},
     });
@@ -174,8 +175,9 @@ fn a_guest_without_virtio_drivers_gets_emulated_hardware() {
 #[test]
 fn the_hardware_of_windows_never_changes() {
     let spec = json!({
-        "node": "n1", "os": "windows", "firmware": "uefi", "secure_boot": true, "tpm": true, "clock": "local",
-        "cpu_model": "x86-64-v2", "machine": "pc-q35-7.2",
+        "node": "n1",
+        "vm": {"os": "windows", "firmware": "uefi", "secure_boot": true, "tpm": true, "clock": "local",
+            "cpu_model": "x86-64-v2", "machine": "pc-q35-7.2"},
         "disks": {"root": {"slot": 1, "bus": "sata"}}, "nics": {"lan": {"slot": 1, "model": "e1000e"}},
     });
     let name: Name = "root".parse().expect("a name");

@@ -31,10 +31,10 @@ impl System {
 
     /// Handles a QEMU that runs but does not respond. Its guest may work, so it is not touched.
     pub(super) fn adoption_timed_out(&mut self, out: &mut Vec<Effect>) {
-        let why = "QEMU runs but does not answer on QMP; its guest continues to run";
-        self.finish(Err(Failure::new(Code::DeadlineExceeded, why).changed(Change::Partial)), out);
+        let reason = "QEMU runs but does not answer on QMP; its guest continues to run";
+        self.finish(Err(Failure::new(Code::DeadlineExceeded, reason).changed(Change::Partial)), out);
         self.enter(Phase::Running);
-        self.durable.reason = why.to_owned();
+        self.durable.reason = reason.to_owned();
     }
 
     pub(super) fn machine_running(&mut self, now: BootInstant, guest: Guest, out: &mut Vec<Effect>) {
@@ -69,8 +69,8 @@ impl System {
     /// is gone and must be restarted.
     pub(super) fn tick_running(&mut self, out: &mut Vec<Effect>) {
         match self.guest {
-            Some(Guest::Off { why }) => {
-                let reason = match why {
+            Some(Guest::Off { reason }) => {
+                let reason = match reason {
                     OffReason::ByGuest => ExitReason::GuestPoweroff,
                     OffReason::Reset => ExitReason::GuestReset,
                     OffReason::ByHost => return self.remove(AfterRemoval::Again, out),
@@ -122,13 +122,13 @@ impl System {
         if self.ends_with_node() {
             return self.keep_running(now);
         }
-        let why = format!(
+        let reason = format!(
             "the guest of system {name} did not power off within {} s and is still running; to stop it: acpctl system \
              stop {name}",
             timeout.as_secs(),
             name = self.name
         );
-        self.run_on(Failure::new(Code::DeadlineExceeded, why), out);
+        self.run_on(Failure::new(Code::DeadlineExceeded, reason), out);
     }
 
     /// Returns to the running state after a failed shutdown.

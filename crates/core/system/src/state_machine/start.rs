@@ -147,11 +147,11 @@ impl System {
             _ => None,
         };
         if let Some((what, unit, exit)) = ended {
-            let why = format!("{what} ended before the guest ran: {}", exit::describe(exit));
+            let reason = format!("{what} ended before the guest ran: {}", exit::describe(exit));
             let hint = format!("for details, see its log: acpctl service log {unit}@{}", self.uid.simple());
             let code = if exit.out_of_memory { Code::ResourceExhausted } else { Code::Unavailable };
             // QEMU did run, so another attempt would most likely fail in the same way.
-            let failure = Failure { retry: Retry::Never, ..Failure::new(code, format!("{why}; {hint}")) };
+            let failure = Failure { retry: Retry::Never, ..Failure::new(code, format!("{reason}; {hint}")) };
             self.remove(AfterRemoval::Undo(failure), out);
         }
     }

@@ -203,12 +203,12 @@ fn inputs(attempt: u32) -> Vec<(String, Input)> {
         Guest::Prelaunch,
         Guest::Running,
         Guest::Paused,
-        Guest::Off { why: OffReason::ByGuest },
-        Guest::Off { why: OffReason::Reset },
-        Guest::Off { why: OffReason::ByHost },
-        Guest::Gone { why: OffReason::ByGuest },
-        Guest::Gone { why: OffReason::Reset },
-        Guest::Gone { why: OffReason::ByHost },
+        Guest::Off { reason: OffReason::ByGuest },
+        Guest::Off { reason: OffReason::Reset },
+        Guest::Off { reason: OffReason::ByHost },
+        Guest::Gone { reason: OffReason::ByGuest },
+        Guest::Gone { reason: OffReason::Reset },
+        Guest::Gone { reason: OffReason::ByHost },
     ];
     inputs.extend(guests.map(|guest| (format!("machine {guest:?}"), Input::Machine(guest))));
     inputs.push(("declaration gone".into(), Input::SpecGone));

@@ -180,7 +180,7 @@ impl World {
             let guest = match &self.qemu {
                 None => Guest::Connecting,
                 Some(Qemu { end: Some((_, by_guest)), .. }) => {
-                    Guest::Gone { why: if *by_guest { OffReason::ByGuest } else { OffReason::ByHost } }
+                    Guest::Gone { reason: if *by_guest { OffReason::ByGuest } else { OffReason::ByHost } }
                 }
                 Some(Qemu { ran: true, .. }) => Guest::Running,
                 Some(_) => Guest::Prelaunch,

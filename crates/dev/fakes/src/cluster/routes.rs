@@ -6,16 +6,17 @@ use acp_base::{Failure, Name, Uid};
 use acp_core_cdb::{Changes, Event, Key, Publication, SlotReport, Spec, View, WatchFilter};
 use acp_io_daemon::{Router, Sink, boot_now, new_uid};
 use acp_wire_api::{
-    Method,
+    Empty, Method,
     cluster::{
-        Create, CreateRequest, Delete, DeleteReply, DeleteRequest, Get, GetReply, GetRequest, GetStatus, GiveSystem,
-        GiveSystemRequest, List, ListReply, ListRequest, Note, NoteRequest, Publish, PublishReply, PublishRequest,
-        Report, Status, Update, UpdateRequest, Watch, WatchChange, WatchEvent, WatchReply, WatchRequest, WriteReply,
+        AssignSystem, AssignSystemRequest, Create, CreateRequest, Delete, DeleteReply, DeleteRequest, Get, GetReply,
+        GetRequest, GetStatus, List, ListReply, ListRequest, Note, NoteRequest, Publish, PublishReply, PublishRequest,
+        Report, ReportPower, ReportPowerRequest, RequestPower, RequestPowerRequest, Status, Update, UpdateRequest,
+        Watch, WatchChange, WatchEvent, WatchReply, WatchRequest, WriteReply,
     },
 };
 use acp_wire_model::{
     Kind,
-    entry::{Action, FEATURE_LEVEL},
+    entry::{Action, FEATURE_LEVEL, PowerReport},
 };
 
 use super::{CLUSTER, ClusterStandIn};
@@ -35,15 +36,35 @@ impl ClusterStandIn {
             own.write::<Create>(uid, Action::Create { kind, name, uid, spec })
         });
         routes.once::<Update, _>(|own, call| {
-            let UpdateRequest { kind, uid, patch, if_version } = call.request;
-            own.write::<Update>(uid, Action::Update { kind, uid, patch, if_version })
+            let UpdateRequest { kind, uid, patch, runtime, if_version } = call.request;
+            own.write::<Update>(uid, Action::Update { kind, uid, patch, runtime, if_version })
         });
-        routes.once::<GiveSystem, _>(|own, call| {
-            let GiveSystemRequest { uid, to, version, why } = call.request;
-            own.write::<GiveSystem>(
+        routes.once::<AssignSystem, _>(|own, call| {
+            let AssignSystemRequest { uid, to, version, reason } = call.request;
+            own.write::<AssignSystem>(
                 uid,
-                Action::Move { system: uid, from: Self::NODE, to, version, term: None, replica: None, why },
+                Action::Move {
+                    system: uid,
+                    from: Self::NODE,
+                    to,
+                    version,
+                    term: None,
+                    replica: None,
+                    is_migration: true,
+                    reason,
+                },
             )
+        });
+        routes.once::<RequestPower, _>(|own, call| async move {
+            let RequestPowerRequest { name, intent } = call.request;
+            let system = own.object(Kind::System, &name).uid;
+            own.clone().write::<RequestPower>(system, Action::Power { system, intent, report: None }).await?;
+            Ok(own.object(Kind::System, &name).runtime.power.expect("the request was accepted"))
+        });
+        routes.once::<ReportPower, _>(|own, call| async move {
+            let ReportPowerRequest { uid, intent, observed } = call.request;
+            let report = Some(PowerReport { node: Self::NODE, observed });
+            own.write::<ReportPower>(uid, Action::Power { system: uid, intent, report }).await.map(|_reply| Empty {})
         });
         routes.once::<Delete, _>(|own, call| async move {
             let DeleteRequest { kind, uid } = call.request;
@@ -85,20 +106,20 @@ impl ClusterStandIn {
         };
         let database = self.database.lock();
         let (state, view) = (database.state(), database.get(request.kind, &key)?);
-        let view = view.within(request.here).ok_or_else(|| Failure::not_found("only other nodes report it"))?;
+        let view = view.within(request.local).ok_or_else(|| Failure::not_found("only other nodes report it"))?;
         let node = match view.record.as_ref().map(|record| &record.spec) {
             Some(Spec::System(system)) => state.find(Kind::Node, system.node.as_str()).map(|node| node.uid),
             _ => None,
         };
         let object = if request.uids { view.with_uids(state) } else { view }.to_object(boot_now());
-        Ok(GetReply { node, left_version: state.left_version(object.uid), index: state.index(), object })
+        Ok(GetReply { node, moved_at_version: state.moved_at_version(object.uid), index: state.index(), object })
     }
 
     fn list(&self, request: &ListRequest) -> ListReply {
         let kinds = request.kind.as_slice();
         let stale = self.extras.lock().stale.as_ref().map(|database| database.list(kinds));
         let views = stale.filter(|_| request.min_index.is_none()).unwrap_or_else(|| self.database.lock().list(kinds));
-        let views = views.into_iter().filter_map(|view| view.within(request.here));
+        let views = views.into_iter().filter_map(|view| view.within(request.local));
         ListReply { objects: views.map(|view| view.to_object(boot_now())).collect(), index: self.index() }
     }
 
@@ -116,7 +137,7 @@ impl ClusterStandIn {
             store_bytes: 0,
             stalled: String::new(),
             source: String::new(),
-            heard_ms: None,
+            contact_age_ms: None,
             degraded: String::new(),
             feature_level: FEATURE_LEVEL,
             anchor: 0,
@@ -142,7 +163,7 @@ impl ClusterStandIn {
     /// Sends the state, then each change.
     async fn watch(self, request: WatchRequest, sink: Sink<Watch>) -> Result<WatchReply, Failure> {
         let mut changed = self.changes();
-        let WatchRequest { kinds, without_stats, here, on_node, uids, .. } = request;
+        let WatchRequest { kinds, without_stats, local: here, on_node, uids, .. } = request;
         let filter = WatchFilter { kinds, without_stats, here, on_node: on_node.then_some(Self::NODE), uids };
         let event = |change, view: &View| WatchEvent { change, object: Some(view.to_object(boot_now())) };
         let (views, mut position) = self.database.lock().watch_state(&filter);

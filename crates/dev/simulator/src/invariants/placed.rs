@@ -22,8 +22,7 @@ pub(super) fn leases_match_assignment(world: &World) -> Result<(), String> {
 
 /// Checks that every system runs that should run, on any node.
 pub(super) fn all_run(world: &World, now: u64) -> Result<(), String> {
-    let is_to_run = |value: &serde_json::Value| value["floating"] == true && value["power"] == "on";
-    let systems = world.nodes[0].state.objects(Kind::System).filter(|record| is_to_run(&record.value));
+    let systems = world.nodes[0].state.objects(Kind::System).filter(|record| record.runtime.is_on());
     for record in systems {
         let runs = |node: &Node| node.running(now).any(|system| system == record.uid);
         if !world.nodes.iter().any(runs) {

@@ -78,7 +78,7 @@ fn lost() -> Failure {
 fn location(state: &State, system: Uid) -> Option<Location> {
     let record = state.get(system)?;
     let node = state.find(Kind::Node, record.value["node"].as_str()?)?.uid;
-    Some(Location { node, version: record.version, left_version: state.left_version(system) })
+    Some(Location { node, version: record.version, moved_at_version: state.moved_at_version(system) })
 }
 
 impl Node {
@@ -271,13 +271,22 @@ impl World {
         }
         if !end.is_asked {
             end.is_asked = true;
-            let (term, why) = (node.state.lease(system).map(|lease| lease.term), "asked".to_owned());
-            node.orders.push(Action::Move { system, from, to, version, term, replica: None, why });
+            let (term, reason) = (node.state.lease(system).map(|lease| lease.term), "asked".to_owned());
+            node.orders.push(Action::Move {
+                system,
+                from,
+                to,
+                version,
+                term,
+                replica: None,
+                is_migration: true,
+                reason,
+            });
             return None;
         }
         match location(&node.state, system) {
             Some(at) if at.version > version => {
-                let is_done = at.node == to && (to == from || at.left_version == version);
+                let is_done = at.node == to && (to == from || at.moved_at_version == version);
                 Some(if is_done { Ok(()) } else { Err(lost()) })
             }
             _ => (self.now >= end.since_ms + ORDER_MS).then(|| Err(lost())),
@@ -359,9 +368,9 @@ impl World {
         if self.nodes[here].mistake == Mistake::TakesAnyMemory {
             // The target accepts any entry that assigns the system to it.
             let is_here = near.node == uid_of(here);
-            return if is_here { Ok(Some(Location { left_version: version, ..near })) } else { Err(lost()) };
+            return if is_here { Ok(Some(Location { moved_at_version: version, ..near })) } else { Err(lost()) };
         }
-        if near.node == uid_of(here) && near.left_version == version {
+        if near.node == uid_of(here) && near.moved_at_version == version {
             return Ok(Some(near));
         }
         self.read(here, system)
@@ -384,7 +393,7 @@ impl World {
         };
         if node.mistake != Mistake::TakesAnyMemory {
             let at = self.read(here, system).ok()?;
-            if at.is_none_or(|at| at.node != uid_of(here) || at.left_version != version) {
+            if at.is_none_or(|at| at.node != uid_of(here) || at.moved_at_version != version) {
                 return Some(Err(lost()));
             }
         }

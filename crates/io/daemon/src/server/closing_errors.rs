@@ -2,7 +2,7 @@
 
 use std::{os::fd::OwnedFd, time::Duration};
 
-use acp_base::{Blame, Change, Code, Failure};
+use acp_base::{Change, Code, Failure, Party};
 use acp_io_varlink::{HeldMax, OutgoingReply, ReadError};
 use acp_wire_api::error;
 use tokio::time::timeout;
@@ -34,7 +34,7 @@ pub(super) fn unreadable(error: &ReadError) -> Option<Failure> {
         }
         ReadError::Malformed(_) => return Some(Failure::invalid(error.to_string())),
     };
-    Some(Failure::new(code, text).blame(Blame::Caller))
+    Some(Failure::new(code, text).responsible(Party::Caller))
 }
 
 /// Returns the error for the connection that is closed because the memory limit is exceeded.
@@ -44,7 +44,7 @@ pub(super) fn holds_too_much(max: HeldMax) -> Failure {
         "unfinished messages, calls and unread replies use more than {uid_bytes} bytes for this user or {total_bytes} \
          for all users: this connection uses the most and is closed"
     );
-    Failure::new(Code::ResourceExhausted, text).blame(Blame::Caller)
+    Failure::new(Code::ResourceExhausted, text).responsible(Party::Caller)
 }
 
 pub(super) fn too_late(method: &str) -> Failure {

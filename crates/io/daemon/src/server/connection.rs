@@ -140,8 +140,8 @@ impl Connection {
     /// Sends the reason for which the connection is being closed. The caller may not read it.
     async fn refuse_rest(&mut self, failure: &Failure) {
         metrics::counter!("acp_messages_refused_total").increment(1);
-        if let Some(unsaid) = self.shared.refusals.admit() {
-            tracing::info!(caller = self.caller.actor(), reason = %failure, unsaid, "message refused");
+        if let Some(omitted) = self.shared.refusals.admit() {
+            tracing::info!(caller = self.caller.actor(), reason = %failure, omitted, "message refused");
         }
         match timeout(REFUSAL_TIMEOUT, self.fail(failure)).await {
             Ok(Ok(())) => {}
@@ -221,9 +221,9 @@ impl Connection {
 
     fn admit(&self, call: &IncomingCall, route: &Route) -> Result<(), Failure> {
         self.caller.check(&call.method, route.access).inspect_err(|failure| {
-            if let Some(unsaid) = self.shared.refusals.admit() {
+            if let Some(omitted) = self.shared.refusals.admit() {
                 let (caller, method) = (self.caller.actor(), &call.method);
-                tracing::warn!(caller, method, reason = %failure, unsaid, "call refused");
+                tracing::warn!(caller, method, reason = %failure, omitted, "call refused");
             }
         })?;
         if call.context.id.len().max(call.context.by.len()) > REQUEST_ID_BYTES_MAX {
@@ -350,8 +350,8 @@ impl Connection {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_gone)) => Err(ConnectionClosed),
             Err(_elapsed) => {
-                if let Some(unsaid) = self.shared.refusals.admit() {
-                    tracing::info!(caller = self.caller.actor(), unsaid, "a caller that reads no replies was dropped");
+                if let Some(omitted) = self.shared.refusals.admit() {
+                    tracing::info!(caller = self.caller.actor(), omitted, "a caller that reads no replies was dropped");
                 }
                 Err(ConnectionClosed)
             }

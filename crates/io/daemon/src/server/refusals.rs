@@ -19,7 +19,7 @@ pub struct Refusals {
 struct State {
     began: Option<Instant>,
     lines: u32,
-    unsaid: u64,
+    omitted: u64,
 }
 
 impl Refusals {
@@ -35,11 +35,11 @@ impl Refusals {
             (state.began, state.lines) = (Some(now), 0);
         }
         if state.lines == LINES_MAX {
-            state.unsaid += 1;
+            state.omitted += 1;
             return None;
         }
         state.lines += 1;
-        Some(std::mem::take(&mut state.unsaid))
+        Some(std::mem::take(&mut state.omitted))
     }
 }
 

@@ -222,7 +222,7 @@ async fn a_stream_ends_with_its_last_reply_and_its_handler_with_its_caller() {
         kinds: vec![],
         cursor: Some(cursor.into()),
         without_stats: forever,
-        here: None,
+        local: None,
         on_node: false,
         uids: false,
     };
@@ -332,7 +332,7 @@ async fn idle_and_deaf_callers_hurt_nobody() {
 async fn a_drain_ends_everything() {
     let daemon = start();
     let request =
-        WatchRequest { kinds: vec![], cursor: None, without_stats: true, here: None, on_node: false, uids: false };
+        WatchRequest { kinds: vec![], cursor: None, without_stats: true, local: None, on_node: false, uids: false };
     let mut replies = daemon.context.client.service("sample").stream::<Watch>(request).await.expect("a stream");
     daemon.wait_watches(1).await;
     daemon.context.drain.cancel();

@@ -38,6 +38,7 @@ fn start_cluster(directory: &Path) -> (Context, PublishLog) {
             uid: Uid::from_u128(1),
             version: 1,
             spec: json!({}),
+            runtime: Default::default(),
             slots: vec![],
         };
         let put = WatchEvent { change: WatchChange::Put, object: Some(object) };

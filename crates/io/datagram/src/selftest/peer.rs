@@ -43,7 +43,7 @@ pub struct PeerReport {
     /// Time since when this path is used.
     pub mode_since: BootInstant,
     /// Whether the peer reports that it receives this node's multicast; false if there is no report.
-    pub hears: bool,
+    pub receives_multicast: bool,
     /// Whether this node receives the peer's multicast.
     pub is_heard: bool,
     /// Loss of the peer's last multicast probes, in permille.
@@ -152,7 +152,7 @@ impl Peer {
             peer,
             mode: self.sending.mode(),
             mode_since: self.sending.since(),
-            hears: self.sending.is_confirmed(now),
+            receives_multicast: self.sending.is_confirmed(now),
             is_heard: self.is_heard(now),
             multicast_loss_permille: self.arrivals.loss_permille(),
             unicast_loss_permille: self.outcomes.loss_permille(),

@@ -95,7 +95,7 @@ fn three_nodes_find_that_multicast_works_and_how_far_they_are_apart() {
         let reports = wait_for_async("multicast everywhere", Duration::from_secs(20), look).await.expect("it works");
         assert_eq!(reports.len(), 6);
         for report in reports {
-            assert_eq!((report.hears, report.is_heard), (true, true), "{report:?}");
+            assert_eq!((report.receives_multicast, report.is_heard), (true, true), "{report:?}");
             assert!(report.round_trip.is_some_and(|trip| trip < Duration::from_secs(1)), "{report:?}");
             // All nodes use the same clock. The difference is at most the duration of one turn of all three.
             assert!(report.clock_offset_millis.is_some_and(|offset| offset.abs() < 500), "{report:?}");

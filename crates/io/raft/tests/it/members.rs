@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use acp_dev_wait::{seen, wait_for_async};
-use acp_io_raft::{ChangeError, Former, FoundError, OpenError, Options, ProposeError, Raft, Role, TransferError};
+use acp_io_raft::{BootstrapError, ChangeError, Former, OpenError, Options, ProposeError, Raft, Role, TransferError};
 use rusqlite::Connection;
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ fn plain(options: Options) -> Options {
 #[tokio::test]
 async fn a_node_alone_is_a_group_and_stays_one() {
     let mut group = Group::of(20, 1, plain).await;
-    assert!(matches!(group.node(1).found(None).await, Err(FoundError::Founded(_))));
+    assert!(matches!(group.node(1).found(None).await, Err(BootstrapError::Founded(_))));
     assert_eq!(group.node(1).propose(b"one".to_vec()).await.expect("written"), 1);
     assert_eq!(group.node(1).propose(b"two".to_vec()).await.expect("written"), 2);
     let before = group.status(1);
@@ -84,7 +84,7 @@ async fn a_group_can_begin_with_an_image_after_the_old_one_is_forgotten() {
     let refused = group.node(1).propose(b"nobody's".to_vec()).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { leader: None })), "{refused:?}");
     let image = [&3_u64.to_le_bytes()[..], b"img"].concat();
-    assert!(matches!(group.node(1).found(Some(b"?".repeat(20))).await, Err(FoundError::Image(_))));
+    assert!(matches!(group.node(1).found(Some(b"?".repeat(20))).await, Err(BootstrapError::Image(_))));
     group.node(1).found(Some(image)).await.expect("founded");
     assert_eq!(group.node(1).propose(b"new".to_vec()).await.expect("written"), 2);
     assert_eq!(*lock(&group.applied[&1]), [b"img".to_vec(), b"new".to_vec()]);

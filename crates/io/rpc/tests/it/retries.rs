@@ -125,7 +125,7 @@ async fn a_conversation_that_is_half_over_is_not_used_again() {
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let (answered, is_answered) = std::sync::mpsc::channel();
     let agent = std::thread::spawn(move || {
-        let open = json!({ "parameters": OpenReply { node: "n2".into(), here: false, hops: Vec::new() } });
+        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new() } });
         let mut half_over = Vec::new();
         for _ in 0..2 {
             let (mut stream, _address) = listener.accept().expect("called");
@@ -153,7 +153,7 @@ async fn a_stream_of_answers_is_asked_for_again_before_the_first_and_not_after_i
     let folder = tempfile::tempdir().expect("a folder");
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let agent = std::thread::spawn(move || {
-        let open = json!({ "parameters": OpenReply { node: "n2".into(), here: false, hops: Vec::new() } });
+        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new() } });
         for answer in [None, Some(json!({ "objects": [], "index": 7 }))] {
             let (mut stream, _address) = listener.accept().expect("called");
             let mut reader = BufReader::new(stream.try_clone().expect("cloned"));
@@ -167,7 +167,7 @@ async fn a_stream_of_answers_is_asked_for_again_before_the_first_and_not_after_i
         }
     });
     let client = Client::new(folder.path()).on(Some(&name("n2")));
-    let list = ListRequest { kind: None, selectors: Vec::new(), min_index: None, here: None };
+    let list = ListRequest { kind: None, selectors: Vec::new(), min_index: None, local: None };
     let mut replies = client.service("cluster").stream::<List>(list).await.expect("sent");
     assert_eq!(replies.next().await.expect("a reply").expect("of the second one").index, 7);
     let cut = replies.next().await.expect("an error").expect_err("what was answered is not answered again");
@@ -181,7 +181,7 @@ async fn a_stream_and_an_upgrade_that_were_not_sent_are_begun_again() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = UnixListener::bind(folder.path().join("agent.sock")).expect("bound");
     let agent = std::thread::spawn(move || {
-        let open = json!({ "parameters": OpenReply { node: "n2".into(), here: false, hops: Vec::new() } });
+        let open = json!({ "parameters": OpenReply { node: "n2".into(), local: false, hops: Vec::new() } });
         let mut kept = Vec::new();
         for answer in [None, Some(json!({ "objects": [], "index": 7 })), None, Some(json!({}))] {
             let (mut stream, _address) = listener.accept().expect("called");
@@ -199,7 +199,7 @@ async fn a_stream_and_an_upgrade_that_were_not_sent_are_begun_again() {
         }
     });
     let client = Client::new(folder.path()).on(Some(&name("n2")));
-    let list = ListRequest { kind: None, selectors: Vec::new(), min_index: None, here: None };
+    let list = ListRequest { kind: None, selectors: Vec::new(), min_index: None, local: None };
     let mut replies = client.service("cluster").stream::<List>(list).await.expect("the second time");
     assert_eq!(replies.next().await.expect("a reply").expect("listed").index, 7);
     let measure = MeasureRequest { send_bytes: 0, receive_bytes: 0 };

@@ -99,7 +99,7 @@ pub struct ImportOptions {
     /// Whether the content of the disks stays unchanged. Otherwise, a Linux guest gets a udev rule that keeps the names of
     /// its network interfaces.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub untouched: bool,
+    pub keep_guest_unchanged: bool,
 }
 
 /// Network for interfaces of an imported machine.

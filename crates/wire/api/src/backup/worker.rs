@@ -114,7 +114,7 @@ pub struct StoredBackup {
     pub node: String,
     /// Effort of this backup.
     #[serde(default)]
-    pub effort: BackupEffort,
+    pub statistics: BackupEffort,
     /// Why its time cannot be trusted, as a sentence; empty if it can.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub warning: String,

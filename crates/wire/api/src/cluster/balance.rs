@@ -44,7 +44,7 @@ pub struct NodeLoad {
     pub memory_percent: u64,
 }
 
-/// A migration in a plan. To carry it out, pass `system`, `to` and `why` to the method that moves a system.
+/// A migration in a plan. To carry it out, pass `system`, `to` and `reason` to the method that moves a system.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BalanceMove {
@@ -55,7 +55,7 @@ pub struct BalanceMove {
     /// The target node.
     pub to: Name,
     /// The reason, as a sentence.
-    pub why: String,
+    pub reason: String,
     /// Memory to copy; 0 if the system is off.
     pub memory_bytes: ByteSize,
     /// Size of the disks to copy; 0 for a floating system.

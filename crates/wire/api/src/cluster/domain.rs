@@ -19,7 +19,7 @@ pub struct Domain {
     pub address: Option<String>,
     /// Why it has no sockets, no multicast socket or no key; empty if there is no problem.
     #[serde(default)]
-    pub trouble: String,
+    pub problem: String,
     /// Number of the group key that it encrypts with; absent: it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<u32>,
@@ -31,9 +31,9 @@ pub struct Domain {
     /// Slots of its own services.
     pub own_slots: u64,
     /// Slots of other nodes that it holds, including those deleted recently.
-    pub heard_slots: u64,
+    pub remote_slots: u64,
     /// Size of their values in bytes.
-    pub heard_bytes: u64,
+    pub remote_bytes: u64,
     /// How reliable its own failure detection is, from 0 (best) to 8 (worst).
     pub health: u8,
     /// Datagrams that it has rejected since it received keys, by reason.
@@ -100,13 +100,13 @@ pub struct DomainPeer {
     /// Address that datagrams are sent to.
     pub address: String,
     /// How datagrams are sent to it.
-    pub way: DatagramRoute,
+    pub route: DatagramRoute,
     /// Duration of this state in milliseconds.
-    pub way_for_ms: u64,
+    pub route_age_ms: u64,
     /// Whether it reports that it receives this node's multicast.
-    pub hears: bool,
+    pub receives_multicast: bool,
     /// Whether this node receives its multicast.
-    pub is_heard: bool,
+    pub is_multicast_received: bool,
     /// Its lost multicast probes, per thousand.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub multicast_loss_permille: Option<u32>,
@@ -126,7 +126,7 @@ pub struct DomainPeer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_for_ms: Option<u64>,
     /// Whether all its known slots are here.
-    pub is_whole: bool,
+    pub is_synced: bool,
     /// Number of its slots that are held here.
     pub slots: u64,
     /// State of the node according to the ring; absent: no contact, or it is in another ring.

@@ -65,7 +65,7 @@ pub struct Failover {
     pub systems: Vec<FloatingSystem>,
     /// Nodes that have not been heard since failover was disabled. Their systems start elsewhere when the nodes are
     /// back, or when an operator confirms that they are off.
-    pub unheard: Vec<UnheardNode>,
+    pub unreachable: Vec<UnheardNode>,
 }
 
 /// A floating system that should run.

@@ -82,9 +82,9 @@ pub struct Drain {
     /// retried when something has changed.
     pub observed: u64,
     /// Systems that are being migrated, or would be.
-    pub goes: Vec<PlannedMove>,
+    pub migrations: Vec<PlannedMove>,
     /// Systems that cannot be migrated.
-    pub stays: Vec<RemainingSystem>,
+    pub unmovable: Vec<RemainingSystem>,
 }
 
 /// A system that does not leave its node.
@@ -94,7 +94,7 @@ pub struct RemainingSystem {
     /// The system.
     pub system: Name,
     /// The reason, as a sentence.
-    pub why: String,
+    pub reason: String,
     /// Whether it runs or should run.
     pub is_on: bool,
 }
@@ -114,11 +114,11 @@ pub struct PlanRebootRequest {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RebootPlan {
     /// Systems that would be migrated.
-    pub goes: Vec<PlannedMove>,
+    pub migrations: Vec<PlannedMove>,
     /// Running systems that would be shut down with the host, and start again with it.
-    pub stops: Vec<Name>,
+    pub shutdowns: Vec<Name>,
     /// Running systems that should be migrated but cannot. The request needs `stop`.
-    pub stays: Vec<RemainingSystem>,
+    pub unmovable: Vec<RemainingSystem>,
     /// Why the cluster cannot do without the node. The request needs `force`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_quorum: Option<String>,
@@ -126,6 +126,6 @@ pub struct RebootPlan {
 
 impl std::fmt::Display for RemainingSystem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "system {} stays: {}", self.system, self.why)
+        write!(f, "system {} stays: {}", self.system, self.reason)
     }
 }

@@ -41,7 +41,7 @@ pub struct PastMove {
     /// The new node.
     pub to: String,
     /// The reason, as a sentence.
-    pub why: String,
+    pub reason: String,
 }
 
 /// A node as a candidate for a system.
@@ -54,7 +54,7 @@ pub struct RankedNode {
     pub fits: bool,
     /// Its load with the system, or the reason why it cannot run it; continues a sentence that starts with the node's
     /// name.
-    pub why: String,
+    pub reason: String,
 }
 
 /// See [`WhatIf`](super::WhatIf).
@@ -81,9 +81,9 @@ pub struct Outcome {
     /// The change, for example `lose n3`.
     pub change: String,
     /// Systems that would move to other nodes.
-    pub goes: Vec<PlannedMove>,
+    pub migrations: Vec<PlannedMove>,
     /// Systems that no node can run, grouped by reason.
-    pub stays: Vec<UnplaceableSystems>,
+    pub unmovable: Vec<UnplaceableSystems>,
 }
 
 /// A system that moves to another node.
@@ -103,16 +103,16 @@ pub struct UnplaceableSystems {
     /// The systems.
     pub systems: Vec<Name>,
     /// The reason, as a sentence.
-    pub why: String,
+    pub reason: String,
     /// Whether they are meant to wait for the lost node, because they are pinned or have low priority.
     #[serde(default)]
     pub may_wait: bool,
 }
 
-/// See [`super::GiveSystem`].
+/// See [`super::AssignSystem`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct GiveSystemRequest {
+pub struct AssignSystemRequest {
     /// The system.
     pub uid: Uid,
     /// The target node.
@@ -120,5 +120,5 @@ pub struct GiveSystemRequest {
     /// Expected version of the system. If it differs, the call fails with `Conflict`.
     pub version: u64,
     /// Reason, for the log.
-    pub why: String,
+    pub reason: String,
 }

@@ -97,7 +97,7 @@ pub struct ObjectPlan {
     /// Changes that a running system only gets with its next start, for example `memory`.
     pub restart: Vec<String>,
     /// Data that the object would lose, as phrases.
-    pub loses: Vec<String>,
+    pub data_loss: Vec<String>,
 }
 
 /// A field that would change.

@@ -105,7 +105,7 @@ pub struct JoinLogReply {
     /// Current log index of the replica.
     pub index: u64,
     /// Number of this node's objects that were declared in the new log.
-    pub taken: u64,
+    pub accepted: u64,
     /// Objects that could not be declared, as sentences. Their guests continue as orphans.
     pub orphans: Vec<String>,
 }

@@ -20,7 +20,7 @@ pub struct WatchRequest {
     pub without_stats: bool,
     /// As in [`GetRequest`](super::GetRequest).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub here: Option<bool>,
+    pub local: Option<bool>,
     /// Leaves out declared objects that are not on this node. If one moves to another node, it is reported as deleted.
     /// Deletions of objects on other nodes may be reported too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -6,7 +6,7 @@ use acp_base::{Name, Uid};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use super::{Judgement, Member, MemberLiveness, Verdict};
+use super::{Liveness, Member, MemberLiveness, Verdict};
 
 /// Filter for nodes. All given conditions must match. See [`ListNodes`](super::ListNodes) and
 /// [`WatchNodes`](super::WatchNodes).
@@ -43,7 +43,7 @@ pub struct NodePresence {
     /// Verdict of the leader with its reason; absent: the member is parked, or there is no leader with enough
     /// information.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub judged: Option<Judgement>,
+    pub liveness: Option<Liveness>,
     /// Duration of this state in milliseconds; absent: it was not seen since the hub started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<u64>,
@@ -83,9 +83,9 @@ pub struct NodeEvent {
 #[zlink(rename_all = "snake_case")]
 pub enum NodeChange {
     /// The node is new in the list: it has joined, or it matches the filter now.
-    Came,
+    Added,
     /// The node has left the list.
-    Went,
+    Removed,
     /// A controller hears the node again.
     Online,
     /// No controller hears the node any more.
@@ -100,10 +100,10 @@ impl NodeEvent {
     pub fn between(before: &BTreeMap<Uid, NodePresence>, now: &BTreeMap<Uid, NodePresence>) -> Vec<Self> {
         let told = |change, node: &NodePresence| Self { change, node: node.clone() };
         let went =
-            before.iter().filter(|(uid, _)| !now.contains_key(uid)).map(|(_, node)| told(NodeChange::Went, node));
+            before.iter().filter(|(uid, _)| !now.contains_key(uid)).map(|(_, node)| told(NodeChange::Removed, node));
         let mut events: Vec<Self> = went.collect();
         for (uid, node) in now {
-            let changes = before.get(uid).map_or_else(|| vec![NodeChange::Came], |known| changes(known, node));
+            let changes = before.get(uid).map_or_else(|| vec![NodeChange::Added], |known| changes(known, node));
             events.extend(changes.into_iter().map(|change| told(change, node)));
         }
         events.sort_by(|a, b| (&a.node.node.name, a.change).cmp(&(&b.node.node.name, b.change)));
@@ -125,7 +125,7 @@ fn changes(before: &NodePresence, now: &NodePresence) -> Vec<NodeChange> {
 /// Returns the state to show. Without enough information, or in doubt whether a node is gone, it depends on its
 /// presence alone.
 fn standing(node: &NodePresence) -> MemberLiveness {
-    match node.judged.as_ref().map(|judged| judged.standing) {
+    match node.liveness.as_ref().map(|judged| judged.state) {
         None | Some(MemberLiveness::Online) if node.online => MemberLiveness::Online,
         None | Some(MemberLiveness::Online) => MemberLiveness::Unknown,
         Some(other) => other,

@@ -74,7 +74,7 @@ pub struct NodePlan {
     /// Effects, as sentences.
     pub effects: Vec<String>,
     /// Obstacles, as sentences; empty: the change is possible.
-    pub clashes: Vec<String>,
+    pub obstacles: Vec<String>,
 }
 
 /// See [`RequestJoin`](super::RequestJoin).
@@ -101,7 +101,7 @@ pub enum JoinOutcome {
     /// An operator has rejected it.
     Rejected,
     /// Nobody answered in time.
-    Unanswered,
+    TimedOut,
     /// The cluster does not accept requests.
     Disabled,
 }
@@ -134,7 +134,7 @@ pub struct PendingJoinRequest {
     /// The SHA-256 of its public key in hexadecimal digits. The node shows the same to its operator.
     pub fingerprint: String,
     /// Time of the request, in milliseconds since the Unix epoch.
-    pub asked_ms: u64,
+    pub requested_ms: u64,
     /// When the request expires, in milliseconds since the Unix epoch.
     pub until_ms: u64,
 }

@@ -7,10 +7,10 @@ use zlink::introspect::Type;
 
 use crate::cluster::ControllerKey;
 
-/// See [`Found`](super::Found).
+/// See [`Bootstrap`](super::Found).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
 #[serde(deny_unknown_fields)]
-pub struct FoundRequest {
+pub struct BootstrapRequest {
     /// This node's id.
     pub node: Uid,
     /// This node's name.
@@ -20,9 +20,9 @@ pub struct FoundRequest {
     pub image: Option<String>,
 }
 
-/// See [`Found`](super::Found).
+/// See [`Bootstrap`](super::Found).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Type)]
-pub struct FoundReply {
+pub struct BootstrapReply {
     /// The cluster.
     pub cluster: Uid,
     /// Epoch as `<number>-<id>`.
@@ -138,7 +138,7 @@ pub struct QuorumStatus {
     /// Last log index that this hub has applied.
     pub applied: u64,
     /// Maximum number of voters.
-    pub wanted: u32,
+    pub max_voters: u32,
     /// Current and future voters, in the order of their names.
     pub voters: Vec<VoterStatus>,
 }
@@ -155,10 +155,10 @@ pub struct VoterStatus {
     pub role: String,
     /// Number of log entries that it is behind; absent: unknown, because only the leader knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub behind: Option<u64>,
+    pub lag_entries: Option<u64>,
     /// Time since the leader last heard it, in milliseconds; absent: unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub heard_ms: Option<u64>,
+    pub contact_age_ms: Option<u64>,
 }
 
 /// See [`Transfer`](super::Transfer).
@@ -188,7 +188,7 @@ pub struct UpgradePlan {
     /// Feature level after the upgrade; the same if there is none.
     pub to: u32,
     /// Obstacles, as sentences.
-    pub clashes: Vec<String>,
+    pub obstacles: Vec<String>,
     /// New features, as sentences.
     pub effects: Vec<String>,
 }

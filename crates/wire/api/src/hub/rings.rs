@@ -42,9 +42,9 @@ pub enum RingStateKind {
 /// Verdict of the leader about a member, based on its session, the reports of its ring, and a direct call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub struct Judgement {
+pub struct Liveness {
     /// The state of the member.
-    pub standing: MemberLiveness,
+    pub state: MemberLiveness,
     /// Duration of this state in milliseconds.
     pub for_ms: u64,
     /// The evidence, as a sentence.

@@ -27,7 +27,7 @@ pub struct RenewSessionRequest {
     pub wanted: Vec<Uid>,
     /// Held leases whose guests keep running without a renewal, because failover is disabled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub resting: Vec<Uid>,
+    pub unrenewed: Vec<Uid>,
     /// Leases that it returns, because their systems no longer run here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub released: Vec<HeldLease>,

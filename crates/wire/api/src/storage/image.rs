@@ -108,7 +108,7 @@ pub struct KnownImage {
     /// Its name.
     pub name: Name,
     /// Short description.
-    pub about: String,
+    pub description: String,
     /// Its URL.
     pub url: String,
 }

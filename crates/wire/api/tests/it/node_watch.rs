@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use acp_base::Uid;
-use acp_wire_api::hub::{Judgement, Member, MemberLiveness, NodeChange, NodeEvent, NodePresence, Verdict};
+use acp_wire_api::hub::{Liveness, Member, MemberLiveness, NodeChange, NodeEvent, NodePresence, Verdict};
 
 fn seen(number: u128, online: bool) -> (Uid, NodePresence) {
     let node = Member {
@@ -19,7 +19,7 @@ fn seen(number: u128, online: bool) -> (Uid, NodePresence) {
         joined_ms: 0,
     };
     let verdict = if online { Verdict::Online } else { Verdict::Offline };
-    (node.uid, NodePresence { node, online, verdict, judged: None, for_ms: Some(1) })
+    (node.uid, NodePresence { node, online, verdict, liveness: None, for_ms: Some(1) })
 }
 
 #[test]
@@ -31,28 +31,29 @@ fn each_difference_is_told_and_nothing_else() {
     let events = NodeEvent::between(&before, &now);
     let told: Vec<_> = events.iter().map(|event| (event.node.node.name.as_str(), event.change)).collect();
     let expected = [
-        ("n2", NodeChange::Went),
+        ("n2", NodeChange::Removed),
         ("n3", NodeChange::Online),
         ("n4", NodeChange::Offline),
         ("n4", NodeChange::Changed),
-        ("n5", NodeChange::Came),
+        ("n5", NodeChange::Added),
     ];
     assert_eq!(told, expected);
     assert_eq!(NodeEvent::between(&now, &now), []);
-    let judged = |standing, for_ms| Some(Judgement { standing, for_ms, evidence: for_ms.to_string() });
+    let judged = |state, for_ms| Some(Liveness { state, for_ms, evidence: for_ms.to_string() });
     let isolated = BTreeMap::from(
-        [seen(1, true)].map(|(uid, node)| (uid, NodePresence { judged: judged(MemberLiveness::Isolated, 1), ..node })),
+        [seen(1, true)]
+            .map(|(uid, node)| (uid, NodePresence { liveness: judged(MemberLiveness::Isolated, 1), ..node })),
     );
     let before = BTreeMap::from([seen(1, true)]);
     assert_eq!(NodeEvent::between(&before, &isolated)[0].change, NodeChange::Changed);
     let later = isolated
         .clone()
         .into_iter()
-        .map(|(uid, node)| (uid, NodePresence { judged: judged(MemberLiveness::Isolated, 2), ..node }));
+        .map(|(uid, node)| (uid, NodePresence { liveness: judged(MemberLiveness::Isolated, 2), ..node }));
     assert_eq!(NodeEvent::between(&isolated, &later.collect()), [], "for how long is no change");
     let learned = before
         .clone()
         .into_iter()
-        .map(|(uid, node)| (uid, NodePresence { judged: judged(MemberLiveness::Online, 1), ..node }));
+        .map(|(uid, node)| (uid, NodePresence { liveness: judged(MemberLiveness::Online, 1), ..node }));
     assert_eq!(NodeEvent::between(&before, &learned.collect()), [], "nor that it is certain now");
 }

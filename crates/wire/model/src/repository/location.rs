@@ -214,8 +214,8 @@ mod tests {
             "sftp:u@nas:0/backup",
             "sftp:nas/backup",
         ] {
-            let why = text.parse::<Location>().expect_err(text);
-            assert!(!why.contains("hunter2"), "{why}");
+            let reason = text.parse::<Location>().expect_err(text);
+            assert!(!reason.contains("hunter2"), "{reason}");
         }
         let bucket: Location = "s3:https://nas/b".parse().expect("a bucket");
         assert!(bucket.check_login(Some("key:a/b:c\n")).is_ok());

@@ -40,9 +40,9 @@ impl<'de> serde::Deserialize<'de> for Secret {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match String::deserialize(deserializer)? {
             text if text == CONCEALED => {
-                let why =
+                let reason =
                     "*** is shown in place of a secret: give the secret itself, or leave the field out of a change";
-                Err(serde::de::Error::custom(why))
+                Err(serde::de::Error::custom(reason))
             }
             text => Ok(Self(text)),
         }

@@ -60,9 +60,6 @@ pub struct DiskSpec {
     /// Pool to which `system move-disk` is copying the volume. Only the move changes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving_to: Option<Name>,
-    /// Pool with a copy of the volume that a move still has to delete. Unset it if that pool is lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub leftover_in: Option<Name>,
 }
 
 impl DiskSpec {
@@ -83,7 +80,7 @@ impl DiskSpec {
 
     /// Returns the pool and the name of the second copy of its volume, which exists during a move.
     pub fn second_place(&self) -> Option<(&Name, &Name)> {
-        self.moving_to.as_ref().or(self.leftover_in.as_ref()).zip(self.volume.as_ref())
+        self.moving_to.as_ref().zip(self.volume.as_ref())
     }
 
     /// Returns the places of both copies.
@@ -94,7 +91,7 @@ impl DiskSpec {
     /// Returns the disk without the fields that record the progress of a restore or a move.
     #[must_use]
     pub fn without_progress(&self) -> Self {
-        Self { restoring: None, moving_to: None, leftover_in: None, ..self.clone() }
+        Self { restoring: None, moving_to: None, ..self.clone() }
     }
 
     /// Returns the owner to record for its volume.
@@ -118,7 +115,7 @@ pub struct VolumeOwner {
     pub system: Uid,
     /// The image or snapshot that the disk was created from; empty: none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub made_from: String,
+    pub origin: String,
     /// Whether the kernel of a node may mount the volume and its snapshots for a container: storage has created the file
     /// system, and no virtual machine has had it since. An admin can also vouch for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -128,7 +125,7 @@ pub struct VolumeOwner {
 impl VolumeOwner {
     /// Returns the owner of a volume that is created from this image or snapshot.
     pub fn new(system: Uid, image: Option<&Name>, snapshot: Option<&FrozenVolume>) -> Self {
-        let made_from = snapshot.map(ToString::to_string).or_else(|| image.map(ToString::to_string));
-        Self { system, made_from: made_from.unwrap_or_default(), has_files: false }
+        let origin = snapshot.map(ToString::to_string).or_else(|| image.map(ToString::to_string));
+        Self { system, origin: origin.unwrap_or_default(), has_files: false }
     }
 }

@@ -1,10 +1,72 @@
 //! Settings that only virtual machines have.
 
-use acp_base::ByteSize;
+use acp_base::{ByteSize, Name};
 use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
-use super::{SlotNumber, SystemSpec};
+use super::{CloudSpec, QueueCount, SlotNumber, SystemSpec};
+use crate::{cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineType, resource::BoundedU32};
+
+/// Settings of a virtual machine.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct VmSpec {
+    /// Whether a running virtual machine gets more processors and memory at once, up to four times those at its start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hotplug: bool,
+    /// Whether the memory of a virtual machine consists of huge pages of 2 MiB, which its host must have reserved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hugepages: bool,
+    /// Number of NUMA nodes and sockets in a virtual machine that is larger than one NUMA node of its host. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub numa_nodes: Option<BoundedU32<1, 8>>,
+    /// Number of queues of each virtio network card, so that several processors handle its packets. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nic_queues: Option<QueueCount>,
+    /// Operating system. A new system with `windows` gets UEFI, Secure Boot, a TPM, a local clock, 2 processors, 4 GiB,
+    /// and devices that need no additional drivers. Default: `linux`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub os: Option<Os>,
+    /// Firmware. Default: `uefi` if its image or Secure Boot needs it, otherwise `bios`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firmware: Option<Firmware>,
+    /// Whether UEFI starts only signed boot loaders. Default: no, except for Windows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secure_boot: Option<bool>,
+    /// Whether it has a TPM 2.0, whose state is kept with its boot disk. Default: no, except for Windows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tpm: Option<bool>,
+    /// Machine type, that is, the version of the virtual hardware. Default: the newest one that the node's QEMU
+    /// supports when the system is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<MachineType>,
+    /// CPU model: `x86-64-v2`, `x86-64-v3`, `x86-64-v4`, or `host` for all features of its node, such as nested
+    /// virtualization. Default: the best one that all its possible nodes support when the system is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_model: Option<CpuModel>,
+    /// Features in addition to the CPU model, such as `vmx` (Intel) or `svm` (AMD) for nested virtualization.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cpu_features: Vec<CpuFeature>,
+    /// Time of the hardware clock: `utc`, or `local` for Windows. Default: `utc`, or `local` with a time zone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock: Option<Clock>,
+    /// Time zone of a local hardware clock, like `Europe/Oslo`. Default: the one of the node that starts the system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// Whether it has a watchdog device, which resets a guest that hangs. The guest must enable the device.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub watchdog: bool,
+    /// ISO image in its CD drive. The system boots from it if it cannot boot from its disks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cd: Option<Name>,
+    /// Whether it tries its CD drive before its disks, for example to boot a rescue system.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub boot_from_cd: bool,
+    /// Configuration for cloud-init in the guest, for example SSH keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloud_init: Option<CloudSpec>,
+}
 
 /// Firmware of a virtual machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Type)]
@@ -58,17 +120,17 @@ impl SystemSpec {
 
     /// Memory of the guest that consists of huge pages: all or nothing.
     pub const fn huge_memory(&self) -> ByteSize {
-        if self.hugepages { self.memory_bytes } else { ByteSize(0) }
+        if self.vm.hugepages { self.memory_bytes } else { ByteSize(0) }
     }
 
     /// Memory of the guest that does not consist of huge pages.
     pub const fn normal_memory(&self) -> ByteSize {
-        if self.hugepages { ByteSize(0) } else { self.memory_bytes }
+        if self.vm.hugepages { ByteSize(0) } else { self.memory_bytes }
     }
 
     /// Returns the number of NUMA nodes of the guest.
     pub fn numa_nodes(&self) -> u32 {
-        self.numa_nodes.unwrap_or_default().get()
+        self.vm.numa_nodes.unwrap_or_default().get()
     }
 
     /// Returns whether it has a vhost-user interface.
@@ -87,22 +149,22 @@ impl SystemSpec {
 
     /// Whether its guest is Windows.
     pub fn is_windows(&self) -> bool {
-        self.os == Some(Os::Windows)
+        self.vm.os == Some(Os::Windows)
     }
 
     /// Returns the firmware.
     pub fn firmware(&self) -> Firmware {
-        self.firmware.unwrap_or_default()
+        self.vm.firmware.unwrap_or_default()
     }
 
     /// Whether its firmware starts only signed programs.
     pub fn has_secure_boot(&self) -> bool {
-        self.secure_boot == Some(true)
+        self.vm.secure_boot == Some(true)
     }
 
     /// Whether it has a TPM.
     pub fn has_tpm(&self) -> bool {
-        self.tpm == Some(true)
+        self.vm.tpm == Some(true)
     }
 
     /// Whether it uses UEFI variables or a TPM, which must match the content of its boot disk.

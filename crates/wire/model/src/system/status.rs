@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use zlink::introspect::Type;
 
 /// Whether a system should run. For a pinned system, its node decides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Type)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Type)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 #[zlink(rename_all = "snake_case")]
@@ -94,13 +94,13 @@ pub struct SystemStatus {
     pub reason: String,
     /// The field of the spec that causes the problem, for example `memory_bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub about: Option<String>,
-    /// Latest version of the spec whose disks exist, or cannot be created for the reason in `trouble`.
+    pub problem_field: Option<String>,
+    /// Latest version of the spec whose disks exist, or cannot be created for the reason in `problem`.
     #[serde(default)]
     pub observed: u64,
     /// Problem with its disks, as a sentence; empty if there is none.
     #[serde(default)]
-    pub trouble: String,
+    pub problem: String,
     /// Changes that take effect with the next start, for example `memory` or `disk data`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<String>,
@@ -127,6 +127,9 @@ pub struct SystemStatus {
     /// For a running container: whether its health check passes. Without a check: whether its program has run for 2 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<bool>,
+    /// Whether a container is on hold: it runs without its program.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     /// Number of times that the guest or the program of the container has restarted by itself, since the last start.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u32,

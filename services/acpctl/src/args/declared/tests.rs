@@ -27,7 +27,10 @@ fn flags_become_the_fields_of_a_spec() {
     );
     assert_eq!(spec("mapping set m --device n1=a --device n1=b,c"), json!({"devices": {"n1": ["a", "b", "c"]}}));
     assert_eq!(spec("pool set fast --provision-max 200%"), json!({"provision_max_percent": 200}));
-    assert_eq!(spec("system set db --cpu-max 150% --balance=no"), json!({"cpu_max_percent": 150, "balance": false}));
+    assert_eq!(
+        spec("system set db --cpu-max 150% --balance=no"),
+        json!({"cpu_max_percent": 150, "placement": {"balance": false}})
+    );
     assert_eq!(
         spec("network set lan --nat=no --dhcp --unset nodes"),
         json!({"nat": false, "dhcp": true, "nodes": null})

@@ -14,7 +14,9 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use acp_base::{Failure, Name};
 use acp_wire_model::{
-    Kind, Object, merge,
+    Kind, Object,
+    container::UNFILLED,
+    merge,
     notes::{NOTES, Notes},
     resource::KindInfo,
 };
@@ -27,9 +29,6 @@ use crate::{
     args::ApplyArgs,
     commands::container::image::{NewImage, Reference},
 };
-
-/// Tag of a container whose disks still lack their first content. Its value lists them.
-pub(super) const UNFILLED: &str = "unfilled";
 
 /// Keys of a service that are translated.
 const TRANSLATED: &str = "image build pull_policy command entrypoint environment env_file user working_dir hostname \
@@ -116,7 +115,7 @@ struct Translator<'a> {
 /// Everything that cannot be translated, one line for each.
 pub(super) fn translate(project: &Project, cluster: &Cluster, args: &ApplyArgs) -> Result<Stack, Failure> {
     let settings =
-        Settings::read(&project.document["x-acp"]).map_err(|why| Failure::invalid(format!("x-acp: {why}")))?;
+        Settings::read(&project.document["x-acp"]).map_err(|reason| Failure::invalid(format!("x-acp: {reason}")))?;
     let usual = project.variables.get("COMPOSE_PROFILES").filter(|_| args.profile.is_empty());
     let given = args.profile.iter().chain(usual).flat_map(|list| list.split(','));
     let is_selected = |service: &Value| {
@@ -136,7 +135,7 @@ pub(super) fn translate(project: &Project, cluster: &Cluster, args: &ApplyArgs) 
         let unknown = entries(service).filter_map(|(key, value)| translator.check_key(name, key, value).err());
         let mut reasons: Vec<String> = unknown.collect();
         reasons.extend(translator.service(name, service).err());
-        refused.extend(reasons.into_iter().map(|why| format!("service {name}: {why}")));
+        refused.extend(reasons.into_iter().map(|reason| format!("service {name}: {reason}")));
     }
     if refused.is_empty() {
         return Ok(translator.stack);
@@ -287,7 +286,7 @@ impl Translator<'_> {
             spec[NOTES]["description"] = json!(format!("{ORIGIN}{directory}"));
         }
         self.program(key, service, &mut spec)?;
-        self.dependencies(key, service, &mut spec).map_err(|why| format!("depends_on: {why}"))?;
+        self.dependencies(key, service, &mut spec).map_err(|reason| format!("depends_on: {reason}"))?;
         self.nics(key, service, &mut spec)?;
         let content = self.mounts(key, service, old.as_ref(), &mut spec)?;
         if entries(&service["labels"]).any(|(label, _value)| label.starts_with("traefik.")) {

@@ -21,7 +21,7 @@ use super::yaml;
 const DEPTH_MAX: usize = 8;
 
 /// Keys that `show` prints in addition to kind, name and spec. They are ignored.
-const IGNORED_KEYS: [&str; 7] = ["uid", "version", "status", "stats", "reporter", "age_ms", "may"];
+const IGNORED_KEYS: [&str; 8] = ["uid", "version", "runtime", "status", "stats", "reporter", "age_ms", "may"];
 
 /// The specs in the files, by kind and name.
 pub(super) type DesiredObjects = BTreeMap<(Kind, Name), Value>;
@@ -57,7 +57,7 @@ fn include_files(kind: Kind, spec: &mut Value, directory: &Path) -> Result<Vec<S
         let path = directory.join(path);
         let text = fs::read_to_string(&path).map_err(|error| unreadable(&path, &error))?;
         // Editors end a password with a line break. The file of a container stays as it is.
-        let is_password = secrets.contains(&format!("{pointer}/file")) && !pointer.starts_with("/files/");
+        let is_password = secrets.contains(&format!("{pointer}/file")) && !pointer.starts_with("/container/files/");
         if let Some(value) = spec.pointer_mut(&pointer) {
             *value = json!(if is_password { text.trim_end_matches('\n') } else { &text });
         }
@@ -135,7 +135,7 @@ fn object(mut document: Value) -> Result<(Kind, Name, Value), Failure> {
     };
     let kind: Kind = kind.parse()?;
     let name: Name = name.parse().map_err(|error| Failure::invalid(format!("{kind} {name:?}: {error}")))?;
-    let wrong = |why: String| Failure::invalid(format!("{kind} {name}: {why}"));
+    let wrong = |reason: String| Failure::invalid(format!("{kind} {name}: {reason}"));
     let about = KindInfo::of(kind).filter(|_| kind.is_created_by_tools() || kind == Kind::Image);
     let about = about.ok_or_else(|| wrong("objects of this kind cannot be applied from files".to_owned()))?;
     // `show` also prints the reports of the nodes. A list of names under this key is a setting with a wrong indentation.
@@ -218,18 +218,22 @@ mod tests {
         };
         let at = format!("@{}", secret.display());
         for env in [json!({"LOGO": at, "ROOM": "@channel", "TWO": "@@x"}), json!({"file": secret})] {
-            let stored = json!({"env": env, "files": {"file": {"path": "a", "content": at}}});
+            let stored = json!({"container": {"env": env, "files": {"file": {"path": "a", "content": at}}}});
             assert_eq!(applied(&stored), (stored, vec![]));
         }
         let from = json!({"file": "secret"});
-        let (spec, notes) = applied(&json!({"env": {"KEY": from}, "files": {"a": {"path": "a", "content": from}}}));
-        assert_eq!(spec, json!({"env": {"KEY": "hush"}, "files": {"a": {"path": "a", "content": "hush\n"}}}));
-        assert_eq!(notes[0], format!("system c: env.KEY is read from {}", secret.display()));
+        let (spec, notes) =
+            applied(&json!({"container": {"env": {"KEY": from}, "files": {"a": {"path": "a", "content": from}}}}));
+        assert_eq!(
+            spec,
+            json!({"container": {"env": {"KEY": "hush"}, "files": {"a": {"path": "a", "content": "hush\n"}}}})
+        );
+        assert_eq!(notes[0], format!("system c: container.env.KEY is read from {}", secret.display()));
     }
 
     #[test]
     fn mistakes_are_refused() {
-        for (text, why) in [
+        for (text, reason) in [
             ("# nothing\n", "the file is empty"),
             ("name: web", "needs the keys kind and name"),
             ("{kind: system, name: web, cpus: 2}", "system web: cpus is not a key"),
@@ -238,7 +242,7 @@ mod tests {
             ("{kind: node, name: n1}", "cannot be applied"),
         ] {
             let message = objects_in(text).expect_err(text).message;
-            assert!(message.contains(why), "{text}: {message}");
+            assert!(message.contains(reason), "{text}: {message}");
         }
     }
 }

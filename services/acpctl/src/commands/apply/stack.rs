@@ -9,7 +9,7 @@ use std::{
 };
 
 use acp_base::{Change, Failure, Name};
-use acp_wire_model::Kind;
+use acp_wire_model::{Kind, container::UNFILLED};
 use futures_util::future::join_all;
 use serde_json::json;
 
@@ -98,7 +98,7 @@ async fn fill(session: &mut Session, Service { system, content, .. }: &Service) 
         container::copy::upload(session, system, &from.join("."), path, true).await?;
     }
     container::stop(session, system).await?;
-    let patch = json!({ "hold": null, "notes": { "tags": { compose::UNFILLED: null } } });
+    let patch = json!({ "notes": { "tags": { UNFILLED: null } } });
     declare::change(session, Kind::System, system, &patch, true).await.map(drop)
 }
 
@@ -106,7 +106,7 @@ async fn fill(session: &mut Session, Service { system, content, .. }: &Service) 
 /// the `skipped` services is that of an earlier run.
 async fn bring_up(session: &Session, name: &Name, skipped: &BTreeSet<&Name>) -> Result<(), Failure> {
     let (spec, _status) = container::look(session, name).await?;
-    for (other, wanted) in &spec.depends_on.0 {
+    for (other, wanted) in &spec.container.depends_on.0 {
         let met = match skipped.contains(other) {
             true => Err(Failure::precondition(format!("it depends on {other}, which was not started"))),
             false => container::wait_for(session, other, wanted.condition).await,

@@ -93,7 +93,7 @@ impl Run {
             let entry = recorded.objects.0.get(&key).filter(|entry| entry.kind == *kind && !is_in_files);
             let Some(entry) = entry else { continue };
             self.manifest.objects.0.insert(key, entry.clone());
-            let has_data = KindInfo::of(*kind).is_some_and(|about| !about.loses.is_empty());
+            let has_data = KindInfo::of(*kind).is_some_and(|about| !about.data_loss.is_empty());
             match prune {
                 Some(Prune::Specs) | None if has_data => {
                     self.notes.push(format!(

@@ -44,7 +44,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Value>, String> {
     let mut reader = Reader::default();
     for event in Parser::new_from_str(text.trim_start_matches('\u{feff}')) {
         let (event, span) = event.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
-        reader.take(event).map_err(|why| format!("line {}: {why}", span.start.line()))?;
+        reader.take(event).map_err(|reason| format!("line {}: {reason}", span.start.line()))?;
     }
     Ok(reader.documents)
 }
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn mistakes_are_named_with_their_line() {
         assert_eq!(read("a: 1\na: 2\n"), Err("line 2: a appears twice".to_owned()));
-        assert!(read("a: [1\n").is_err_and(|why| why.starts_with("line ")));
+        assert!(read("a: [1\n").is_err_and(|reason| reason.starts_with("line ")));
         assert!(read(&"[".repeat(100)).is_err());
     }
 }

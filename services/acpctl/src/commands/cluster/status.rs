@@ -102,7 +102,7 @@ fn problems(seen: StatusReplies<'_>, now_ms: u64) -> Vec<String> {
 }
 
 fn of_node(status: &AgentStatus, now_ms: u64, problems: &mut Vec<String>) {
-    match status.hub_heard_ms {
+    match status.hub_contact_age_ms {
         Some(ms) if ms <= HEARD_MS_MAX => {}
         heard => problems.push(format!("the control plane does not answer: {}", last_contact(heard))),
     }
@@ -133,13 +133,13 @@ fn of_database(status: &cluster::Status, problems: &mut Vec<String>) {
         problems.push(format!("this node's database is stalled: {}", status.stalled));
     }
     if !status.degraded.is_empty() {
-        let age = status.heard_ms.map(|ms| format!("; last heard {}", ago(ms))).unwrap_or_default();
+        let age = status.contact_age_ms.map(|ms| format!("; last heard {}", ago(ms))).unwrap_or_default();
         problems.push(format!("this node's database is degraded: {}{age}", status.degraded));
     }
 }
 
-fn last_contact(heard_ms: Option<u64>) -> String {
-    heard_ms.map_or_else(|| "not since the agent started".to_owned(), |ms| format!("last {}", ago(ms)))
+fn last_contact(contact_age_ms: Option<u64>) -> String {
+    contact_age_ms.map_or_else(|| "not since the agent started".to_owned(), |ms| format!("last {}", ago(ms)))
 }
 
 /// Describes the membership of this node in one line.
@@ -147,7 +147,7 @@ pub(in crate::commands) fn standing(status: &AgentStatus) -> String {
     match &status.cluster {
         None => "none; to create one: acpctl cluster init; to join one: acpctl node join ADDRESS".to_owned(),
         Some(cluster) => {
-            let heard = status.hub_heard_ms.map_or_else(|| last_contact(None), ago);
+            let heard = status.hub_contact_age_ms.map_or_else(|| last_contact(None), ago);
             format!("{} ({}), directory {}, hub heard {heard}", cluster.name, cluster.uid, status.revision)
         }
     }
@@ -190,7 +190,7 @@ fn render(seen: StatusReplies<'_>, problems: &[String], now_ms: u64) -> String {
 
 /// Describes whether the cluster can be raised to the newest feature level, with the command.
 fn upgrade(plan: &UpgradePlan) -> String {
-    match plan.clashes.len() {
+    match plan.obstacles.len() {
         0 => format!("the programs of all nodes know feature level {}; raise it: acpctl upgrade finish", plan.to),
         _ => format!("feature level {} is not possible yet; see: acpctl upgrade finish --plan", plan.to),
     }
@@ -199,7 +199,7 @@ fn upgrade(plan: &UpgradePlan) -> String {
 /// Describes which node's log this node's database follows.
 fn source(database: &cluster::Status) -> String {
     let whose = if database.source.is_empty() { "this node follows no controller now" } else { &database.source };
-    let heard = database.heard_ms.map(|ms| format!(", heard {}", ago(ms))).unwrap_or_default();
+    let heard = database.contact_age_ms.map(|ms| format!(", heard {}", ago(ms))).unwrap_or_default();
     format!("{whose}{heard}")
 }
 
@@ -238,7 +238,7 @@ mod tests {
 
     const NOW: u64 = 1_000_000_000_000;
 
-    fn status(heard_ms: Option<u64>, certificate_ms: u64) -> AgentStatus {
+    fn status(contact_age_ms: Option<u64>, certificate_ms: u64) -> AgentStatus {
         AgentStatus {
             node: Uid::from_u128(1),
             name: "n1".parse().expect("a name"),
@@ -246,7 +246,7 @@ mod tests {
             address: Some("10.0.0.1:9932".into()),
             certificate_until_ms: Some(NOW + certificate_ms),
             revision: 7,
-            hub_heard_ms: heard_ms,
+            hub_contact_age_ms: contact_age_ms,
             root_key_path: String::new(),
             links: Vec::new(),
         }
@@ -271,7 +271,7 @@ mod tests {
             store_bytes: 6,
             stalled: String::new(),
             source: "hub@n2".into(),
-            heard_ms: Some(300),
+            contact_age_ms: Some(300),
             degraded: String::new(),
             feature_level: 1,
             anchor: 1,
@@ -307,8 +307,8 @@ mod tests {
             node: Uid::from_u128(1),
             name: name.into(),
             class: class.into(),
-            dialled: true,
-            conversations: 1,
+            is_outbound: true,
+            streams: 1,
             for_ms: 1,
         };
         let many = [link("n2", "control"), link("n3", "control"), link("n3", "control"), link("n2", "calls")];
@@ -321,7 +321,7 @@ mod tests {
         let hub = hub(3, 3).map(|hub| HubStatus { degraded: "1 of 3 voters answers".into(), ..hub });
         let late = cluster::Status {
             degraded: "no leader".into(),
-            heard_ms: Some(12_000),
+            contact_age_ms: Some(12_000),
             stalled: "kind x".into(),
             ..database()
         };
@@ -340,7 +340,8 @@ mod tests {
 
     #[test]
     fn a_node_on_its_own_has_no_problem() {
-        let alone = AgentStatus { cluster: None, hub_heard_ms: None, certificate_until_ms: None, ..status(None, 0) };
+        let alone =
+            AgentStatus { cluster: None, hub_contact_age_ms: None, certificate_until_ms: None, ..status(None, 0) };
         assert_eq!(found(&alone, None), Vec::<String>::new());
         let text =
             render(StatusReplies { agent: &alone, hub: None, database: &Ok(database()), upgrade: None }, &[], NOW);
@@ -355,9 +356,9 @@ mod tests {
     #[test]
     fn a_newer_level_is_told_with_what_to_type() {
         let alone = AgentStatus { cluster: None, ..status(None, 0) };
-        let told = |clashes: &[&str]| {
-            let clashes = clashes.iter().map(|clash| (*clash).to_owned()).collect();
-            let plan = UpgradePlan { level: 1, to: 2, clashes, effects: Vec::new() };
+        let told = |obstacles: &[&str]| {
+            let obstacles = obstacles.iter().map(|obstacle| (*obstacle).to_owned()).collect();
+            let plan = UpgradePlan { level: 1, to: 2, obstacles, effects: Vec::new() };
             render(
                 StatusReplies { agent: &alone, hub: None, database: &Ok(database()), upgrade: Some(&plan) },
                 &[],

@@ -122,7 +122,9 @@ async fn transfer<T: Send + 'static>(
     let system = session.get(Kind::System, name.as_str()).await?;
     spec_of(&system)?;
     let monitor = console::monitor(session, &system).map_err(|mut failure| {
-        failure.message.push_str(&format!("; to start it without its program, first: acpctl system set {name} --hold"));
+        failure
+            .message
+            .push_str(&format!("; to start it without its program, first: acpctl system start {name} --hold"));
         failure
     })?;
     let (_empty, stream) = monitor.upgrade::<AttachProgram>(Program { copy: Some(copy), ..Program::default() }).await?;

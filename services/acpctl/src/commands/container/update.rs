@@ -1,7 +1,7 @@
 //! `acpctl system update`: restarts containers with a newer image, with a way back.
 //!
 //! **Invariant**: while a container has a `previous_image`, its snapshot `before-update` contains the data that belongs to
-//! that image. So `--back` also works after an interrupted update.
+//! that image. So `--rollback` also works after an interrupted update.
 
 use std::{
     cell::RefCell,
@@ -16,7 +16,7 @@ use acp_wire_api::{
     storage::{DeleteSnapshot, DeleteSnapshotRequest},
 };
 use acp_wire_model::{Kind, container::DependencyCondition, system::SystemSpec};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     args::UpdateArgs,
-    commands::{conditions_on, declare, in_turn},
+    commands::{conditions_on, in_turn},
     error,
     session::Session,
 };
@@ -66,20 +66,20 @@ pub(crate) async fn run(session: &mut Session, args: UpdateArgs) -> Result<u8, F
     let each = async |session: &mut Session, name: &Name| {
         failed.borrow_mut().insert(name.clone());
         let (spec, status) = look(session, name).await?;
-        if let Some(job) = jobs_of(&spec).find(|job| !args.back && failed.borrow().contains(*job)) {
+        if let Some(job) = jobs_of(&spec).find(|job| !args.rollback && failed.borrow().contains(*job)) {
             return Err(Failure::precondition(format!(
                 "it is not updated, because the update of its job {job} has failed"
             )));
         }
         // The container could not be started again otherwise.
-        for (job, wanted) in spec.depends_on.0.iter().filter(|_| is_on(status.as_ref())) {
+        for (job, wanted) in spec.container.depends_on.0.iter().filter(|_| is_on(status.as_ref())) {
             if wanted.condition == DependencyCondition::Completed {
                 let completed = wait_for(session, job, wanted.condition).await;
                 completed
                     .or_else(|failure| if wanted.optional { Ok(()) } else { Err(failure.changed(Change::None)) })?;
             }
         }
-        let (image, done) = if args.back {
+        let (image, done) = if args.rollback {
             back(session, name, &spec, is_on(status.as_ref())).await?
         } else {
             let image = newest(session, name, &spec, args.image.as_deref(), &fetched).await?;
@@ -100,7 +100,7 @@ pub(crate) async fn run(session: &mut Session, args: UpdateArgs) -> Result<u8, F
 
 /// Lists the jobs that have to complete before a container starts.
 fn jobs_of(spec: &SystemSpec) -> impl Iterator<Item = &Name> {
-    let all = spec.depends_on.0.iter();
+    let all = spec.container.depends_on.0.iter();
     all.filter(|(_name, wanted)| wanted.condition == DependencyCondition::Completed).map(|(name, _wanted)| name)
 }
 
@@ -150,8 +150,19 @@ async fn newest(
     Ok(image)
 }
 
-async fn change(session: &Session, name: &Name, patch: Value) -> Result<(), Failure> {
-    declare::change(session, Kind::System, name, &patch, true).await.map(drop)
+/// Sets the image of a container, if one is given, and its previous image. Waits until its node has the new image.
+async fn set_images(
+    session: &Session,
+    name: &Name,
+    image: Option<&str>,
+    previous: Option<&Name>,
+) -> Result<(), Failure> {
+    let system = session.get(Kind::System, name.as_str()).await?;
+    let patch = image.map_or_else(|| json!({}), |image| json!({ "disks": { "root": { "image": image } } }));
+    let written =
+        session.acp().objects().change_with_runtime(system.uid, patch, json!({ "previous_image": previous })).await?;
+    let version = if written.spec == system.spec { system.version } else { written.index };
+    crate::commands::declare::settle(session, Kind::System, system.uid, version, true).await
 }
 
 /// Updates a container. Returns the result as the end of a sentence.
@@ -175,13 +186,13 @@ async fn update(
     }
     error::say(&format!("note: the files that {name} has written outside its volumes are set aside for 7 days"));
     if let Err(failure) = replace_image(session, name, spec, image).await {
-        // The change may have been saved nevertheless, and `--back` undoes it then.
+        // The change may have been saved nevertheless, and `--rollback` undoes it then.
         if was_on && let Err(again) = start(session, name).await {
             error::say(&format!("error: {again}"));
         }
         return Err(failure.context(format!("cannot update {name}")));
     }
-    let undo = format!("to undo this within 7 days: acpctl system update {name} --back");
+    let undo = format!("to undo this within 7 days: acpctl system update {name} --rollback");
     let (tried, verb) = match afterwards {
         Afterwards::StayOff => return Ok(format!("uses image {image} from its next start; {undo}")),
         Afterwards::Run => (try_out(session, name, spec).await, "runs"),
@@ -196,7 +207,7 @@ async fn update(
 
 /// Stops a container, takes the snapshot and changes the spec.
 async fn replace_image(session: &Session, name: &Name, spec: &SystemSpec, image: &str) -> Result<(), Failure> {
-    change(session, name, json!({ "previous_image": null })).await?;
+    set_images(session, name, None, None).await?;
     let home = session.patiently(&session.home_of(name).await);
     let request = DeleteSnapshotRequest { system: name.clone(), snapshot: snapshot() };
     match home.call::<DeleteSnapshot>("storage", request).await {
@@ -208,7 +219,7 @@ async fn replace_image(session: &Session, name: &Name, spec: &SystemSpec, image:
             TakeSnapshotRequest { name: name.clone(), snapshot: snapshot(), keep_ms: Some(KEEP_MS), memory: false };
         home.call::<TakeSnapshot>("hypervisor", request).await?;
     }
-    change(session, name, json!({ "disks": { "root": { "image": image } }, "previous_image": spec.image() })).await
+    set_images(session, name, Some(image), spec.image()).await
 }
 
 /// Runs a job to its end.
@@ -226,7 +237,7 @@ async fn try_out(session: &Session, name: &Name, spec: &SystemSpec) -> Result<()
     };
     let (before, until) = (state().await?, Instant::now() + TRIAL);
     let mut pause = Backoff::new(LOOK_EVERY, LOOK_EVERY);
-    while spec.check.is_none() && pause.until(until).await {
+    while spec.container.health_check.probe.is_none() && pause.until(until).await {
         if state().await? != before {
             return Err(Failure::precondition(format!(
                 "its program has ended; to see its output: acpctl system log {name}"
@@ -237,7 +248,7 @@ async fn try_out(session: &Session, name: &Name, spec: &SystemSpec) -> Result<()
 }
 
 async fn back(session: &Session, name: &Name, spec: &SystemSpec, was_on: bool) -> Result<(String, String), Failure> {
-    let Some(image) = &spec.previous_image else {
+    let Some(image) = session.get(Kind::System, name.as_str()).await?.runtime.previous_image else {
         return Err(Failure::precondition(format!("system {name} has no update that could be undone")));
     };
     if spec.has_volumes() {
@@ -277,7 +288,7 @@ async fn restore(
         };
         run_job::<RevertSystem>(session, name, request).await?;
     }
-    change(session, name, json!({ "disks": { "root": { "image": image } }, "previous_image": null })).await?;
+    set_images(session, name, Some(image), None).await?;
     if is_started {
         start(session, name).await?;
     }

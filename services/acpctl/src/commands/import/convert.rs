@@ -214,7 +214,7 @@ impl Image {
 
 /// Returns the first message of `qemu-img`, without the options that it repeats.
 fn reason(error: &ProcessError) -> String {
-    let line = error.stderr().lines().next().map(|line| line.rsplit_once("': ").map_or(line, |(_file, why)| why));
+    let line = error.stderr().lines().next().map(|line| line.rsplit_once("': ").map_or(line, |(_file, reason)| reason));
     line.map_or_else(|| error.to_string(), |line| line.trim_start_matches("qemu-img: ").replace(char::is_control, ""))
 }
 

@@ -76,7 +76,9 @@ pub(super) async fn keep_names(files: &[File], order: &GuestOrder, scratch: &Scr
         drop(io::Seek::rewind(&mut messages).and_then(|()| messages.take(1 << 16).read_to_string(&mut text)));
         let reason = text.lines().rfind(|line| line.contains("error")).map_or_else(|| error.to_string(), str::to_owned);
         let reason = reason.replace(char::is_control, "");
-        Failure::precondition(format!("{STEP} failed: {reason}; to import the disks unchanged, add --untouched"))
+        Failure::precondition(format!(
+            "{STEP} failed: {reason}; to import the disks unchanged, add --keep-guest-unchanged"
+        ))
     })
 }
 

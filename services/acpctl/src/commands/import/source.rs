@@ -128,8 +128,8 @@ impl Source {
 
     /// Does the same for an uploaded file, which has no files next to it. If it is not complete, only its first MiB has data.
     pub(super) fn open_upload(part: Part, is_complete: bool, scratch: &Scratch) -> Result<Self, Failure> {
-        let refuse = |why: &str| {
-            Err(Failure::invalid(format!("{why}, or copy it to a node and use `acpctl system import FILE`")))
+        let refuse = |reason: &str| {
+            Err(Failure::invalid(format!("{reason}, or copy it to a node and use `acpctl system import FILE`")))
         };
         let head = part.head()?;
         if let Some(program) = part.compression(false)? {
@@ -211,9 +211,9 @@ impl Source {
             DiskSource::Empty(size_bytes) => return Ok(Content::Empty(*size_bytes)),
             DiskSource::File(reference) => (&disk.id, reference),
         };
-        let missing = |why: String| {
+        let missing = |reason: String| {
             Failure::not_found(format!(
-                "{why}; give its file with --disk {id}=FILE, or leave it out with --disk {id}=none"
+                "{reason}; give its file with --disk {id}=FILE, or leave it out with --disk {id}=none"
             ))
         };
         if let Some(part) = &self.bare_disk {

@@ -35,8 +35,8 @@ pub(super) async fn run(session: &mut Session, apply: bool, disks: bool) -> Resu
         session.out.writer().text(&format!("{text}\n"))?;
     }
     let place = session.place();
-    for BalanceMove { system, to, why, .. } in plan.moves {
-        let fields = Map::from_iter([("to".to_owned(), json!(to)), ("why".to_owned(), json!(why))]);
+    for BalanceMove { system, to, reason, .. } in plan.moves {
+        let fields = Map::from_iter([("to".to_owned(), json!(to)), ("reason".to_owned(), json!(reason))]);
         let status = method::run(session, MethodCalls::of::<MoveSystem>(&[system], &fields, Wait::default())).await?;
         // Later migrations may need the room that this one would have made.
         if status != crate::DONE {
@@ -60,9 +60,9 @@ fn describe(session: &Session, BalancePlan { nodes, moves, remaining }: &Balance
     lines.join("\n")
 }
 
-fn describe_move(BalanceMove { system, from, to, why, memory_bytes, disk_bytes }: &BalanceMove) -> String {
+fn describe_move(BalanceMove { system, from, to, reason, memory_bytes, disk_bytes }: &BalanceMove) -> String {
     let parts = [(memory_bytes, "memory"), (disk_bytes, "disks")].into_iter().filter(|(bytes, _part)| bytes.0 > 0);
     let parts: Vec<String> = parts.map(|(bytes, part)| format!("{bytes} of {part}")).collect();
     let copies = if parts.is_empty() { "nothing".to_owned() } else { parts.join(" and ") };
-    format!("{system}: {from} -> {to}, copies {copies}\n  {}", why.trim_start_matches(BALANCE_REASON))
+    format!("{system}: {from} -> {to}, copies {copies}\n  {}", reason.trim_start_matches(BALANCE_REASON))
 }

@@ -10,7 +10,7 @@ use acp_wire_api::cluster::{
 };
 use acp_wire_model::{
     Kind,
-    maintenance::{Maintenance, MaintenanceStep},
+    maintenance::{Maintenance, MaintenanceState, MaintenanceStep},
     node::NodeSpec,
 };
 use serde_json::json;
@@ -82,24 +82,24 @@ async fn conclude(session: &mut Session, node: &Name, version: u64, how: DrainOp
         return Ok(crate::DONE);
     }
     let there = session.acp().on(Some(node));
-    let Drain { stays, .. } = follow(&there, node, version).await?;
-    if stays.is_empty() {
+    let Drain { unmovable, .. } = follow(&there, node, version).await?;
+    if unmovable.is_empty() {
         let text = format!("node {node} is drained: it has no systems, and gets no new ones");
         session.out.done(&text, &json!({ "name": node }))?;
         return Ok(crate::DONE);
     }
-    let why = |stays: &[RemainingSystem]| sentences(stays).join("\n  ");
+    let reason = |unmovable: &[RemainingSystem]| sentences(unmovable).join("\n  ");
     if !how.stop {
         return Err(Failure::precondition(format!(
             "some systems cannot leave {node}:\n  {}\n{node} gets no new systems; to shut down those that stay: acpctl node drain {node} --stop",
-            why(&stays)
+            reason(&unmovable)
         )));
     }
-    let (running, off): (Vec<_>, Vec<_>) = stays.into_iter().partition(|stay| stay.is_on);
+    let (running, off): (Vec<_>, Vec<_>) = unmovable.into_iter().partition(|stay| stay.is_on);
     if !running.is_empty() {
         return Err(Failure::precondition(format!(
             "some systems can neither leave {node} nor were they shut down:\n  {}\nto power one off at once: acpctl system stop NAME",
-            why(&running)
+            reason(&running)
         )));
     }
     let off = listed(&off.iter().map(|stay| &stay.system).collect::<Vec<_>>(), usize::MAX);
@@ -108,7 +108,7 @@ async fn conclude(session: &mut Session, node: &Name, version: u64, how: DrainOp
 
 /// Ends a drain, or cancels a reboot or shutdown. Waits for the systems if the node answers.
 pub(super) async fn end(session: &mut Session, node: &Name) -> Result<u8, Failure> {
-    let before: NodeSpec = session.get(Kind::Node, node.as_str()).await?.spec_as().unwrap_or_default();
+    let before = MaintenanceState::of(&session.get(Kind::Node, node.as_str()).await?).unwrap_or_default();
     let request = UndrainNodeRequest { node: node.clone() };
     let version = session.service(CLUSTER)?.of_controller().call::<UndrainNode>(request).await?.version;
     let what = match before.maintenance {
@@ -135,11 +135,11 @@ pub(super) async fn end(session: &mut Session, node: &Name) -> Result<u8, Failur
 
 pub(super) async fn plan(session: &mut Session, node: &Name) -> Result<u8, Failure> {
     let plan = ask(session, node, true).await?;
-    let going = plan.goes.iter().map(|going| format!("system {} can go to {}", going.system, going.to));
-    let lines: Vec<String> = going.chain(sentences(&plan.stays)).collect();
+    let going = plan.migrations.iter().map(|going| format!("system {} can go to {}", going.system, going.to));
+    let lines: Vec<String> = going.chain(sentences(&plan.unmovable)).collect();
     let text = if lines.is_empty() { format!("node {node} has no systems") } else { lines.join("\n") };
     session.out.done(&text, &to_value(&plan)?)?;
-    Ok(if plan.stays.is_empty() { crate::DONE } else { CANNOT })
+    Ok(if plan.unmovable.is_empty() { crate::DONE } else { CANNOT })
 }
 
 fn sentences(stays: &[RemainingSystem]) -> Vec<String> {
@@ -148,7 +148,7 @@ fn sentences(stays: &[RemainingSystem]) -> Vec<String> {
 
 /// Describes the migrations that are in progress.
 pub(super) fn moving(node: &Name, drain: &Drain) -> String {
-    let leaving: Vec<String> = drain.goes.iter().map(|one| format!("{} to {}", one.system, one.to)).collect();
+    let leaving: Vec<String> = drain.migrations.iter().map(|one| format!("{} to {}", one.system, one.to)).collect();
     match leaving.is_empty() {
         true => format!("preparing the systems of {node}"),
         false => format!("moving from {node}: {}", leaving.join(", ")),
@@ -167,7 +167,7 @@ async fn follow(there: &Connection, node: &Name, version: u64) -> Result<Drain, 
     let (progress, mut silent, there) = (Progress::new(), 0, there.timeout(ANSWER_LIMIT));
     loop {
         match there.call::<GetDrain>(CLUSTER, GetDrainRequest::default()).await {
-            Ok(drain) if drain.observed >= version && drain.goes.is_empty() => return Ok(drain),
+            Ok(drain) if drain.observed >= version && drain.migrations.is_empty() => return Ok(drain),
             Ok(drain) => {
                 silent = 0;
                 progress.say(&moving(node, &drain));

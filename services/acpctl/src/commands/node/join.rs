@@ -70,17 +70,17 @@ fn show(session: &mut Session, plan: &JoinPlan) -> Result<u8, Failure> {
     } else {
         session.out.object(&to_value(plan)?)?;
     }
-    Ok(if plan.clashes.is_empty() { crate::DONE } else { CANNOT })
+    Ok(if plan.obstacles.is_empty() { crate::DONE } else { CANNOT })
 }
 
 /// Renders the plan of joining, with the obstacles first.
 fn render(plan: &JoinPlan) -> String {
     let mut out = String::new();
     let mut line = |text: String| writeln!(out, "{text}").expect("a string takes everything");
-    for clash in &plan.clashes {
-        line(format!("cannot join: {clash}"));
+    for obstacle in &plan.obstacles {
+        line(format!("cannot join: {obstacle}"));
     }
-    let can = if plan.clashes.is_empty() { "can join" } else { "would join" };
+    let can = if plan.obstacles.is_empty() { "can join" } else { "would join" };
     line(format!("this node {can} cluster {} ({}) of {} nodes", plan.cluster.name, plan.cluster.uid, plan.nodes));
     let root = if plan.root_key { "would have all rights" } else { "would have no rights" };
     line(format!("the root user of this node {root} on the others"));

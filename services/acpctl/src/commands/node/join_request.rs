@@ -79,7 +79,7 @@ fn conclusion<'a>(reply: &'a RequestJoinReply, member: &str, wait_ms: u64) -> Re
         (JoinOutcome::Rejected, _) => {
             failure(Code::PermissionDenied, "an operator of the cluster has rejected this node".to_owned())
         }
-        (JoinOutcome::Unanswered | JoinOutcome::Waiting, _) => {
+        (JoinOutcome::TimedOut | JoinOutcome::Waiting, _) => {
             let waited = Duration::from_millis(wait_ms);
             let text = format!(
                 "no operator has approved the request within {waited:?}, and nothing was changed; on a member of the cluster, approve it while this command waits: acpctl node requests"
@@ -114,7 +114,7 @@ mod tests {
             };
             conclusion(&reply, "10.0.0.1", 1_000).expect_err("no membership").code.exit_status()
         };
-        let seen = [JoinOutcome::Rejected, JoinOutcome::Unanswered, JoinOutcome::Disabled].map(status);
+        let seen = [JoinOutcome::Rejected, JoinOutcome::TimedOut, JoinOutcome::Disabled].map(status);
         assert_eq!((seen, ALREADY), ([77, 6, 4], 3));
     }
 }

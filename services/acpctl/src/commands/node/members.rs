@@ -117,10 +117,13 @@ async fn add_declared(session: &Session, rows: &mut [Value]) {
     let declared = session.list(Kind::Node, Vec::new()).await.unwrap_or_default();
     for row in rows {
         let node = declared.iter().find(|node| row["name"] == node.name.as_str());
-        for field in [NOTES, "maintenance", "maintenance_failure"] {
+        for field in [NOTES, "maintenance"] {
             if let Some(value) = node.and_then(|node| node.spec.get(field)) {
                 row["spec"][field] = value.clone();
             }
+        }
+        if let Some(node) = node.filter(|node| !node.runtime.is_empty()) {
+            row["runtime"] = serde_json::json!(node.runtime);
         }
         let maintenance = node.and_then(|node| node.spec_as::<NodeSpec>().ok()?.maintenance);
         let is_shown = |one: &Maintenance| row["status"]["state"] == "online" || one.step == MaintenanceStep::Down;
@@ -162,9 +165,9 @@ fn note(failure: &Failure, known: &ListMembersReply) -> String {
 
 /// Returns a member as an object, with its state from the control plane.
 pub(super) fn of_hub(presence: &NodePresence, revision: u64, age_ms: u64, now_ms: u64) -> Value {
-    let for_ms = presence.judged.as_ref().map(|judged| judged.for_ms).or(presence.for_ms);
+    let for_ms = presence.liveness.as_ref().map(|judged| judged.for_ms).or(presence.for_ms);
     let since_ms = for_ms.map(|ms| now_ms.saturating_sub(ms));
-    let reason = presence.judged.as_ref().map(|judged| judged.evidence.as_str());
+    let reason = presence.liveness.as_ref().map(|judged| judged.evidence.as_str());
     let status = json!({ "state": state(presence), "since_ms": since_ms, "reason": reason });
     object(&presence.node, revision, status, HUB, Some(age_ms))
 }
@@ -172,9 +175,9 @@ pub(super) fn of_hub(presence: &NodePresence, revision: u64, age_ms: u64, now_ms
 /// Returns the state of a member in one word. Only the leader's verdict can tell that a member is offline: during an
 /// election, each hub knows only the members that are connected to it.
 pub(super) const fn state(presence: &NodePresence) -> &'static str {
-    match (presence.verdict, &presence.judged) {
+    match (presence.verdict, &presence.liveness) {
         (Verdict::Parked, _) => "parked",
-        (_, Some(judged)) => judged.standing.word(),
+        (_, Some(judged)) => judged.state.word(),
         (Verdict::Online, None) => "online",
         (Verdict::Offline, None) if presence.online => "online",
         (Verdict::Offline, None) => "unknown",

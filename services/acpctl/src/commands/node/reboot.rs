@@ -16,8 +16,7 @@ use acp_wire_api::{
 };
 use acp_wire_model::{
     Kind,
-    maintenance::{MaintenanceAction, MaintenanceStep},
-    node::NodeSpec,
+    maintenance::{MaintenanceAction, MaintenanceState, MaintenanceStep},
 };
 use serde_json::json;
 use tokio::time::Instant;
@@ -91,26 +90,29 @@ async fn plan(session: &Session, node: &Name, move_all: bool) -> Result<RebootPl
 
 /// Lists what prevents the reboot, each with the option that overrides it.
 fn obstacles(plan: &RebootPlan, how: &RebootArgs) -> Vec<String> {
-    let quorum = plan.no_quorum.iter().filter(|_| !how.force).map(|why| format!("{why}; to continue anyway: --force"));
-    let stays = plan.stays.iter().filter(|_| !how.stop).map(|stay| format!("{stay}; to shut it down: --stop"));
+    let quorum =
+        plan.no_quorum.iter().filter(|_| !how.force).map(|reason| format!("{reason}; to continue anyway: --force"));
+    let stays = plan.unmovable.iter().filter(|_| !how.stop).map(|stay| format!("{stay}; to shut it down: --stop"));
     quorum.chain(stays).collect()
 }
 
 fn effects(node: &Name, plan: &RebootPlan, stop: bool) -> Vec<String> {
-    let goes = plan.goes.iter().map(|going| format!("{node}: system {} is migrated to {}", going.system, going.to));
-    let stops = plan.stops.iter().chain(plan.stays.iter().filter(|_| stop).map(|stay| &stay.system));
+    let goes =
+        plan.migrations.iter().map(|going| format!("{node}: system {} is migrated to {}", going.system, going.to));
+    let stops = plan.shutdowns.iter().chain(plan.unmovable.iter().filter(|_| stop).map(|stay| &stay.system));
     let stops = stops.map(|system| format!("{node}: system {system} is shut down, and starts again"));
     let lines: Vec<String> = goes.chain(stops).collect();
-    if lines.is_empty() && plan.stays.is_empty() { vec![format!("{node}: no system is affected")] } else { lines }
+    if lines.is_empty() && plan.unmovable.is_empty() { vec![format!("{node}: no system is affected")] } else { lines }
 }
 
 /// Returns the end of the question: what is interrupted.
 fn interruptions(plans: &[(&Name, RebootPlan)]) -> String {
-    let stops =
-        plans.iter().flat_map(|(_node, plan)| plan.stops.iter().chain(plan.stays.iter().map(|stay| &stay.system)));
+    let stops = plans
+        .iter()
+        .flat_map(|(_node, plan)| plan.shutdowns.iter().chain(plan.unmovable.iter().map(|stay| &stay.system)));
     let stops: Vec<&Name> = stops.collect();
     let stops = (!stops.is_empty()).then(|| format!(", and shut down {} meanwhile", listed(&stops, NAMES_MAX)));
-    let quorum = plans.iter().find_map(|(_node, plan)| plan.no_quorum.as_ref()).map(|why| format!("; {why}"));
+    let quorum = plans.iter().find_map(|(_node, plan)| plan.no_quorum.as_ref()).map(|reason| format!("; {reason}"));
     stops.into_iter().chain(quorum).collect()
 }
 
@@ -168,23 +170,23 @@ impl<'a> Watcher<'a> {
         Self { acp: session.acp().on(None).timeout(ANSWER_LIMIT), node, version, progress: Progress::new() }
     }
 
-    async fn spec(&self) -> Result<NodeSpec, Failure> {
+    async fn spec(&self) -> Result<MaintenanceState, Failure> {
         let object = self.acp.objects().get(Kind::Node, self.node.as_str()).await?;
-        let spec = object.spec_as().ok().filter(|_| object.version >= self.version);
+        let spec = MaintenanceState::of(&object).filter(|_| object.version >= self.version);
         spec.ok_or_else(|| Failure::unavailable("the request has not arrived here"))
     }
 
     /// Waits until the systems are back. Fails if the maintenance has failed.
-    pub(super) async fn ended(&self) -> Result<NodeSpec, Failure> {
+    pub(super) async fn ended(&self) -> Result<MaintenanceState, Failure> {
         let spec = self.wait_while(&[MaintenanceStep::Restore], MIGRATIONS_LIMIT).await?;
         match &spec.maintenance_failure {
-            Some(why) => Err(Failure::precondition(format!("node {}: {why}", self.node))),
+            Some(reason) => Err(Failure::precondition(format!("node {}: {reason}", self.node))),
             None => Ok(spec),
         }
     }
 
     /// Waits while the maintenance is in one of these steps, and returns the spec afterwards. A drain that lasts does not count.
-    async fn wait_while(&self, steps: &[MaintenanceStep], limit: Duration) -> Result<NodeSpec, Failure> {
+    async fn wait_while(&self, steps: &[MaintenanceStep], limit: Duration) -> Result<MaintenanceState, Failure> {
         let node = self.node;
         let look = || async {
             let spec = self.spec().await.map_err(|failure| failure.message)?;
@@ -213,8 +215,8 @@ impl<'a> Watcher<'a> {
         let state = format!("waiting for {} to shut down", self.node);
         let look = || async {
             self.progress.say(&state);
-            if let Some(why) = self.spec().await.ok().and_then(|spec| spec.maintenance_failure) {
-                return Ok(Err(Failure::precondition(format!("node {}: {why}", self.node))));
+            if let Some(reason) = self.spec().await.ok().and_then(|spec| spec.maintenance_failure) {
+                return Ok(Err(Failure::precondition(format!("node {}: {reason}", self.node))));
             }
             // The control plane does not answer if this node was its only controller.
             let is_on = match self.acp.nodes().presence(NodeFilter::default()).await {

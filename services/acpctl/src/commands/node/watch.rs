@@ -58,8 +58,8 @@ fn row(event: &NodeEvent, reply: &WatchNodesReply, now_ms: u64) -> Value {
 
 fn line(event: &NodeEvent, now_ms: u64) -> String {
     let change = match event.change {
-        NodeChange::Came => "came",
-        NodeChange::Went => "went",
+        NodeChange::Added => "added",
+        NodeChange::Removed => "removed",
         NodeChange::Online => "online",
         NodeChange::Offline => "offline",
         NodeChange::Changed => "changed",

@@ -23,7 +23,7 @@ const COLUMNS: &[Column] = &[
     Column("ROLE", "/role", Plain),
     Column("PID", "/pid", Plain),
     Column("PROGRAM", "/program", Plain),
-    Column("STAYS", "/is_kept", Plain),
+    Column("STAYS", "/keeps_program", Plain),
 ];
 
 /// Timeout for a restart of the framework. Reading its records and adopting its units takes milliseconds each.
@@ -60,8 +60,12 @@ pub(super) async fn restart(session: &mut Session) -> Result<u8, Failure> {
     if processes.iter().any(is_framework) {
         renew(session).await?;
     }
-    let mut names: Vec<String> =
-        replaced(session).await?.into_iter().filter(|process| !process.is_kept).map(|process| process.unit).collect();
+    let mut names: Vec<String> = replaced(session)
+        .await?
+        .into_iter()
+        .filter(|process| !process.keeps_program)
+        .map(|process| process.unit)
+        .collect();
     names.dedup();
     for name in names {
         let request = super::request(session, &name).await?;
@@ -73,7 +77,7 @@ pub(super) async fn restart(session: &mut Session) -> Result<u8, Failure> {
             reply => drop(super::concluded(session, reply?, UnitState::Ready).await?),
         }
     }
-    let kept = processes.into_iter().filter(|process| process.is_kept && process.role == Role::Main).collect();
+    let kept = processes.into_iter().filter(|process| process.keeps_program && process.role == Role::Main).collect();
     for kept in named(session, kept).await {
         let until =
             if kept.unit.starts_with("block-pool@") { "the node reboots" } else { "its system is stopped and started" };

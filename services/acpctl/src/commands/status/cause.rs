@@ -41,7 +41,7 @@ impl Cause {
 pub(super) fn of_silence(healths: &[Result<Health, Failure>], is_elsewhere: bool) -> Option<Failure> {
     let silent: Vec<&Failure> = healths.iter().map(|health| health.as_ref().err()).collect::<Option<_>>()?;
     let first = Failure::clone(silent.first()?);
-    let is_refused = silent.iter().all(|why| matches!(why.code, Code::PermissionDenied | Code::NotFound));
+    let is_refused = silent.iter().all(|reason| matches!(reason.code, Code::PermissionDenied | Code::NotFound));
     if is_refused || is_elsewhere {
         return Some(first);
     }
@@ -128,7 +128,7 @@ mod tests {
         let copy = Failure::precondition("this host has a copy of node n1: stop ACP, move /var/lib/acp away");
         let well = || NOUNS.map(|_| health(""));
         let waiting = unit("cluster", UnitState::Waiting, "waits for hub");
-        let failed = |why| Ok(vec![unit("hub", UnitState::Failed, why), waiting.clone()]);
+        let failed = |reason| Ok(vec![unit("hub", UnitState::Failed, reason), waiting.clone()]);
         let mut no_quorum = well();
         (no_quorum[1], no_quorum[2]) = (health("no leader is known"), health("hub: no leader is known"));
         let mut full = well();

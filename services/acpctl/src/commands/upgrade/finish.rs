@@ -21,8 +21,8 @@ pub(super) async fn run(session: &mut Session, is_plan: bool) -> Result<u8, Fail
     if is_plan {
         return show(session, &plan);
     }
-    if !plan.clashes.is_empty() {
-        return Err(Failure::precondition(plan.clashes.join("\n")));
+    if !plan.obstacles.is_empty() {
+        return Err(Failure::precondition(plan.obstacles.join("\n")));
     }
     error::say(&plan.effects.join("\n"));
     session.confirm(&format!("raise the cluster's feature level from {} to {}", plan.level, plan.to))?;
@@ -36,10 +36,10 @@ fn show(session: &mut Session, plan: &UpgradePlan) -> Result<u8, Failure> {
     if session.out.is_for_people() {
         let mut text = format!("the cluster's feature level would be raised from {} to {}\n", plan.level, plan.to);
         plan.effects.iter().for_each(|effect| text.push_str(&format!("  {effect}\n")));
-        plan.clashes.iter().for_each(|clash| text.push_str(&format!("not yet: {clash}\n")));
+        plan.obstacles.iter().for_each(|obstacle| text.push_str(&format!("not yet: {obstacle}\n")));
         session.out.writer().text(&text)?;
     } else {
         session.out.object(&to_value(plan)?)?;
     }
-    Ok(if plan.clashes.is_empty() { crate::DONE } else { NOT_YET })
+    Ok(if plan.obstacles.is_empty() { crate::DONE } else { NOT_YET })
 }

@@ -114,7 +114,7 @@ fn state(upgrade: &UpgradeSpec) -> String {
             let held =
                 [UpgradeNodeState::Failed, UpgradeNodeState::Watching].map(|state| upgrade.nodes_in(state)).concat();
             let skip = held.first().map(|node| format!("\n  to leave out {node}: acpctl upgrade skip {node}"));
-            let is_reversible = upgrade.work.version.is_some() && !upgrade.work.back;
+            let is_reversible = upgrade.work.version.is_some() && !upgrade.work.rollback;
             let back = if is_reversible { "\n  to return to the previous version: acpctl upgrade back" } else { "" };
             format!("is paused{reason}\n  to continue: acpctl upgrade resume{}{back}", skip.unwrap_or_default())
         }
@@ -129,7 +129,7 @@ fn state(upgrade: &UpgradeSpec) -> String {
 /// Returns the version of a node, as far as the upgrade knows it.
 fn version<'a>(upgrade: &'a UpgradeSpec, node: &'a UpgradeNode) -> Option<&'a String> {
     let (old, new) = (node.from.as_ref(), upgrade.work.version.as_ref().or(node.from.as_ref()));
-    let (before, after) = if upgrade.work.back { (new, old) } else { (old, new) };
+    let (before, after) = if upgrade.work.rollback { (new, old) } else { (old, new) };
     match node.state {
         UpgradeNodeState::Watching | UpgradeNodeState::Done => after,
         // A turn may have ended at any step.

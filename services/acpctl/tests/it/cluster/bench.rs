@@ -157,8 +157,8 @@ fn status(cluster: Cluster, root_key: &Path) -> agent::AgentStatus {
         node: Uid::from_u128(2),
         name: "n2".into(),
         class: "calls".into(),
-        dialled: true,
-        conversations: 3,
+        is_outbound: true,
+        streams: 3,
         for_ms: 1_500,
     };
     agent::AgentStatus {
@@ -168,7 +168,7 @@ fn status(cluster: Cluster, root_key: &Path) -> agent::AgentStatus {
         address: is_in.then(|| "10.0.0.1:9932".to_owned()),
         certificate_until_ms: is_in.then_some(u64::MAX / 2),
         revision: if is_in { 7 } else { 0 },
-        hub_heard_ms: match cluster {
+        hub_contact_age_ms: match cluster {
             Cluster::None => None,
             Cluster::Here => Some(1_200),
             Cluster::Lost => Some(65_000),
@@ -200,8 +200,8 @@ fn agent_router(heard: &RequestLog, cluster: Cluster, takes_root_key: bool, root
     let mut routes = router.with(heard);
     routes.once::<agent::PlanJoin, _>(move |noted, call| {
         noted.note::<agent::PlanJoin>(&call.request);
-        let clashes = if call.request.address.is_some() { vec!["n1 is taken".to_owned()] } else { Vec::new() };
-        answer(hub::JoinPlan { cluster: lab(), nodes: 3, clashes, root_key: takes_root_key })
+        let obstacles = if call.request.address.is_some() { vec!["n1 is taken".to_owned()] } else { Vec::new() };
+        answer(hub::JoinPlan { cluster: lab(), nodes: 3, obstacles, root_key: takes_root_key })
     });
     control::add_to_agent(&mut router, heard);
     let mut routes = router.with(heard);
@@ -220,7 +220,7 @@ fn agent_router(heard: &RequestLog, cluster: Cluster, takes_root_key: bool, root
     });
     router.upgrade::<agent::Open, _, _, _, _>(move |_call| {
         let reply = match cluster {
-            Cluster::Here => Ok((agent::OpenReply { node: "n1".into(), here: true, hops: Vec::new() }, end)),
+            Cluster::Here => Ok((agent::OpenReply { node: "n1".into(), local: true, hops: Vec::new() }, end)),
             Cluster::Lost => Err(Failure::new(Code::DeadlineExceeded, "the control plane on n2 is not reached")),
             Cluster::None => Err(Failure::precondition("there is no cluster here")),
         };
@@ -247,9 +247,9 @@ fn hub_router(heard: &RequestLog) -> Router {
         let presence = |number, verdict: hub::Verdict, for_ms| {
             let online = verdict == hub::Verdict::Online;
             let evidence = "no session for 9000 ms; reported down by n1, n3 for 9000 ms; it does not answer".to_owned();
-            let down = hub::Judgement { standing: hub::MemberLiveness::Down, for_ms: 8_000, evidence };
-            let judged = (verdict == hub::Verdict::Offline).then_some(down);
-            hub::NodePresence { node: member(number), online, verdict, judged, for_ms }
+            let down = hub::Liveness { state: hub::MemberLiveness::Down, for_ms: 8_000, evidence };
+            let liveness = (verdict == hub::Verdict::Offline).then_some(down);
+            hub::NodePresence { node: member(number), online, verdict, liveness, for_ms }
         };
         let nodes = vec![
             presence(1, hub::Verdict::Online, Some(5_000)),

@@ -39,12 +39,12 @@ where
 }
 
 fn quorum(leader: &str, degraded: &str) -> QuorumStatus {
-    let voter = |number: u128, role: &str, behind| VoterStatus {
+    let voter = |number: u128, role: &str, lag_entries| VoterStatus {
         uid: Uid::from_u128(number),
         name: format!("n{number}"),
         role: role.to_owned(),
-        behind,
-        heard_ms: behind.map(|_known| 2_000),
+        lag_entries,
+        contact_age_ms: lag_entries.map(|_known| 2_000),
     };
     QuorumStatus {
         node: name("n1"),
@@ -53,7 +53,7 @@ fn quorum(leader: &str, degraded: &str) -> QuorumStatus {
         leader: Some(name(leader)),
         degraded: degraded.to_owned(),
         applied: 99,
-        wanted: 3,
+        max_voters: 3,
         voters: vec![voter(1, "leader", None), voter(2, "follower", Some(7)), voter(3, "learner", None)],
     }
 }
@@ -83,7 +83,7 @@ fn watch_nodes(router: &mut Router, heard: &RequestLog) {
                 let verdict = if online { hub::Verdict::Online } else { hub::Verdict::Offline };
                 hub::NodeEvent {
                     change,
-                    node: hub::NodePresence { node: member(number), online, verdict, judged: None, for_ms: None },
+                    node: hub::NodePresence { node: member(number), online, verdict, liveness: None, for_ms: None },
                 }
             };
             let reply = |current, events| hub::WatchNodesReply {
@@ -93,14 +93,14 @@ fn watch_nodes(router: &mut Router, heard: &RequestLog) {
                 age_ms: 0,
                 degraded: String::new(),
             };
-            let came = hub::NodeChange::Came;
+            let came = hub::NodeChange::Added;
             if is_first {
                 sink.send(reply(true, vec![event(came, 1, true), event(came, 2, true)])).await?;
                 sink.send(reply(false, vec![event(hub::NodeChange::Offline, 2, false)])).await?;
                 return Err(Failure::unavailable("the hub is ending"));
             }
             sink.send(reply(true, [1, 2, 4].map(|number| event(came, number, number != 2)).to_vec())).await?;
-            sink.send(reply(false, vec![event(hub::NodeChange::Went, 4, true)])).await?;
+            sink.send(reply(false, vec![event(hub::NodeChange::Removed, 4, true)])).await?;
             std::future::pending().await
         }
     });
@@ -113,10 +113,10 @@ pub(super) fn add_to_hub(router: &mut Router, heard: &RequestLog) {
         quorum(request.to.as_ref().map_or("n2", |to: &acp_base::Name| to.as_str()), "")
     });
     noted::<hub::SetVoters>(router, heard, |_request| quorum("n1", ""));
-    let plan = |clash: Option<&str>| hub::UpgradePlan {
+    let plan = |obstacle: Option<&str>| hub::UpgradePlan {
         level: 1,
         to: 2,
-        clashes: clash.into_iter().map(str::to_owned).collect(),
+        obstacles: obstacle.into_iter().map(str::to_owned).collect(),
         effects: vec!["programs that only support level 1 can no longer join this cluster".to_owned()],
     };
     let (asks, told) = (AtomicU32::new(0), plan);
@@ -135,7 +135,11 @@ pub(super) fn add_to_hub(router: &mut Router, heard: &RequestLog) {
     });
     noted::<hub::PlanRemove>(router, heard, |request| hub::NodePlan {
         effects: vec!["system web goes on as an orphan".to_owned()],
-        clashes: if request.name.as_str() == "n1" { vec!["it is the last controller".to_owned()] } else { Vec::new() },
+        obstacles: if request.name.as_str() == "n1" {
+            vec!["it is the last controller".to_owned()]
+        } else {
+            Vec::new()
+        },
     });
     done::<hub::Rename>(router, heard);
     done::<hub::Readdress>(router, heard);
@@ -151,7 +155,7 @@ pub(super) fn add_to_hub(router: &mut Router, heard: &RequestLog) {
             name: name(&format!("n{number}")),
             address: format!("10.0.0.{number}:9932"),
             fingerprint: "dd".repeat(32),
-            asked_ms: 1_000,
+            requested_ms: 1_000,
             until_ms: 2_000,
         };
         answer(hub::ListRequestsReply { requests: vec![asked(4, REQUEST), asked(5, Uid::from_u128(0xb6))] })
@@ -181,7 +185,7 @@ pub(super) fn add_to_agent(router: &mut Router, heard: &RequestLog) {
                 "10.0.0.1" => Ok(reply(JoinOutcome::Admitted, Some(joined()))),
                 "10.0.0.2" => Ok(reply(JoinOutcome::AlreadyJoined, Some(joined()))),
                 "10.0.0.3" => Ok(reply(JoinOutcome::Rejected, None)),
-                "10.0.0.4" => Ok(reply(JoinOutcome::Unanswered, None)),
+                "10.0.0.4" => Ok(reply(JoinOutcome::TimedOut, None)),
                 "10.0.0.5" => Ok(reply(JoinOutcome::Disabled, None)),
                 other => Err(Failure::unavailable(format!("nobody answers at {other}"))),
             }

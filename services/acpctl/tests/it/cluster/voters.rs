@@ -31,7 +31,7 @@ async fn voters_are_shown_with_how_far_each_is() {
             ["n3", "learner", "-", "-"]
         ]
     );
-    assert_eq!(bench.run("hub status -o json").await.json()["voters"][1]["behind"], 7);
+    assert_eq!(bench.run("hub status -o json").await.json()["voters"][1]["lag_entries"], 7);
     for cluster in [Cluster::None, Cluster::Lost] {
         let alone = Bench::new(cluster, true).run("hub status --timeout 2s").await;
         assert!(
@@ -236,9 +236,9 @@ async fn tags_of_nodes_come_from_the_database() {
     let listed = bench.run("node list --by zone").await.success();
     let groups: Vec<&str> = listed.lines().filter(|line| line.starts_with("zone: ")).collect();
     assert_eq!(groups, ["zone: -", "zone: a"], "{listed}");
-    for (line, why) in [("node set n2", "give a node and a tag"), ("node set zone=a", "give a node and a tag")] {
+    for (line, reason) in [("node set n2", "give a node and a tag"), ("node set zone=a", "give a node and a tag")] {
         let run = bench.run(line).await;
-        assert!(run.status == Some(64) && run.err.contains(why), "{run:?}");
+        assert!(run.status == Some(64) && run.err.contains(reason), "{run:?}");
     }
 }
 
@@ -260,11 +260,11 @@ async fn nodes_are_followed_past_the_end_of_a_controller_and_nothing_is_told_twi
     let mut child = child.expect("acpctl runs");
     let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(child.stdout.take().expect("piped")));
     for expected in [
-        "came     n1  online  10.0.0.1:9932  edge,core",
-        "came     n2  online  10.0.0.2:9932",
+        "added    n1  online  10.0.0.1:9932  edge,core",
+        "added    n2  online  10.0.0.2:9932",
         "offline  n2  unknown  10.0.0.2:9932",
-        "came     n4  online  10.0.0.4:9932",
-        "went     n4  online  10.0.0.4:9932",
+        "added    n4  online  10.0.0.4:9932",
+        "removed  n4  online  10.0.0.4:9932",
     ] {
         let line = tokio::time::timeout(LIMIT, lines.next_line()).await.expect("it is told").expect("read");
         assert!(line.as_ref().is_some_and(|line| line.ends_with(expected)), "{line:?} is not {expected}");

@@ -13,7 +13,7 @@ fn kept(text: &str) -> StoredResponse {
         media_type: "application/json".into(),
         location: None,
         body: Some(text.into()),
-        why: String::new(),
+        reason: String::new(),
     }
 }
 
@@ -83,7 +83,7 @@ async fn a_secret_and_a_large_answer_leave_no_body() {
     let answers = IdempotencyStore::open(folder.path().join("answers")).expect("readable");
     let ticket = Ticket::new(OWNER, "a");
     answers.begin(ticket, fingerprint("1")).await.expect("fresh");
-    answers.end(ticket, StoredResponse { body: None, why: "it was a secret".into(), ..kept("") }).await;
+    answers.end(ticket, StoredResponse { body: None, reason: "it was a secret".into(), ..kept("") }).await;
     let refusal = answers.begin(ticket, fingerprint("1")).await.expect_err("it cannot be said again");
     assert_eq!(refusal, Refusal::answer_not_kept("it was a secret"));
 }

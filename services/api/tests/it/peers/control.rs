@@ -27,8 +27,8 @@ fn quorum(leader: &str) -> QuorumStatus {
         uid: Uid::from_u128(2),
         name: "n2".into(),
         role: "follower".into(),
-        behind: Some(7),
-        heard_ms: None,
+        lag_entries: Some(7),
+        contact_age_ms: None,
     };
     QuorumStatus {
         node: "test".parse().expect("a name"),
@@ -37,7 +37,7 @@ fn quorum(leader: &str) -> QuorumStatus {
         leader: leader.parse().ok(),
         degraded: String::new(),
         applied: 9,
-        wanted: 3,
+        max_voters: 3,
         voters: vec![voter],
     }
 }
@@ -58,7 +58,7 @@ pub(super) fn add(router: &mut Router, state: &Shared) {
             name: "n4".parse().expect("a name"),
             address: "10.9.0.4:9932".into(),
             fingerprint: "dd".repeat(32),
-            asked_ms: 1,
+            requested_ms: 1,
             until_ms: 2,
         };
         std::future::ready(Ok(ListRequestsReply { requests: vec![asked] }))

@@ -39,7 +39,7 @@ fn status(entries: u64) -> Status {
         store_bytes: 0,
         stalled: String::new(),
         source: "hub".into(),
-        heard_ms: Some(1),
+        contact_age_ms: Some(1),
         degraded: String::new(),
         feature_level: 1,
         anchor: 1,

@@ -191,8 +191,15 @@ impl Node {
                     _ => {}
                 }
                 let uid = Uid::from_u128(9);
-                let object =
-                    Object { kind, name: name.to_string(), uid, version: 3, spec: spec.clone(), slots: Vec::new() };
+                let object = Object {
+                    kind,
+                    name: name.to_string(),
+                    uid,
+                    version: 3,
+                    spec: spec.clone(),
+                    runtime: Default::default(),
+                    slots: Vec::new(),
+                };
                 this.state().objects.push(object);
                 Ok(cluster::WriteReply { uid, index: 3, spec })
             }
@@ -332,5 +339,13 @@ fn system(name: &str, number: usize) -> Object {
     };
     let uid = Uid::from_u128(100 + u128::try_from(number).expect("few"));
     let spec = json!({ "node": "test", "cpus": 1, "memory_bytes": 67_108_864 });
-    Object { kind: Kind::System, name: name.to_owned(), uid, version: 1, spec, slots: vec![slot] }
+    Object {
+        kind: Kind::System,
+        name: name.to_owned(),
+        uid,
+        version: 1,
+        spec,
+        runtime: Default::default(),
+        slots: vec![slot],
+    }
 }

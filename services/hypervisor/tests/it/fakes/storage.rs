@@ -52,7 +52,7 @@ pub(crate) fn router(world: &World) -> Router {
         if was_there || call.request.if_exists { Ok(Empty {}) } else { Err(Failure::not_found("no such volume")) }
     });
     routes.once_fds::<FreezeVolume, _>(|world, call| async move {
-        let back = call.request.back_to.map(|snapshot| format!(" to {snapshot}")).unwrap_or_default();
+        let back = call.request.revert_to.map(|snapshot| format!(" to {snapshot}")).unwrap_or_default();
         world.called::<FreezeVolume>(&(world.volume(&call.request.pool, &call.request.volume) + &back)).await?;
         // Running guests get the new top layer and the previous one.
         let open = || std::fs::File::open("/dev/null").expect("it is always there").into();
@@ -61,7 +61,7 @@ pub(crate) fn router(world: &World) -> Router {
     });
     routes.once::<KeepLayer, _>(|world, call| async move {
         let label =
-            call.request.label.map_or("nobody", |label| if label.begun_ms.is_some() { "begun" } else { "whole" });
+            call.request.label.map_or("nobody", |label| if label.started_ms.is_some() { "begun" } else { "whole" });
         world.called::<KeepLayer>(&format!("{} {label}", call.request.volume)).await.map(|()| Empty {})
     });
     routes.once::<ListLayers, _>(|_world, _call| {
@@ -99,7 +99,7 @@ pub(crate) fn router(world: &World) -> Router {
         if !world.lock().volumes.contains(&name) {
             return Err(Failure::not_found(format!("there is no volume {name}")));
         }
-        if let Some(owner) = call.request.made_for {
+        if let Some(owner) = call.request.created_for {
             let is_own = world.lock().owners.get(&name) == Some(&Some(owner.system));
             let taken = || Failure::new(Code::AlreadyExists, format!("volume {name} exists already"));
             return if is_own {

@@ -7,7 +7,9 @@ use acp_io_daemon::{Router, Sink};
 use acp_io_rpc::UpgradedStream;
 use acp_wire_api::{
     Empty,
-    hypervisor::{CarryFirmware, CarryPart, KeepSystem, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest},
+    hypervisor::{
+        CommitMigration, ReceiveSystem, ReceiveSystemReply, ReceiveSystemRequest, TransferFirmware, TransferPart,
+    },
 };
 use acp_wire_model::Kind;
 use tokio::io::AsyncReadExt as _;
@@ -23,12 +25,14 @@ pub(crate) fn router(world: &World) -> Router {
     let mut router = Router::new();
     let mut routes = router.with(world);
     routes.stream::<ReceiveSystem, _>(|w, call, sink| receive(w, call.request, sink));
-    routes.upgrade::<CarryPart, _, _, _>(|w, _call| carry(w));
-    routes.once::<CarryFirmware, _>(|world, call| {
+    routes.upgrade::<TransferPart, _, _, _>(|w, _call| carry(w));
+    routes.once::<TransferFirmware, _>(|world, call| {
         world.change(|state| state.received_firmware = call.request.firmware);
         std::future::ready(Ok(Empty {}))
     });
-    routes.once::<KeepSystem, _>(|world, _call| async move { world.called::<KeepSystem>("").await.map(|()| Empty {}) });
+    routes.once::<CommitMigration, _>(|world, _call| async move {
+        world.called::<CommitMigration>("").await.map(|()| Empty {})
+    });
     router
 }
 
@@ -60,7 +64,7 @@ fn is_here(world: &World, system: Uid) -> bool {
 }
 
 async fn carry(world: World) -> Result<(Empty, impl FnOnce(UpgradedStream) -> Transfer), Failure> {
-    world.called::<CarryPart>("").await?;
+    world.called::<TransferPart>("").await?;
     let serve = move |mut stream: UpgradedStream| -> Transfer {
         Box::pin(async move {
             // The source may be gone.

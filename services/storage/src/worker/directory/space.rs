@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use acp_core_storage::{is_full, lacks_files, used_percent};
+use acp_core_storage::{is_full, is_out_of_inodes, used_percent};
 
 use super::{Directory, WorkerError};
 
@@ -35,8 +35,8 @@ impl Space {
     }
 
     /// Returns whether no new files can be created, even if there is free space.
-    pub(in crate::worker) const fn lacks_files(&self) -> bool {
-        lacks_files(self.files, self.files_free)
+    pub(in crate::worker) const fn is_out_of_inodes(&self) -> bool {
+        is_out_of_inodes(self.files, self.files_free)
     }
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
     let location = |monitors: &[String]| format!("{}:/{directory}", monitors.join(","));
     while location(&monitors).len() > OPTION_BYTES_MAX && monitors.pop().is_some() {}
     let failed = |errno| {
-        let why = match errno {
+        let reason = match errno {
             Errno::NODEV => "this node's kernel has no Ceph client: boot the distribution's kernel".to_owned(),
             // The kernel has one error for everything that happens before it knows a metadata server.
             Errno::HOSTUNREACH => format!(
@@ -51,7 +51,7 @@ pub(crate) fn mount(pool: &Pool) -> Result<OwnedFd, WorkerError> {
             Errno::ACCESS | Errno::PERM => format!("Ceph refuses the key in {KEYRING}: use that of `{authorize}`"),
             other => format!("{other}; see `dmesg`"),
         };
-        WorkerError::Mount(format!("{source} cannot be mounted: {why}"))
+        WorkerError::Mount(format!("{source} cannot be mounted: {reason}"))
     };
     let location = location(&monitors);
     let options = [("source", location.as_str()), ("mds_namespace", file_system), ("secret", &key)];

@@ -456,7 +456,7 @@ fn origin(request: &ImportRequest, mut fds: Vec<OwnedFd>) -> Result<Origin, Work
     }
     match (&request.url, fds.pop(), fds.is_empty()) {
         (Some(url), None, _) => Ok(Origin::Url { url: Source::parse(url)?, allow_local: request.allow_local }),
-        (None, Some(descriptor), true) => Ok(match request.in_pieces {
+        (None, Some(descriptor), true) => Ok(match request.sparse_bytes {
             None => Origin::Descriptor(descriptor),
             Some(length) => Origin::Pieces(descriptor, length),
         }),

@@ -185,8 +185,9 @@ fn refused(source: &Source, registry: Option<&RegistrySpec>, error: ProcessError
         return WorkerError::NotInRegistry(source.to_string());
     }
     if is_said(&["unauthorized", "denied", "authentication required", "invalid username"]) {
-        let why = if registry.is_some_and(|registry| registry.user.is_some()) { "rejects the" } else { "requires a" };
-        let text = format!("{host} does not have the image, or {why} login: {declare} --user USER --password @FILE");
+        let reason =
+            if registry.is_some_and(|registry| registry.user.is_some()) { "rejects the" } else { "requires a" };
+        let text = format!("{host} does not have the image, or {reason} login: {declare} --user USER --password @FILE");
         return WorkerError::Download(text);
     }
     if is_said(&["HTTP response to HTTPS client"]) {

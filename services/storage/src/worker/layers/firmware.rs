@@ -96,8 +96,8 @@ fn stage(directory: &Directory, content: &FirmwareContent) -> Result<StagedFile,
     let staged = StagedFile::with_content(directory, &content.bytes().ok_or_else(invalid)?)?;
     if content.file == FirmwareFile::Tpm {
         if !directory.is_private().map_err(WorkerError::errno("read the mode of the pool's directories"))? {
-            let why = "cannot store a TPM, because other users could read it: give the pool's directories mode 0700";
-            return Err(WorkerError::Invalid(why.to_owned()));
+            let reason = "cannot store a TPM, because other users could read it: give the pool's directories mode 0700";
+            return Err(WorkerError::Invalid(reason.to_owned()));
         }
         staged
             .file()

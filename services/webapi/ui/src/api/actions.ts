@@ -1,7 +1,7 @@
 //! All actions that the pages offer.
 
 import { upper } from "../lib/format";
-import { flagsOf, patchBack, switchesOf, word } from "../lib/spec";
+import { flagsOf, patchBack, switchesOf, withFields, word } from "../lib/spec";
 import { type Action, act } from "./action";
 import { type Exact, type PathWith, post, request } from "./request";
 import { type Resource, splitVolume } from "./resource";
@@ -67,8 +67,8 @@ export const moveDisk = (name: string, disk: string, to: string): Action =>
 /** Takes a system to another node; a running guest is migrated live. */
 export const moveTo = (name: string, to: string): Action => act("moveSystem", "Move", { name, to });
 /** A migration of rebalancing. Its reason goes into the event log. */
-export const rebalance = (name: string, to: string, why: string): Action => ({
-  ...act("moveSystem", "Move", { name, to, why }),
+export const rebalance = (name: string, to: string, reason: string): Action => ({
+  ...act("moveSystem", "Move", { name, to, reason }),
   command: moveTo(name, to).command,
 });
 
@@ -129,7 +129,7 @@ export const restoreSpec = (resource: Resource, was: Resource): Action =>
   update(resource, patchBack(was.spec, resource.spec));
 /**
  * Declares an object, or changes the fields that differ; a text: why there is nothing to do. Each given field replaces
- * the whole field of the spec, and `undefined` removes it.
+ * the whole field of the spec, and `undefined` removes it. A section like `container` keeps the fields that are not given.
  */
 export function declare<K extends DeclaredKind, S extends Partial<Kinds[K]["input"]>>(
   kind: K,
@@ -138,7 +138,7 @@ export function declare<K extends DeclaredKind, S extends Partial<Kinds[K]["inpu
   resource?: Resource<K>,
 ): Action | string {
   if (!resource) return name ? creation(kind, name, fields) : "Enter a name.";
-  const patch = patchBack<object>({ ...resource.spec, ...fields }, resource.spec);
+  const patch = patchBack<object>(withFields(resource.spec, fields), resource.spec);
   return Object.keys(patch).length ? update(resource, patch) : "No changes yet.";
 }
 export const remove = (kind: DeclaredKind, name: string): Action => ({

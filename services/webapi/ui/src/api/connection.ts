@@ -3,8 +3,8 @@
 
 import { forgetSteps } from "../lib/script";
 import { PAGE, pageSecret, withPage } from "./pageSecret";
-import { ApiError, type PartialProblem, statusOf } from "./problem";
-import type { Principal, Problem } from "./schema";
+import { ApiError, type PartialErrorBody, statusOf } from "./problem";
+import type { ErrorBody, Principal } from "./schema";
 import { Heartbeat, WatchCursor } from "./watch";
 
 export type ConnectionState = "connecting" | "open" | "lost" | "signed-out";
@@ -21,7 +21,7 @@ interface Frame {
   id: number;
   status?: number;
   headers?: Record<string, string>;
-  body?: Partial<Problem>;
+  body?: Partial<ErrorBody>;
   /** The body has come in binary frames: a file of this type, or with `in_pieces` JSON. */
   media_type?: string;
   in_pieces?: boolean;
@@ -29,7 +29,7 @@ interface Frame {
   cursor?: string;
   data?: unknown;
   open?: boolean;
-  end?: Problem | null;
+  end?: ErrorBody | null;
 }
 interface Call {
   text: string;
@@ -291,7 +291,7 @@ export class Connection {
   /** Follows a watch until the function that it returns is called. `begin`: its state comes from the beginning. An event `problem` says why nothing comes until it is asked for again. */
   watch<Events extends [string, unknown]>(
     path: string,
-    take: (...event: Events | ["problem", Problem]) => void,
+    take: (...event: Events | ["problem", ErrorBody]) => void,
     begin: () => void,
     cursor?: string,
   ): () => void {
@@ -379,7 +379,7 @@ export class Connection {
     else watch.take(message.event ?? "", message.data);
   }
 
-  #ended(id: number, watch: Watch, problem: Problem | null): void {
+  #ended(id: number, watch: Watch, problem: ErrorBody | null): void {
     if (problem?.status === 401) {
       this.askToSignIn();
       return;
@@ -428,7 +428,7 @@ function joined(pieces: Uint8Array<ArrayBuffer>[]): string {
   return pieces.map((piece) => decoder.decode(piece, { stream: true })).join("") + decoder.decode();
 }
 
-export async function problemOf(answer: Response): Promise<PartialProblem> {
+export async function problemOf(answer: Response): Promise<PartialErrorBody> {
   const body = await answer.json().catch(() => ({}));
   return { title: `The server answered ${answer.status}.`, ...body, status: answer.status };
 }

@@ -1,12 +1,12 @@
 //! Errors as REST gives them (RFC 9457), and as people read them.
 
-import type { Problem } from "./schema";
+import type { ErrorBody } from "./schema";
 
 /** Errors of proxies and of the page itself have only a status and a title. */
-export type PartialProblem = Pick<Problem, "status" | "title"> & Partial<Problem>;
+export type PartialErrorBody = Pick<ErrorBody, "status" | "title"> & Partial<ErrorBody>;
 
 export class ApiError extends Error {
-  constructor(readonly problem: PartialProblem) {
+  constructor(readonly problem: PartialErrorBody) {
     super(problem.detail || problem.title);
   }
 }

@@ -8,6 +8,7 @@ import type {
   Kind,
   Kinds,
   Provider,
+  Runtime,
   Slot,
   Spec,
   SystemStatus,
@@ -32,6 +33,8 @@ export interface Resource<K extends Kind = Kind> {
   uid: string;
   version: number;
   spec: Spec<K>;
+  /** What ACP has recorded about a system or a node. It changes without a new `version`. */
+  runtime: Runtime;
   state: Kinds[K]["state"];
   reason: string;
   /** The node that its spec names, or the first that reports it. */
@@ -46,12 +49,12 @@ export type RawObject = Omit<ApiObject, "slots"> & { slots?: RawSlot[] };
 type RawSlot = Pick<Slot, "reporter" | "facet" | "data" | "age_ms">;
 
 /** The fields that are read from every kind that has them. */
-type CommonStatus = Partial<Pick<SystemStatus, "state" | "reason" | "trouble"> & Pick<ImageStatus, "present">>;
+type CommonStatus = Partial<Pick<SystemStatus, "state" | "reason" | "problem"> & Pick<ImageStatus, "present">>;
 type CommonSpec = Pick<Spec<"system">, "node">;
 
 /** Converts an object of `/v1/objects` or of a watch, which have no types for the data of a kind. */
 export function toResource<K extends Kind = Kind>(raw: RawObject, now = Date.now()): Resource<K> {
-  const { kind, name, uid, version = 0, slots = [] } = raw;
+  const { kind, name, uid, version = 0, runtime = {}, slots = [] } = raw;
   const spec: CommonSpec = raw.spec ?? {};
   const places: NodeStatus[] = [];
   const stats: Record<string, object> = {};
@@ -62,7 +65,7 @@ export function toResource<K extends Kind = Kind>(raw: RawObject, now = Date.now
     if (facet === "stats") stats[node] = { ...stats[node], ...status };
     else {
       const state = status.state ?? (status.present === false ? "missing" : "present");
-      places.push({ node, state, reason: status.reason || status.trouble || "", status, stats: {}, heard: now - age });
+      places.push({ node, state, reason: status.reason || status.problem || "", status, stats: {}, heard: now - age });
     }
   }
   for (const place of places) place.stats = stats[place.node] ?? {};
@@ -76,6 +79,7 @@ export function toResource<K extends Kind = Kind>(raw: RawObject, now = Date.now
     uid,
     version,
     spec,
+    runtime,
     state: worst?.state ?? "unknown",
     reason: worst?.reason ?? "",
     node: home ?? places[0]?.node ?? "",

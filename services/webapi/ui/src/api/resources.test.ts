@@ -2,7 +2,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import { apiQuery, queryClient, refresh } from "./client";
 import { connection } from "./connection";
 import { resourceQuery, watchResources } from "./resources";
-import type { Kind } from "./schema";
+import type { Kind, Runtime } from "./schema";
 
 afterEach(() => {
   vi.useRealTimers();
@@ -32,6 +32,22 @@ test("the watch writes only the lists that have changed, four times a second at 
   vi.advanceTimersByTime(250);
   expect(names()).toEqual(["db", "web-10"]);
   expect(list("alarm")).toBe(alarms);
+});
+
+test("a change of the runtime state is shown, although the version stays", () => {
+  vi.useFakeTimers();
+  vi.stubGlobal("document", { hidden: false });
+  const watch = vi.spyOn(connection, "watch").mockReturnValue(() => {});
+  watchResources();
+  const [, take] = watch.mock.calls[0]!;
+  const runtimeAfter = (runtime?: Runtime) => {
+    take("put", { kind: "node", name: "n1", uid: "n1", version: 3, runtime });
+    vi.advanceTimersByTime(250);
+    return queryClient.getQueryData(resourceQuery("node").queryKey)?.resources[0]?.runtime;
+  };
+  expect(runtimeAfter()).toEqual({});
+  expect(runtimeAfter({ maintenance_failure: "no boot" })).toEqual({ maintenance_failure: "no boot" });
+  expect(runtimeAfter()).toEqual({});
 });
 
 test("a list is read to its end, and is out of date after a change", async () => {

@@ -7,7 +7,7 @@ import { getAll, POLL_MS, type QueryOptions, queryClient, READ, WATCH } from "./
 import { connection } from "./connection";
 import { url } from "./request";
 import { type Resource, toResource, withStatus } from "./resource";
-import type { Kind, ObjectEvent, Problem } from "./schema";
+import type { ErrorBody, Kind, ObjectEvent } from "./schema";
 import { Replica, Throttle } from "./watch";
 
 /**
@@ -90,7 +90,7 @@ const RESTART_MS = 5_000;
 const FAILURE = [WATCH, "failure"];
 let failingSince: number | undefined;
 
-function take(...[event, data]: ObjectEvent | ["problem", Problem]): void {
+function take(...[event, data]: ObjectEvent | ["problem", ErrorBody]): void {
   if (event === "problem") {
     failingSince ??= Date.now();
     if (Date.now() - failingSince > RESTART_MS)
@@ -119,7 +119,7 @@ function take(...[event, data]: ObjectEvent | ["problem", Problem]): void {
 
 /** Starts the watch, and returns the function that ends it. A hidden page gets no measurements. */
 export function watchResources(): () => void {
-  const path = url("/v1/watch", { kind: WATCHED.join(), here: false, stats: !document.hidden || undefined });
+  const path = url("/v1/watch", { kind: WATCHED.join(), local: false, stats: !document.hidden || undefined });
   return connection.watch<ObjectEvent>(path, take, () => replica.begin());
 }
 
@@ -134,7 +134,7 @@ async function read<K extends Kind>(kind: K): Promise<ResourceList<K>> {
   const path = ACCOUNTS[kind as Kind];
   const resources = path
     ? (await getAll(path, { limit: 1000 })).items.map((item) => withStatus<K>(item))
-    : (await getAll("/v1/objects/{kind}", { kind, limit: 1000, here: false })).items.map((raw) => toResource<K>(raw));
+    : (await getAll("/v1/objects/{kind}", { kind, limit: 1000, local: false })).items.map((raw) => toResource<K>(raw));
   return { resources: sorted(resources), ready: true };
 }
 

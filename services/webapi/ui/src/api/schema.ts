@@ -12,14 +12,11 @@ type Retype<T, Field extends keyof T, Value> = Omit<T, Field> & { [F in Field]?:
 /** Marks fields with a default, which are optional in the document but part of every response. */
 type WithDefaults<T, Field extends keyof T> = T & Required<Pick<T, Field>>;
 
-/** The document has one `Restart` for two enums, and describes that of pipelines. */
-export type ContainerRestart = "failure" | "always" | "never";
-export type SystemSpec = Retype<Api.SystemSpec, "restart", ContainerRestart>;
-export type StoredBackup = WithDefaults<Api.StoredBackup, "effort">;
+export type StoredBackup = WithDefaults<Api.StoredBackup, "statistics">;
 export const toStoredBackup = (backup: Api.StoredBackup) => backup as StoredBackup;
 
 interface CompleteSpecs {
-  system: WithDefaults<SystemSpec, "cpus" | "memory_bytes">;
+  system: WithDefaults<Api.SystemSpec, "cpus" | "memory_bytes">;
   rule: WithDefaults<Api.RuleSpec, "for_s">;
   schedule: WithDefaults<Api.ScheduleSpec, "every_s">;
   window: WithDefaults<Api.WindowSpec, "for_s">;
@@ -34,7 +31,6 @@ export interface Maintenance {
 }
 export interface NodeSpec {
   maintenance?: Maintenance;
-  maintenance_failure?: string;
 }
 interface BackupStatus {
   repository: string;
@@ -61,7 +57,6 @@ interface SourceStatus {
 }
 interface IrregularObjects {
   node: { spec: NodeSpec; status: Api.NodeStatus; stats: Api.NodeStats };
-  system: { spec: SystemSpec; status: Api.System["status"]; stats: Api.System["stats"] };
   job: Api.ReportedJob;
   service: Api.Unit & { spec: object };
   backup: { spec: object; status: BackupStatus; stats: { days: string } };
@@ -104,7 +99,7 @@ export type SeriesField =
 type ObjectAction = {
   [K in Api.Kind]: { kind: K; uid: string } & (
     | { type: "create"; name: string; spec: Spec<K> }
-    | { type: "update"; patch: Patch<Spec<K>> }
+    | { type: "update"; patch: Patch<Spec<K>>; runtime?: Patch<Api.Runtime> }
     | { type: "rename"; name: string }
     | { type: "delete" }
     | { type: "note"; text: string }
@@ -112,7 +107,7 @@ type ObjectAction = {
 }[Api.Kind];
 export interface AccountChange {
   change: string;
-  what?: string;
+  description?: string;
   session?: { method: string };
 }
 export type MembershipCommand =
@@ -122,19 +117,20 @@ export type MembershipCommand =
   | { type: "readdress"; node: string; address: string }
   | { type: "park" | "unpark" | "set_controller" | "leave" | "assign_domain"; node: string }
   | { type: "set_learner"; node: string; is_learner: boolean }
-  | { type: "set_voters"; wanted: number }
+  | { type: "set_voters"; max_voters: number }
   | { type: "set_role"; name: string; units?: string[]; nodes?: string[] }
   | { type: "remove" | "revoke_key"; name: string }
   | { type: "create_key"; name: string; scope: Api.Scope }
   | { type: "approve" | "reject" | "create_token" | "revoke_token" | "prune" };
 export type EventAction =
   | ObjectAction
-  | { type: "verdict"; node: string; standing: string }
+  | { type: "verdict"; node: string; state: string; omitted?: number }
   | { type: "lease"; system: string; act: { act: "grant" | "release" | "revoke"; node: string } }
-  | { type: "move"; system: string; from: string; to: string; why: string }
+  | { type: "move"; system: string; from: string; to: string; reason: string }
+  | { type: "power"; system: string; intent: Api.PowerIntent; report?: { node: string; observed: number } }
   | { type: "arming"; act: { act: "disarm"; for_ms: number } | { act: "arm" } | { act: "vouch"; node: string } }
   | { type: "genesis"; node: string; node_name: string }
-  | { type: "horizon"; epoch: string }
+  | { type: "end_epoch"; epoch: { number: number }; reason: string }
   | { type: "feature_level"; level: number }
   | { type: "account"; user: string; change: AccountChange }
   | { type: "membership"; command: MembershipCommand };

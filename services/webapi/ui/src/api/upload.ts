@@ -6,7 +6,7 @@ import { PAGE, pageSecret } from "./pageSecret";
 import { ApiError, statusOf } from "./problem";
 import { type ApiRequest, type Params, post } from "./request";
 import { splitVolume } from "./resource";
-import type { Accepted, Problem, UploadProgress } from "./schema";
+import type { Accepted, ErrorBody, UploadProgress } from "./schema";
 
 export const PART_BYTES = 1 << 20;
 /** Between two attempts to send a part. */
@@ -67,7 +67,7 @@ const TOO_LARGE =
 const refusal = ({ status, body }: PartResponse): ApiError =>
   new ApiError({
     title: status === 413 ? TOO_LARGE : `The server answered ${status}.`,
-    ...(body as Partial<Problem> | null),
+    ...(body as Partial<ErrorBody> | null),
     status,
   });
 

@@ -1,6 +1,6 @@
 //! What a watch remembers, so that it goes on where it was after an interruption. Nothing here knows the connection.
 
-import type { Problem } from "./schema";
+import type { ErrorBody } from "./schema";
 
 const AGAIN_MS = 500;
 const AGAIN_MS_MAX = 10_000;
@@ -23,7 +23,7 @@ export class WatchCursor {
   }
 
   /** The watch has ended. Milliseconds until it is asked for again; from the beginning if its cursor was refused. */
-  ended(problem: Partial<Problem> | undefined): number {
+  ended(problem: Partial<ErrorBody> | undefined): number {
     const status = problem?.status ?? 0;
     const passes = status === 401 || status === 408 || status === 429;
     if (status >= 400 && status < 500 && !passes) this.cursor = undefined;

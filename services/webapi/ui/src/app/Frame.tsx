@@ -31,8 +31,8 @@ import { exposedOf } from "../features/protection";
 import { useAt } from "../lib/at";
 import { count, span } from "../lib/format";
 import { hostMemory } from "../lib/memory";
+import { active } from "../lib/problems";
 import type { Glyph as Shape } from "../lib/states";
-import { active } from "../lib/troubles";
 import { closePalette, openPalette, Palette } from "./Palette";
 import type { Search } from "./router";
 import { UserMenu } from "./UserMenu";
@@ -218,12 +218,12 @@ function Members({ members }: { members: Node[] }) {
   const hosts = useResources("node").resources;
   const drop = useDrop();
   const lookOf = useMemberStyle();
-  const trouble = (member: Node) => RANK.indexOf(lookOf(member).glyph);
+  const rank = (member: Node) => RANK.indexOf(lookOf(member).glyph);
   if (members.length > ROWS_MAX)
     return (
       <div className="members many">
         {[...members]
-          .sort((a, b) => trouble(a) - trouble(b))
+          .sort((a, b) => rank(a) - rank(b))
           .map((member) => (
             <Link
               key={member.uid}

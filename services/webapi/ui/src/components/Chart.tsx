@@ -38,7 +38,7 @@ function sinceItIs(series: Series): Series {
     fields: series.fields.map((field) => ({
       ...field,
       average: field.average.slice(skip),
-      largest: field.largest.slice(skip),
+      max: field.max.slice(skip),
     })),
   };
 }

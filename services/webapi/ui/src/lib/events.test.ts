@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 import { sample, sampleResource } from "../api/samples";
-import { type Line, type Score, toEvent } from "../api/schema";
+import { type ProblemGroup, type Score, toEvent } from "../api/schema";
 import { sameDigits } from "../features/access";
 import { compare, differences, specChanges, tell } from "./events";
 import { readSize, size, sizeOf, span } from "./format";
-import { active, remedyOf } from "./troubles";
+import { active, remedyOf } from "./problems";
 
 const MIB = 1024 ** 2;
 const event = (index: number, action: object) => toEvent({ index, cursor: "", hash: "", action });
@@ -44,14 +44,36 @@ test("it is said where a system went, and who may run it", () => {
     const { subject, what } = tell(event(1, action), names);
     return `${subject} ${what}`;
   };
-  expect(said({ type: "move", system: "s", from: "a", to: "b", why: "n1 is drained" })).toBe(
+  expect(said({ type: "move", system: "s", from: "a", to: "b", reason: "n1 is drained" })).toBe(
     "web moved to n2: n1 is drained",
   );
-  expect(said({ type: "move", system: "s", from: "a", to: "b", why: "requested by key web-1798236859023" })).toBe(
+  expect(said({ type: "move", system: "s", from: "a", to: "b", reason: "requested by key web-1798236859023" })).toBe(
     "web moved to n2: requested in a browser",
   );
   expect(said({ type: "lease", system: "s", act: { act: "grant", node: "a" } })).toBe("web has its lease on n1");
   expect(said({ type: "arming", act: { act: "disarm", for_ms: 7_200_000 } })).toBe("Failover paused for 2 h");
+});
+
+test("power requests and changes of the runtime state are described", () => {
+  const said = (action: object) => tell(event(1, action), () => "web").what;
+  const update = (runtime: object, patch = {}, kind = "system") =>
+    said({ type: "update", kind, uid: "s", patch, runtime });
+  expect(said({ type: "power", system: "s", intent: "on" })).toBe("start requested");
+  expect(said({ type: "power", system: "s", intent: "off", report: { node: "a", observed: 2 } })).toBe(
+    "kept off by its node",
+  );
+  expect(update({ created_volumes: ["nas/web-root"] })).toBe("volumes created: web-root");
+  expect(update({ stale_copies: { data: null } })).toBe("move of disk data ended");
+  expect(update({ hold: null })).toBe("no longer on hold");
+  expect(update({ previous_image: "old" }, { disks: { root: { image: "new" } } })).toBe("disk root image new");
+  expect(update({ maintenance_failure: "no boot" }, { maintenance: null }, "node")).toBe("no boot");
+  expect(update({ maintenance_failure: null }, {}, "node")).toBe("maintenance failure cleared");
+});
+
+test("changed fields are named without their sections", () => {
+  const was = { vm: { tpm: true }, disks: { vm: { size_bytes: MIB } } };
+  const is = { container: { health_check: { probe: "tcp:80" } }, disks: { vm: { size_bytes: 2 * MIB } } };
+  expect(differences(was, is).map(({ field }) => field)).toEqual(["check", "disk vm size", "tpm"]);
 });
 
 test("then and now differ by what was changed, made and deleted", () => {
@@ -108,7 +130,7 @@ test("a fingerprint is the same only with all of its digits", () => {
   expect(sameDigits(known, "5e32".repeat(16))).toBe(false);
 });
 
-test("one trouble on several nodes is one thing that is wrong", () => {
+test("one problem on several nodes is one thing that is wrong", () => {
   const alarm = (at: string, text: string, ended_ms?: number) =>
     sampleResource({
       kind: "alarm",
@@ -126,10 +148,10 @@ test("one trouble on several nodes is one thing that is wrong", () => {
 });
 
 test("a command for several hosts is one step, and different ones are none", () => {
-  const on = (host: string, command = "mkdir /srv/bulk") => ({ remedy: [{ command, host }] });
+  const on = (host: string, command = "mkdir /srv/bulk") => ({ remedies: [{ command, host }] });
   expect(remedyOf([on("n10"), on("n2")])).toEqual([{ command: "mkdir /srv/bulk", host: "n2 and n10" }]);
   expect(remedyOf([on("n1"), on("n2", "mount /srv")])).toEqual([]);
-  expect(remedyOf([{ remedy: [{ command: "acpctl event undo 9" }] }, {}])).toEqual([
+  expect(remedyOf([{ remedies: [{ command: "acpctl event undo 9" }] }, {}])).toEqual([
     { command: "acpctl event undo 9" },
   ]);
 });
@@ -140,19 +162,19 @@ test("an alarm whose problem is resolved does not count, although it ends minute
       kind: "alarm",
       name: `a-${object}`,
       uid: object,
-      spec: { rule: "away", of: "node", object, text: "is offline" },
+      spec: { rule: "away", object_kind: "node", object, text: "is offline" },
     });
   const line = (count: number, ...names: string[]) =>
-    sample<Line>({
+    sample<ProblemGroup>({
       rule: "away",
       kind: "node",
       severity: "error" as const,
-      points: 9,
+      penalty: 9,
       count,
-      troubles: names.map((name) => ({ name, uid: name, text: "is offline", since_ms: 1 })),
+      problems: names.map((name) => ({ name, uid: name, text: "is offline", since_ms: 1 })),
     });
   const score = (...lines: ReturnType<typeof line>[]) =>
-    sample<Score>({ score: 91, state: "error" as const, summary: "", lines });
+    sample<Score>({ score: 91, state: "error" as const, summary: "", groups: lines });
   const found = (lines: ReturnType<typeof score>) =>
     active([alarm("n1"), alarm("n2")], lines)
       .flat()

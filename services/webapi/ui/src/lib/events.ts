@@ -1,6 +1,6 @@
 //! Descriptions of log entries, and the differences between two specs.
 
-import type { Resource } from "../api/resource";
+import { type Resource, splitVolume } from "../api/resource";
 import type {
   AccountChange,
   AlarmSpec,
@@ -13,11 +13,12 @@ import type {
   Notes,
   Patch,
   ProviderSpec,
+  Runtime,
   SystemSpec,
   UpgradeSpec,
 } from "../api/schema";
-import { browserSince, size, span } from "./format";
-import { isParts, type JsonObject } from "./spec";
+import { browserSince, size, some, span } from "./format";
+import { fieldsIn, flattened, isParts, type JsonObject } from "./spec";
 
 export interface Change {
   field: string;
@@ -29,7 +30,6 @@ export interface Change {
 const FIELD = {
   cpus: "cpus",
   notes: "notes",
-  made: "made",
   tags: "tags",
   slot: "slot",
   secret: "client_secret",
@@ -50,14 +50,10 @@ function said(field: string, value: unknown): string {
 export const label = (field: string): string =>
   field === FIELD.cpus ? "CPUs" : field.replace(/_bytes$/, "").replaceAll("_", " ");
 
-/** The node of a floating system records the volumes that it has created, with the ids of their pools. */
-export const CREATED = "volumes created:";
-const volumeNames = (places: unknown): string =>
-  (Array.isArray(places) && places.map((place) => String(place).split("/").at(-1)).join(", ")) || "none";
-const fieldsIn = (value: unknown): JsonObject => (isParts(value) ? value : {});
-
 /** Field by field; of a part that both have, like a disk, what is different in it. */
-export function differences(first: unknown, second: unknown): Change[] {
+export const differences = (was: unknown, is: unknown): Change[] => fieldChanges(flattened(was), flattened(is));
+
+function fieldChanges(first: unknown, second: unknown): Change[] {
   const [was, is] = [fieldsIn(first), fieldsIn(second)];
   const fields = new Set([...Object.keys(was), ...Object.keys(is)]);
   return [...fields].sort().flatMap((field) => {
@@ -65,12 +61,11 @@ export function differences(first: unknown, second: unknown): Change[] {
     if (JSON.stringify(before) === JSON.stringify(after)) return [];
     // Admins are sent secrets, but a list of events must not put them on the screen.
     if (field === FIELD.secret) return [{ field: label(field), was: "none", is: after ? "changed" : "removed" }];
-    if (field === FIELD.notes) return differences(before, after);
+    if (field === FIELD.notes) return fieldChanges(before, after);
     if (field === FIELD.tags) return tagChanges(fieldsIn(before), fieldsIn(after));
-    if (field === FIELD.made) return [{ field: CREATED, was: volumeNames(before), is: volumeNames(after) }];
     const named = PARTS[field];
     if (named || (isParts(before) && isParts(after)))
-      return differences(before, after).map((change) => ({
+      return fieldChanges(before, after).map((change) => ({
         ...change,
         field: `${named ?? label(field)} ${change.field}`,
       }));
@@ -159,16 +154,17 @@ export const objectUid = ({ action }: Event): string | undefined =>
 
 const isMaintenance = (patch: Patch<NodeSpec>): boolean => patch.maintenance !== undefined;
 
-/** Whether the cluster would undo an entry. It undoes neither deletions nor the steps of daemons, and disks cannot shrink. Created objects are deleted on their own page, which tells what is lost. */
+/** Whether the cluster would undo an entry. It undoes no deletions, steps of daemons or changes of the runtime state, and disks cannot shrink. Created objects are deleted on their own page, which tells what is lost. */
 export function canUndo({ index, action, refused }: Event, changes: Change[] | undefined, entries: Event[]): boolean {
   if (
     refused ||
     action?.type !== "update" ||
+    action.runtime ||
     ["alarm", "upgrade", "primary"].includes(action.kind) ||
     (action.kind === "node" && isMaintenance(action.patch))
   )
     return false;
-  if (changes?.length === 0 || changes?.some((one) => isGrowth(one) || one.field === CREATED)) return false;
+  if (changes?.length === 0 || changes?.some(isGrowth)) return false;
   const later = entries
     .filter((one) => one.index > index && !one.refused && objectUid(one) === action.uid)
     .sort((a, b) => b.index - a.index)
@@ -182,9 +178,9 @@ export function canUndo({ index, action, refused }: Event, changes: Change[] | u
   );
 }
 
-function alarmChange({ ended_ms: ended, acknowledged: seen, told }: Patch<AlarmSpec>): string {
+function alarmChange({ ended_ms: ended, acknowledged: seen, notified }: Patch<AlarmSpec>): string {
   if (ended) return "alarm resolved";
-  return seen ? `alarm acknowledged: ${seen}` : told ? `alarm sent to ${told.join(", ")}` : "alarm changed";
+  return seen ? `alarm acknowledged: ${seen}` : notified ? `alarm sent to ${notified.join(", ")}` : "alarm changed";
 }
 
 const ACCOUNT_CHANGES: Record<string, string> = {
@@ -200,29 +196,40 @@ const MAINTENANCE_STEPS: Record<string, string> = {
   check: "host has booted",
   restore: "systems are brought back",
 };
-const maintenanceChange = ({ maintenance, maintenance_failure }: Patch<NodeSpec>): string =>
-  maintenance_failure ??
-  (!maintenance
+const maintenanceChange = ({ maintenance }: Patch<NodeSpec>): string =>
+  !maintenance
     ? "maintenance ended"
     : maintenance.action
       ? `${maintenance.action} begins`
-      : (MAINTENANCE_STEPS[maintenance.step ?? ""] ?? "maintenance continues"));
+      : (MAINTENANCE_STEPS[maintenance.step ?? ""] ?? "maintenance continues");
+/** Describes a patch of the runtime state; `undefined` if the patch of the spec in the same entry says more. */
+function runtimeChange(runtime: Patch<Runtime>, patch: object): string | undefined {
+  const { maintenance_failure: failure, created_volumes: volumes, stale_copies: copies, hold } = runtime;
+  if (failure) return failure;
+  const [first] = Object.entries(runtime);
+  if (!first || Object.keys(patch).length) return undefined;
+  if (volumes?.length) return `volumes created: ${volumes.map((name) => splitVolume(name).volume).join(", ")}`;
+  if (copies) return `move of disk ${Object.keys(copies).join(", ")} ended`;
+  if (hold !== undefined) return hold ? "put on hold" : "no longer on hold";
+  const [field, value] = first;
+  return `${label(field)} ${value === null ? "cleared" : "recorded"}`;
+}
 function upgradeChange({ started_ms, work, nodes, state, reason }: Patch<UpgradeSpec>): string {
-  if (started_ms) return work?.back ? "rollback started" : "started";
+  if (started_ms) return work?.rollback ? "rollback started" : "started";
   const turns = Object.entries(nodes ?? {})
     .filter(([, node]) => node?.state)
     .map(([name, node]) => `${name}: ${node?.state}`);
   return [...turns, state, reason].filter(Boolean).join("; ") || "continues";
 }
-const accountChange = ({ change, what, session }: AccountChange): string =>
-  `${what ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
+const accountChange = ({ change, description, session }: AccountChange): string =>
+  `${description ?? ACCOUNT_CHANGES[change] ?? "account changed"}${session?.method ? ` (${session.method})` : ""}`;
 
 type Names = (uid: string) => string | undefined;
 const id = (uid: string | undefined): string => (uid ? `…${uid.slice(-8)}` : "something");
 
 /** A browser has a key that nobody knows by its name. */
-export const reasonOf = (why: string): string =>
-  why.replace(
+export const reasonOf = (reason: string): string =>
+  reason.replace(
     /^(?:requested by key web-\d{13}(?:@\S+)?|key web-\d{13}(?:@\S+)? asked for it)$/,
     "requested in a browser",
   );
@@ -249,6 +256,8 @@ export function tell(entry: Event, names: Names, changes?: Change[]): Told {
     case "delete":
       return told(called(action.uid), `${action.kind} deleted`, { kind: action.kind, uid: action.uid });
     case "update": {
+      const recorded = action.runtime && runtimeChange(action.runtime, action.patch);
+      if (recorded) return told(called(action.uid), recorded, { kind: action.kind, uid: action.uid });
       const fields = changes
         ? changes.map(changeInWords)
         : differences({}, action.patch).map(({ field, is }) => `${field} ${is}`);
@@ -261,8 +270,19 @@ export function tell(entry: Event, names: Names, changes?: Change[]): Told {
     }
     case "note":
       return told(called(action.uid), action.text, { kind: action.kind, uid: action.uid });
-    case "verdict":
-      return told(called(action.node), `is ${action.standing}`, { kind: "node", uid: action.node, internal: true });
+    case "power": {
+      const { system, intent, report } = action;
+      const what = report ? `kept ${intent} by its node` : `${intent === "on" ? "start" : "stop"} requested`;
+      return told(called(system), what, { kind: "system", uid: system });
+    }
+    case "verdict": {
+      const omitted = action.omitted ? `, after ${some(action.omitted, "unreported change")}` : "";
+      return told(called(action.node), `is ${action.state}${omitted}`, {
+        kind: "node",
+        uid: action.node,
+        internal: true,
+      });
+    }
     case "lease": {
       const { act, node } = action.act;
       const verb =
@@ -277,7 +297,7 @@ export function tell(entry: Event, names: Names, changes?: Change[]): Told {
       const isKept = action.from === action.to;
       return told(
         called(action.system),
-        `${isKept ? "kept on" : "moved to"} ${called(action.to)}: ${reasonOf(action.why)}`,
+        `${isKept ? "kept on" : "moved to"} ${called(action.to)}: ${reasonOf(action.reason)}`,
         { kind: "system", uid: action.system, internal: isKept },
       );
     }
@@ -289,8 +309,13 @@ export function tell(entry: Event, names: Names, changes?: Change[]): Told {
     }
     case "genesis":
       return told(action.node_name, "created the log", { kind: "node", uid: action.node });
-    case "horizon":
-      return told("The cluster", `restored from a backup, epoch ${action.epoch}`);
+    case "end_epoch":
+      return told(
+        "The cluster",
+        action.reason === "restore"
+          ? `restored from a backup, epoch ${action.epoch.number}`
+          : `started epoch ${action.epoch.number} (${action.reason})`,
+      );
     case "feature_level":
       return told("The cluster", `has feature level ${action.level}`, { internal: true });
     case "account":
@@ -340,7 +365,7 @@ function membership(
         internal: true,
       });
     case "set_voters":
-      return told("The cluster", `set to ${c.wanted} voters`);
+      return told("The cluster", `set to ${c.max_voters} voters`);
     case "set_role":
       return told(
         c.name,

@@ -5,8 +5,8 @@ import { downOf, fates, outcomeOf, votersWithout } from "./failure";
 
 const outcome: Outcome = {
   change: "lose n1",
-  goes: [{ system: "web", to: "n2" }],
-  stays: [{ systems: ["db", "mail"], why: "pinned", may_wait: true }],
+  migrations: [{ system: "web", to: "n2" }],
+  unmovable: [{ systems: ["db", "mail"], reason: "pinned", may_wait: true }],
 };
 
 test("systems of a node that fails restart elsewhere or stay down", () => {

@@ -5,17 +5,18 @@ import type { Glyph } from "./states";
 
 export const outcomeOf = (outcomes: Outcome[] | undefined, node: string): Outcome | undefined =>
   outcomes?.find((one) => one.change === `lose ${node}`);
-export const downOf = ({ stays }: Outcome): number => stays.reduce((sum, { systems }) => sum + systems.length, 0);
+export const downOf = ({ unmovable }: Outcome): number =>
+  unmovable.reduce((sum, { systems }) => sum + systems.length, 0);
 
 /** How systems are drawn on a node while another one fails: those that restart there, too. */
 export function fates(
-  { goes, stays }: Outcome,
+  { migrations, unmovable }: Outcome,
   lost: string,
 ): { comes: (node: string) => ReadonlySet<string>; glyphOn: (node: string, system: string) => Glyph | undefined } {
-  const down = new Set(stays.flatMap(({ systems }) => systems));
-  const gone = new Set(goes.map(({ system }) => system));
+  const down = new Set(unmovable.flatMap(({ systems }) => systems));
+  const gone = new Set(migrations.map(({ system }) => system));
   const byTarget = new Map<string, Set<string>>();
-  for (const { system, to } of goes) byTarget.set(to, (byTarget.get(to) ?? new Set()).add(system));
+  for (const { system, to } of migrations) byTarget.set(to, (byTarget.get(to) ?? new Set()).add(system));
   const comes = (node: string): ReadonlySet<string> => byTarget.get(node) ?? new Set();
   return {
     comes,

@@ -26,7 +26,7 @@ export function usageOf({ stats }: NodeStatus<"pool">): PoolUsage {
   } = stats;
   const others = Math.max(0, whole - free - disks - snapshots - images);
   const used = whole ? Math.max(1 - free / whole, (stats.used_percent ?? 0) / 100) : 0;
-  return { whole, free, used, bytes: { disks, snapshots, images, others }, promised: stats.promised_bytes ?? 0 };
+  return { whole, free, used, bytes: { disks, snapshots, images, others }, promised: stats.provisioned_bytes ?? 0 };
 }
 
 const FULL = 0.9;

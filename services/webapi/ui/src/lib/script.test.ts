@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { change, create, start } from "../api/actions";
 import { sampleResource } from "../api/samples";
-import { declarationOf, linesOf, type Step, scriptOf, titleOf, withStep } from "./script";
+import { declarationOf, hasSecret, linesOf, type Step, scriptOf, titleOf, withStep } from "./script";
 
 const step = (command: string): Step => ({ ms: 0, label: "", command, curl: `curl ${command}` });
 const steps = (...commands: string[]) => commands.map(step).reduce(withStep, [] as Step[]);
@@ -50,7 +50,12 @@ test("what was deleted again is left out, and so are undos", () => {
 test("as YAML, the steps are the objects that they declare", () => {
   const pool = sampleResource({ kind: "pool", name: "fast", uid: "u", version: 3, spec: {} });
   const actions = [
-    create("system", "web", { cpus: 2, disks: { root: { image: "debian-13" } }, command: "sleep 5", autostart: true }),
+    create("system", "web", {
+      cpus: 2,
+      disks: { root: { image: "debian-13" } },
+      container: { command: "sleep 5" },
+      autostart: true,
+    }),
     start("web"),
     change(sampleResource({ kind: "system", name: "web", uid: "w", version: 4 }), { cpus: 4, autostart: null }),
     change(pool, { nodes: ["n1", "n2"] }),
@@ -63,7 +68,8 @@ spec:
   disks:
     root:
       image: debian-13
-  command: "sleep 5"
+  container:
+    command: "sleep 5"
 ---
 # Changed fields of an existing object
 kind: pool
@@ -87,6 +93,17 @@ test("a system that its command starts is not started again", () => {
     "acpctl system create web --image demo --start",
     "acpctl system start db",
   ]);
+});
+
+test("secrets are found in the sections of a spec", () => {
+  const web = sampleResource({ kind: "system", name: "web", uid: "w", version: 4 });
+  const actions = [
+    create("system", "web", { vm: { cloud_init: { password: "x" } } }),
+    create("system", "web", { container: { env: { A: "1" } } }),
+    change(web, { container: { files: { key: { content: "x" } } } }),
+    change(web, { container: { command: "serve" }, disks: { files: {} } }),
+  ];
+  expect(actions.map(hasSecret)).toEqual([true, true, true, false]);
 });
 
 test("steps are described in words", () => {

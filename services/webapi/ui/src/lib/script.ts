@@ -2,7 +2,7 @@
 
 import { type Action, asCurl } from "../api/action";
 import { hasField } from "../api/request";
-import type { NewSystem } from "../api/schema";
+import type { NewSystem, SystemSpec } from "../api/schema";
 import { merged } from "./events";
 import { upper } from "./format";
 import { isParts } from "./spec";
@@ -49,10 +49,17 @@ function keep(next: Step[]): void {
 export const forgetSteps = (): void => keep([]);
 
 const SECRET = /"[^"]*(password|secret|private|token|login)[^"]*":/i;
+/** Whether a request has a secret: by the name of a field, or in the variables and files of a container. */
+export function hasSecret({ body }: Action): boolean {
+  const spec = hasField<NewSystem>(body, "spec") ? body.spec : body;
+  const container = hasField<SystemSpec>(spec, "container") ? spec.container : undefined;
+  return !!(container?.env || container?.files) || SECRET.test(JSON.stringify(body ?? ""));
+}
+
 /** Notes an action that was successful. */
 export function noteAction(action: Action, now = Date.now()): void {
   // Secrets are never kept.
-  if (SECRET.test(JSON.stringify(action.body ?? ""))) return;
+  if (hasSecret(action)) return;
   keep(
     withStep(stepsNow(), {
       ms: now,

@@ -1,7 +1,9 @@
 import { expect, test } from "vitest";
-import { declare } from "../api/actions";
+import type { Action } from "../api/action";
+import { declare, restoreSpec } from "../api/actions";
 import type { NodeStatus } from "../api/resource";
 import { sample, sampleResource } from "../api/samples";
+import type { ContainerSpec, SystemSpec } from "../api/schema";
 import { ruleWords, summary } from "../features/network";
 import type { Field } from "../forms/FormDialog";
 import { usageOf } from "./poolUsage";
@@ -90,11 +92,55 @@ test("of an object that is there, only what is different is asked for", () => {
   expect(declare("network", "", {})).toBe("Enter a name.");
 });
 
+test("the fields of sections have flat options", () => {
+  expect(
+    flagsOf({
+      stop_timeout_s: 30,
+      cpu_reserve_percent: 50,
+      placement: { anti_affinity: "db", node_selector: null },
+      vm: { secure_boot: true },
+      container: { health_check: { probe: "tcp:80", interval_s: 5, grace_s: null } },
+      disks: { vm: { pool: "fast" } },
+    }),
+  ).toEqual([
+    "--stop-timeout 30s",
+    "--cpu-reserve 50",
+    "--anti-affinity db",
+    "--secure-boot=yes",
+    "--check tcp:80",
+    "--check-interval 5s",
+    "--disk vm,pool=fast",
+    "--unset node-selector,check-grace",
+  ]);
+});
+
+const system = (spec: SystemSpec) => sampleResource({ kind: "system", name: "web", uid: "u", version: 3, spec });
+const bodyOf = (action: Action | string) => (typeof action === "string" ? action : action.body);
+
+test("a section keeps the fields that are not declared", () => {
+  const web = system({
+    container: { user: "www", env: { A: "1", B: "2" }, health_check: { probe: "tcp:80", failures: 5 } },
+  });
+  const patchOf = (container: ContainerSpec) => bodyOf(declare("system", undefined, { container }, web));
+  expect(patchOf({ command: "serve" })).toEqual({ container: { command: "serve" } });
+  expect(patchOf({ health_check: { probe: undefined } })).toEqual({ container: { health_check: { probe: null } } });
+  expect(patchOf({ env: { A: "1" } })).toEqual({ container: { env: { B: null } } });
+});
+
+test("a missing section equals an empty one", () => {
+  const empty = { placement: { affinity: undefined }, container: { health_check: { probe: undefined } } };
+  expect(declare("system", undefined, empty, system({}))).toBe("No changes yet.");
+  expect(restoreSpec(system({ vm: { tpm: true }, disks: { vm: {} } }), system({ disks: {} }))).toMatchObject({
+    command: "acpctl system set web --unset disk.vm,tpm",
+    body: { vm: { tpm: null }, disks: { vm: null } },
+  });
+});
+
 test("variables are lines, and flags with nothing but their values", () => {
   const env = { MODE: "fast", GREETING: "a = b" };
   expect(readVariables(` ${variableLines(env)}\r\n\n`)).toEqual(env);
   expect(readVariables("MODE=fast\n=x")).toContain("=x: ");
-  expect(flagsOf({ env: { ...env, OLD: null } })).toEqual([
+  expect(flagsOf({ container: { env: { ...env, OLD: null } } })).toEqual([
     "--env MODE=fast",
     "--env 'GREETING=a = b'",
     "--unset env.OLD",
@@ -127,7 +173,7 @@ test("what fills a pool adds up to what is used", () => {
       volumes_bytes: 40,
       snapshots_bytes: 10,
       images_bytes: 5,
-      promised_bytes: 120,
+      provisioned_bytes: 120,
       used_percent: 12,
     },
   });

@@ -1,7 +1,7 @@
 //! What is asked of an object: the patch that makes of one spec another, the flags of `acpctl` that say the same, and what two people ask at once.
 
 import type { Exact } from "../api/request";
-import type { GrantSpec, MuteSpec, Patch, SystemSpec } from "../api/schema";
+import type { ContainerSpec, GrantSpec, HealthCheckSpec, MuteSpec, Patch, SystemSpec } from "../api/schema";
 import type { Field } from "../forms/FormDialog";
 import { flagSize, flagTime } from "./format";
 
@@ -10,19 +10,59 @@ export type JsonObject = Record<string, unknown>;
 export const isParts = (value: unknown): value is JsonObject =>
   value !== null && typeof value === "object" && !Array.isArray(value);
 
+export const fieldsIn = (value: unknown): JsonObject => (isParts(value) ? value : {});
+
+// Sections only group the fields of a spec, and a missing one equals an empty one: `crates/wire/model/src/section.rs`.
+
+type SectionPath = keyof SystemSpec | `container.${keyof ContainerSpec}`;
+const HEALTH_CHECK = "container.health_check" satisfies SectionPath;
+const SECTIONS: string[] = ["placement", "vm", "container", HEALTH_CHECK] satisfies SectionPath[];
+const PROBE: keyof HealthCheckSpec = "probe";
+
+const pathOf = (parent: string, field: string): string => (parent ? `${parent}.${field}` : field);
+const flatName = (section: string, field: string): string =>
+  section !== HEALTH_CHECK ? field : field === PROBE ? "check" : `check_${field}`;
+
+/** The fields of a spec or a patch without their sections, named as in options: `firmware`, `check_interval_s`. */
+export const flattened = (spec: unknown): JsonObject => Object.fromEntries(flatEntries(spec, ""));
+
+const flatEntries = (fields: unknown, section: string): [string, unknown][] =>
+  Object.entries(fieldsIn(fields)).flatMap(([field, value]): [string, unknown][] => {
+    const path = pathOf(section, field);
+    return SECTIONS.includes(path) && isParts(value) ? flatEntries(value, path) : [[flatName(section, field), value]];
+  });
+
+/** Replaces fields of a spec. Sections are merged field by field. */
+export function withFields(spec: unknown, fields: object, section = ""): JsonObject {
+  const result = { ...fieldsIn(spec) };
+  for (const [field, value] of Object.entries(fields)) {
+    const path = pathOf(section, field);
+    result[field] = SECTIONS.includes(path) && isParts(value) ? withFields(result[field], value, path) : value;
+  }
+  return result;
+}
+
 /** The merge patch that makes of one spec another: `null` takes away what the other has not. */
 export const patchBack = <T>(was: T, is: T) => difference(was, is) as Patch<T>;
 
 /** The merge patch that gives a part of a spec these fields. `undefined` removes a field. */
 export const patchFor = <T extends object, Fields extends Partial<T>>(before: T, fields: Exact<Fields, T>): Patch<T> =>
-  patchBack<T>({ ...before, ...fields }, before);
+  difference(withFields(before, fields), before) as Patch<T>;
 
-function difference(was: unknown, is: unknown): unknown {
+/** A section is never removed as a whole, because `acpctl` can only unset its fields. */
+function difference(was: unknown, is: unknown, parent = ""): unknown {
   if (!isParts(was) || !isParts(is)) return was ?? null;
   const fields = [...new Set([...Object.keys(was), ...Object.keys(is)])].filter(
     (field) => JSON.stringify(was[field]) !== JSON.stringify(is[field]),
   );
-  return Object.fromEntries(fields.map((field) => [field, difference(was[field], is[field])]));
+  return Object.fromEntries(
+    fields.flatMap((field) => {
+      const path = pathOf(parent, field);
+      if (!SECTIONS.includes(path)) return [[field, difference(was[field], is[field], path)]];
+      const patch = difference(fieldsIn(was[field]), fieldsIn(is[field]), path);
+      return Object.keys(fieldsIn(patch)).length ? [[field, patch]] : [];
+    }),
+  );
 }
 
 /** A word of a command line, in quotes where a shell needs them. */
@@ -38,7 +78,7 @@ const flagOf = (field: string): string =>
     ? "on"
     : field === UNTIL
       ? "for"
-      : field.replace(/_(bytes|s)$|(?<=_max)_percent$/, "").replaceAll("_", "-");
+      : field.replace(/_(bytes|s)$|(?<=_max|_reserve)_percent$/, "").replaceAll("_", "-");
 
 function written(field: string, value: unknown): string {
   if (typeof value === "boolean") return value ? "yes" : "no";
@@ -53,7 +93,7 @@ export function flagsOf(spec: object): string[] {
   const flags: string[] = [];
   const gone: string[] = [];
   const { notes, ...fields }: Pick<SystemSpec, "notes"> = spec;
-  for (const [field, value] of entries({ ...fields, ...notes })) {
+  for (const [field, value] of entries({ ...flattened(fields), ...notes })) {
     const flag = flagOf(field);
     if (value === null) gone.push(flag);
     else if (isParts(value))

@@ -4,7 +4,7 @@ import { sample, sampleResource } from "../api/samples";
 import type { Facet, Node, QuorumStatus, Slot } from "../api/schema";
 import { heardVoters, isOff, memberStyle, systemStyle } from "./states";
 
-const system = (state: string, intent: string, trouble = "") =>
+const system = (state: string, intent: string, problem = "") =>
   sampleResource(
     {
       kind: "system",
@@ -12,7 +12,7 @@ const system = (state: string, intent: string, trouble = "") =>
       uid: "u",
       version: 3,
       spec: { node: "n1" },
-      slots: [{ reporter: "hypervisor@n1", facet: "status", age_ms: 5, data: { state, intent, reason: "", trouble } }],
+      slots: [{ reporter: "hypervisor@n1", facet: "status", age_ms: 5, data: { state, intent, reason: "", problem } }],
     },
     1000,
   );

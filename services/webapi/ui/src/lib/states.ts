@@ -79,7 +79,7 @@ const SILENT_MS = 5_000;
 export function heardVoters(quorum: QuorumStatus, members: Node[]): boolean[] {
   return quorum.voters.map((voter) => {
     if (voter.name === quorum.node) return true;
-    if (voter.heard_ms != null) return voter.heard_ms < SILENT_MS;
+    if (voter.contact_age_ms != null) return voter.contact_age_ms < SILENT_MS;
     const online = members.find((one) => one.uid === voter.uid)?.online;
     return online ?? !quorum.degraded;
   });

@@ -17,6 +17,11 @@ test("the steps of a reboot cannot be undone", () => {
   expect(offers(log(update({ maintenance: { step: "check" } }, "node")))).toEqual([false]);
 });
 
+test("power requests and changes of the runtime state cannot be undone", () => {
+  const withRuntime = { ...update({ cpus: 2 }, "system"), runtime: { previous_image: "old" } };
+  expect(offers(log(withRuntime, { type: "power", system: "id", intent: "on" }))).toEqual([false, false]);
+});
+
 test("a change can be undone while its fields have its values", () => {
   expect(offers(log(update({ nics: { a: { vlan: 1 } } }), update({ nics: { b: { vlan: 2 } } })))).toEqual([true, true]);
   expect(offers(log(update({ mtu: 1400 }), update({ mtu: 9000 })))).toEqual([false, true]);

@@ -32,7 +32,7 @@ fn nothing() -> RenewSessionRequest {
         incarnation: 1,
         held: Vec::new(),
         wanted: Vec::new(),
-        resting: Vec::new(),
+        unrenewed: Vec::new(),
         released: Vec::new(),
     }
 }
@@ -204,7 +204,7 @@ fn what_was_had_while_timers_rested_is_taken_back_only_once_its_holder_counts_ag
     table.set_failover_pause(FailoverPause { is_on: false, floor: 3 });
     let much_later = later + Duration::from_secs(86_400);
     assert_eq!(table.expired(much_later, [(DB, fact(3))]), [], "its guest may run on");
-    let resting = RenewSessionRequest { resting: vec![DB], ..held(3) };
+    let resting = RenewSessionRequest { unrenewed: vec![DB], ..held(3) };
     assert_eq!(renew(&mut table, &resting, much_later, of(N1, 3)).acts(), [], "first it hears that it counts again");
     let renewal = renew(&mut table, &held(3), much_later, of(N1, 3));
     assert_eq!(renewal.acts(), [(DB, LeaseAct::Grant { node: N1 })], "then it gets one that can be taken back");

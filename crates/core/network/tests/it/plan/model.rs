@@ -19,7 +19,13 @@ pub(crate) fn name(text: &str) -> Name {
 
 pub(crate) fn network(uid: u128, address: &str) -> NetworkInput {
     let name = name(&format!("net{uid}"));
-    NetworkInput { uid: Uid::from_u128(uid), name, version: 1, spec: NetworkSpec::at(address) }
+    NetworkInput {
+        uid: Uid::from_u128(uid),
+        name,
+        version: 1,
+        runtime: Default::default(),
+        spec: NetworkSpec::at(address),
+    }
 }
 
 pub(crate) fn system(uid: u128, networks: &[u128]) -> SystemInput {
@@ -28,7 +34,13 @@ pub(crate) fn system(uid: u128, networks: &[u128]) -> SystemInput {
         (name.clone(), NicSpec { slot: SlotNumber::new(slot), network: Some(name), ..NicSpec::default() })
     };
     let spec = SystemSpec { nics: (1..).zip(networks).map(nic).collect(), ..SystemSpec::on(name("here")) };
-    SystemInput { uid: Uid::from_u128(uid), name: name(&format!("sys{uid}")), version: 1, spec }
+    SystemInput {
+        uid: Uid::from_u128(uid),
+        name: name(&format!("sys{uid}")),
+        version: 1,
+        runtime: Default::default(),
+        spec,
+    }
 }
 
 pub(crate) fn desired(networks: &[NetworkInput], systems: &[SystemInput]) -> DesiredState {

@@ -170,8 +170,8 @@ impl World {
                 self.nodes[here].answered = Some(version);
             }
             Action::Locate if self.mistake == Mistake::TakesAnyMemory => {
-                let left_version = self.nodes[here].came.map_or(0, |(version, _)| version);
-                return Input::Located(self.location.map(|at| migration_source::Location { left_version, ..at }));
+                let moved_at_version = self.nodes[here].came.map_or(0, |(version, _)| version);
+                return Input::Located(self.location.map(|at| migration_source::Location { moved_at_version, ..at }));
             }
             Action::Locate => return Input::Located(self.location),
             Action::TakeOver => {

@@ -107,7 +107,7 @@ impl World {
         let shared = seed.is_multiple_of(2).then_some(0);
         let mut nodes = [(); NODES].map(|()| Node { is_up: true, ..Node::default() });
         (nodes[0].has_it, nodes[0].disk) = (true, shared.is_none().then_some(0));
-        let location = Some(Location { node: uid(0), version: 1, left_version: 0 });
+        let location = Some(Location { node: uid(0), version: 1, moved_at_version: 0 });
         let (random, late, seen) = (Random::new(seed), Vec::new(), BTreeMap::new());
         Self { random, mistake, now: 0, calls: 0, location, index: 1, late, nodes, shared, newest: 0, seen }
     }
@@ -256,7 +256,7 @@ impl World {
         self.index += 1;
         location.version = self.index;
         if from != to {
-            (location.node, location.left_version) = (uid(to), version);
+            (location.node, location.moved_at_version) = (uid(to), version);
         }
         Ok(())
     }

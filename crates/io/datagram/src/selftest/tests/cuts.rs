@@ -108,7 +108,7 @@ fn a_node_whose_multicast_leaves_nowhere_falls_back_alone() {
     assert_eq!(world.ways(Mode::Unicast), alone);
     world.run(60_000);
     assert_eq!(world.ways(Mode::Unicast), alone);
-    assert!(world.changes.iter().all(|change| change.why == ModeChangeReason::Denied), "{:?}", world.changes);
+    assert!(world.changes.iter().all(|change| change.reason == ModeChangeReason::Denied), "{:?}", world.changes);
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn what_a_probe_says_counts_only_among_those_who_know_the_same_members() {
     world.cut.extend((0..3).flat_map(|from| (0..3).map(move |to| (Unicast, from, to))));
     world.run(FALL_BACK_MILLIS);
     assert_eq!(world.ways(Mode::Unicast), [(0, 2), (1, 2), (2, 0), (2, 1)]);
-    assert!(world.changes.iter().all(|change| change.why == ModeChangeReason::Unconfirmed), "{:?}", world.changes);
+    assert!(world.changes.iter().all(|change| change.reason == ModeChangeReason::Unconfirmed), "{:?}", world.changes);
 }
 
 #[test]

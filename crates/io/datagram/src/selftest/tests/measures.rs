@@ -39,7 +39,7 @@ fn loss_is_seen_as_it_is_by_both_ways() {
     world.run(120_000);
     let report = world.report(0, 1);
     assert_eq!((report.multicast_loss_permille, report.unicast_loss_permille), (Some(0), Some(0)));
-    assert!(report.hears && report.is_heard);
+    assert!(report.receives_multicast && report.is_heard);
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn a_direction_is_named_as_what_it_is() {
     world.cut.insert((Path::Multicast, 0, 1));
     world.run(20_000);
     let (there, back) = (world.report(0, 1), world.report(1, 0));
-    assert_eq!((there.mode, there.hears, there.is_heard), (Mode::Unicast, false, true));
-    assert_eq!((back.mode, back.hears, back.is_heard), (Mode::Multicast, true, false));
+    assert_eq!((there.mode, there.receives_multicast, there.is_heard), (Mode::Unicast, false, true));
+    assert_eq!((back.mode, back.receives_multicast, back.is_heard), (Mode::Multicast, true, false));
 }
 
 #[test]

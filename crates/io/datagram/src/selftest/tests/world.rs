@@ -16,7 +16,7 @@ pub(super) struct Change {
     pub(super) at: Millis,
     pub(super) way: (usize, usize),
     pub(super) mode: Mode,
-    pub(super) why: ModeChangeReason,
+    pub(super) reason: ModeChangeReason,
 }
 
 /// A message on its way: path, sender, receiver and content.
@@ -116,9 +116,9 @@ impl World {
                         self.send(Path::Unicast, node, place(peer), &payload);
                     }
                 }
-                Output::Changed { peer, mode, why } => {
+                Output::Changed { peer, mode, reason } => {
                     assert_eq!(self.nodes[node].mode(peer), mode);
-                    self.changes.push(Change { at: self.now, way: (node, place(peer)), mode, why });
+                    self.changes.push(Change { at: self.now, way: (node, place(peer)), mode, reason });
                 }
             }
         }

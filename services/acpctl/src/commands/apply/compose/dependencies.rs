@@ -24,7 +24,7 @@ impl Translator<'_> {
             if is_true(&how["restart"]) {
                 self.note(format!("service {key}: depends_on.{other}.restart is left out"));
             }
-            spec["depends_on"][self.own_name(other)?.as_str()] = dependency;
+            spec["container"]["depends_on"][self.own_name(other)?.as_str()] = dependency;
         }
         Ok(())
     }
@@ -54,7 +54,8 @@ impl Translator<'_> {
 
 /// Returns the condition for the service `other`, whose keys are `target`. Refuses one that it can never meet.
 fn condition(other: &str, how: &Value, target: &Value) -> Result<&'static str, String> {
-    let has_check = health_command(&target["healthcheck"]) != Ok(None) || !target["x-acp"]["check"].is_null();
+    let has_check = health_command(&target["healthcheck"]) != Ok(None)
+        || !target["x-acp"]["container"]["health_check"]["probe"].is_null();
     let never_ends = matches!(target["restart"].as_str(), Some("always" | "unless-stopped"));
     match how["condition"].as_str().unwrap_or("service_started") {
         "service_started" => Ok("started"),

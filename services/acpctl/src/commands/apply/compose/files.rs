@@ -60,7 +60,7 @@ pub(crate) fn find(paths: &[PathBuf]) -> Result<Option<Vec<PathBuf>>, Failure> {
 
 fn document(file: &Path) -> Result<Value, Failure> {
     let text = fs::read_to_string(file).map_err(|error| unreadable(file, &error))?;
-    let documents = yaml::read(&text).map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))?;
+    let documents = yaml::read(&text).map_err(|reason| Failure::invalid(format!("{}: {reason}", file.display())))?;
     Ok(documents.into_iter().next().unwrap_or_default())
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn read(files: &[PathBuf], name: Option<&Name>, environment: Variable
     for file in files {
         let mut document = document(file)?;
         let replaced = replace_all(&mut document, &variables, &mut notes);
-        replaced.map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))?;
+        replaced.map_err(|reason| Failure::invalid(format!("{}: {reason}", file.display())))?;
         let services = document.get_mut("services").and_then(Value::as_object_mut);
         services.into_iter().flat_map(Map::values_mut).for_each(use_mappings);
         merge(&mut merged, document, "");
@@ -130,7 +130,7 @@ fn merge(old: &mut Value, new: Value, key: &str) {
 /// Reads a file with lines like `NAME=value`. `known` are the variables that its values can use.
 pub(super) fn env_file(file: &Path, known: &Variables, notes: &mut Vec<String>) -> Result<Variables, Failure> {
     let text = fs::read_to_string(file).map_err(|error| unreadable(file, &error))?;
-    parse_env(&text, known, notes).map_err(|why| Failure::invalid(format!("{}: {why}", file.display())))
+    parse_env(&text, known, notes).map_err(|reason| Failure::invalid(format!("{}: {reason}", file.display())))
 }
 
 fn parse_env(text: &str, known: &Variables, notes: &mut Vec<String>) -> Result<Variables, String> {

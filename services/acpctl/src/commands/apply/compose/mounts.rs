@@ -80,16 +80,16 @@ impl Translator<'_> {
                 Source::Volume(volume) => self.volume(key, volume, &mount, old, spec, &mut content),
                 Source::Path(path) => self.path(key, path, &mount, old, spec, &mut content),
             };
-            added.map_err(|why| format!("volume at {}: {why}", mount.target))?;
+            added.map_err(|reason| format!("volume at {}: {reason}", mount.target))?;
         }
         for (kind, directory) in [("configs", ""), ("secrets", "/run/secrets")] {
             for given in items(&service[kind]) {
-                self.config(kind, directory, given, spec).map_err(|why| format!("{kind}: {why}"))?;
+                self.config(kind, directory, given, spec).map_err(|reason| format!("{kind}: {reason}"))?;
             }
         }
         if !content.is_empty() {
             let names: Vec<&str> = content.iter().map(|(name, ..)| name.as_str()).collect();
-            (spec["hold"], spec[NOTES]["tags"][UNFILLED]) = (json!(true), json!(names.join(" ")));
+            spec[NOTES]["tags"][UNFILLED] = json!(names.join(" "));
         } else if let Some(names) = old.and_then(|old| old.spec[NOTES]["tags"][UNFILLED].as_str()) {
             return Err(format!(
                 "the copy of its data to {names} is incomplete; repeat the command with the same options"
@@ -241,7 +241,7 @@ impl Translator<'_> {
                 .try_for_each(|one| file(spec, &target(one).display().to_string(), &text(one)?, mode(one)));
         }
         let was_file = |old: &Object| {
-            super::entries(&old.spec["files"])
+            super::entries(&old.spec["container"]["files"])
                 .any(|(_, file)| file["path"].as_str().is_some_and(|at| Path::new(at).starts_with(&mount.target)))
         };
         if !path.exists() && (mount.is_read_only && !has_disk || old.is_some_and(was_file)) {
@@ -342,7 +342,7 @@ impl Translator<'_> {
         file(spec, &target, &content, mode.to_owned())?;
         let [uid, gid] = ["uid", "gid"].map(|id| given[id].as_str());
         if uid.or(gid).is_some() {
-            spec["files"][part_name(&target)?.as_str()]["owner"] =
+            spec["container"]["files"][part_name(&target)?.as_str()]["owner"] =
                 json!(format!("{}:{}", uid.unwrap_or("0"), gid.unwrap_or("0")));
         }
         Ok(())
@@ -370,14 +370,14 @@ fn part_name(text: &str) -> Result<Name, String> {
 }
 
 fn tmpfs(target: &str, size: Option<&str>, spec: &mut Value) -> Result<(), String> {
-    let tmpfs = &mut spec["tmpfs"][part_name(target)?.as_str()];
+    let tmpfs = &mut spec["container"]["tmpfs"][part_name(target)?.as_str()];
     *tmpfs = json!({ "mount": target });
     size.map(bytes).transpose()?.into_iter().for_each(|size| tmpfs["size_bytes"] = json!(size));
     Ok(())
 }
 
 fn file(spec: &mut Value, target: &str, content: &str, mode: String) -> Result<(), String> {
-    let file = &mut spec["files"][part_name(target)?.as_str()];
+    let file = &mut spec["container"]["files"][part_name(target)?.as_str()];
     if !file.is_null() {
         return Err(format!("the paths {target} and {} are too similar; rename one", file["path"]));
     }

@@ -51,7 +51,7 @@ impl Translator<'_> {
             }
         }
         for port in items(&service["ports"]) {
-            for forward in self.forwards(key, port).map_err(|why| format!("ports: {why}"))? {
+            for forward in self.forwards(key, port).map_err(|reason| format!("ports: {reason}"))? {
                 let nic = first.as_ref().ok_or("ports: the service is only in internal networks")?;
                 spec["nics"][nic]["forwards"][format!("{}{}", forward.protocol(), forward.port)] = json!(forward);
             }

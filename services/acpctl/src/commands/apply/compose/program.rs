@@ -29,24 +29,27 @@ const CHECK_KEYS: [&str; 7] = ["test", "disable", "interval", "timeout", "retrie
 impl Translator<'_> {
     pub(super) fn program(&mut self, key: &str, service: &Value, spec: &mut Value) -> Result<(), String> {
         for (key, field) in SAME.into_iter().filter(|(key, _field)| !service[key].is_null() && service[key] != "") {
-            spec[field] = service[key].clone();
+            spec["container"][field] = service[key].clone();
         }
         match (command(&service["entrypoint"])?, command(&service["command"])?) {
             // An empty entry point removes that of the image.
-            (Some(entry), Some(command)) if entry.is_empty() => spec["command"] = json!(command),
+            (Some(entry), Some(command)) if entry.is_empty() => spec["container"]["command"] = json!(command),
             (Some(entry), None) if entry.is_empty() => {
                 return Err("entrypoint: it is empty, so give a command".to_owned());
             }
-            (entry, arguments) => (spec["command"], spec["arguments"]) = (json!(entry), json!(arguments)),
+            (entry, arguments) => {
+                spec["container"]["command"] = json!(entry);
+                spec["container"]["arguments"] = json!(arguments);
+            }
         }
-        spec["env"] = json!(self.environment(service)?);
+        spec["container"]["env"] = json!(self.environment(service)?);
         let listed = texts(&service["extra_hosts"]).into_iter().filter_map(|text| text.split_once([':', '=']));
         let named =
             entries(&service["extra_hosts"]).filter_map(|(host, address)| Some((host.as_str(), address.as_str()?)));
         for (host, address) in listed.chain(named) {
             match address {
                 "host-gateway" => self.note(format!("service {key}: {host} is left out; use the address of the node")),
-                address => spec["hosts"][host] = json!(address.trim_matches(['[', ']'])),
+                address => spec["container"]["hosts"][host] = json!(address.trim_matches(['[', ']'])),
             }
         }
         let is_harmless =
@@ -60,11 +63,11 @@ impl Translator<'_> {
             policy if policy.starts_with("on-failure") => ("failure", false),
             other => return Err(format!("restart: {other:?} is not a restart policy")),
         };
-        (spec["restart"], spec["autostart"]) = (json!(restart), json!(autostart));
-        spec["read_only"] = json!(is_true(&service["read_only"]));
-        spec["init"] = json!(service.get("init").map(is_true));
-        spec["stop_s"] = seconds(service, "stop_grace_period")?;
-        health_check(&service["healthcheck"], spec).map_err(|why| format!("healthcheck: {why}"))?;
+        (spec["container"]["restart"], spec["autostart"]) = (json!(restart), json!(autostart));
+        spec["container"]["read_only"] = json!(is_true(&service["read_only"]));
+        spec["container"]["init"] = json!(service.get("init").map(is_true));
+        spec["stop_timeout_s"] = seconds(service, "stop_grace_period")?;
+        health_check(&service["healthcheck"], spec).map_err(|reason| format!("healthcheck: {reason}"))?;
         let check = &service["healthcheck"];
         if check.is_object() && check["test"].is_null() && !is_true(&check["disable"]) {
             self.note(format!(
@@ -72,7 +75,9 @@ impl Translator<'_> {
             ));
         }
         resources(service, spec)?;
-        spec.as_object_mut().into_iter().for_each(|fields| fields.retain(|_field, value| !value.is_null()));
+        // A merge leaves out the fields that are null.
+        let given = spec.take();
+        acp_wire_model::merge(spec, &given);
         Ok(())
     }
 
@@ -138,12 +143,13 @@ fn health_check(check: &Value, spec: &mut Value) -> Result<(), String> {
         let is_zero = check[key].as_str().is_some_and(|text| text.trim_end_matches(char::is_alphabetic) == "0");
         seconds(check, key).map(|given| json!(given.as_u64().filter(|_| !is_zero).unwrap_or(default)))
     };
-    spec["check"] = json!(command);
-    (spec["check_every_s"], spec["check_timeout_s"]) = (time("interval", 30)?, time("timeout", 30)?);
-    (spec["check_grace_s"], spec["check_start_every_s"]) = (time("start_period", 0)?, time("start_interval", 5)?);
+    let settings = &mut spec["container"]["health_check"];
+    settings["probe"] = json!(command);
+    (settings["interval_s"], settings["timeout_s"]) = (time("interval", 30)?, time("timeout", 30)?);
+    (settings["grace_s"], settings["start_interval_s"]) = (time("start_period", 0)?, time("start_interval", 5)?);
     if let Some(text) = check["retries"].as_str() {
         let retries: u32 = text.parse().map_err(|_error| format!("retries: {text:?} is not a number"))?;
-        spec["check_failures"] = json!((retries > 0).then_some(retries));
+        settings["failures"] = json!((retries > 0).then_some(retries));
     }
     Ok(())
 }
@@ -191,14 +197,14 @@ fn resources(service: &Value, spec: &mut Value) -> Result<(), String> {
         service["mem_reservation"].as_str().or(all["reservations"]["memory"].as_str()).map(bytes).transpose()?;
     let limit = limit.filter(|limit| *limit > 0);
     spec["memory_bytes"] = json!(limit.or(reserved).unwrap_or(MEMORY_RESERVED).max(MEMORY_MIN));
-    spec["burst_memory"] = json!(limit.is_none());
+    spec["container"]["burst_memory"] = json!(limit.is_none());
     let cpus = service["cpus"]
         .as_str()
         .or(all["limits"]["cpus"].as_str())
         .map(|text| text.parse().ok().and_then(whole).ok_or_else(|| format!("cpus: {text:?} is not a number")));
     match cpus.transpose()?.filter(|cpus| *cpus > 0) {
         Some(cpus) => spec["cpus"] = json!(cpus),
-        None => spec["burst_cpus"] = json!(true),
+        None => spec["container"]["burst_cpus"] = json!(true),
     }
     Ok(())
 }

@@ -30,6 +30,7 @@ fn translated_with(
         uid: Uid::from_u128(1),
         version: 1,
         spec: spec.clone(),
+        runtime: Default::default(),
         slots: Vec::new(),
     };
     let cluster = Cluster { node: "n1".parse().expect("a name"), objects: existing.iter().map(object).collect() };
@@ -74,21 +75,21 @@ secrets: {password: {environment: FROM_FILE}}
     let stack =
         translated(&files, &[(Kind::Network, "other", json!({"address": "10.78.0.1/23"}))]).expect("translated");
     let web = json!({
-        "node": "n1", "type": "container", "start_order": 51, "restart": "never", "autostart": false, "read_only": false,
-        "arguments": "sh -c 'echo a'", "env": {"A": "2", "FROM_FILE": "@x"},
-        "check": "/bin/sh -c true", "check_every_s": 90, "check_timeout_s": 30, "check_failures": 5,
-        "check_grace_s": 0, "check_start_every_s": 5, "depends_on": {"shop-db": {"condition": "started"}},
-        "memory_bytes": 3 << 29, "burst_memory": false, "burst_cpus": true,
+        "node": "n1", "type": "container", "start_order": 51, "container": {"restart": "never",
+        "read_only": false, "arguments": "sh -c 'echo a'", "env": {"A": "2", "FROM_FILE": "@x"},
+        "health_check": {"probe": "/bin/sh -c true", "interval_s": 90, "timeout_s": 30, "failures": 5,
+        "grace_s": 0, "start_interval_s": 5}, "depends_on": {"shop-db": {"condition": "started"}},
+        "burst_memory": false, "burst_cpus": true, "files": {"etc-app-sub-a.ini": {"path": "/etc/app/sub/a.ini",
+        "content": "x\n", "mode": "644"}}}, "autostart": false, "memory_bytes": 3 << 29,
         "disks": {"root": {"image": "nginx-1.27"}, "own": {"mount": "/", "size_bytes": 10_u64 << 30}},
-        "shares": {"shop-files": {"mount": "/files", "read_only": true}},
-        "files": {"etc-app-sub-a.ini": {"path": "/etc/app/sub/a.ini", "content": "x\n", "mode": "644"}},
-        "nics": {"default": {"network": "shop", "aliases": ["web"], "forwards": {"tcp8080": "8080:80", "udp53": "53:53/udp"}}},
+        "shares": {"shop-files": {"mount": "/files", "read_only": true}}, "nics": {"default": {"network": "shop",
+        "aliases": ["web"], "forwards": {"tcp8080": "8080:80", "udp53": "53:53/udp"}}},
         "notes": {"tags": {"stack": "shop"}},
     });
     assert_eq!(spec(&stack, Kind::System, "shop-web"), web);
     let db = spec(&stack, Kind::System, "shop-db");
     assert_eq!(db["disks"]["data"], json!({"mount": "/data", "volume": "shop-data", "size_bytes": 10_u64 << 30}));
-    assert_eq!(db["files"]["run-secrets-password"]["content"], "@x");
+    assert_eq!(db["container"]["files"]["run-secrets-password"]["content"], "@x");
     assert_eq!(spec(&stack, Kind::Network, "shop")["address"], "10.78.2.1/24");
     assert_eq!((stack.services.len(), stack.images.len()), (2, 2));
     assert!(matches!(stack.notes.as_slice(), [note] if note.contains("port 9 is not forwarded")), "{:?}", stack.notes);
@@ -106,10 +107,10 @@ services:
 ";
     let stack = translated(&[("compose.yaml", compose)], &[]).expect("translated");
     let wanted = json!({"shop-db": {"condition": "healthy", "optional": true}, "shop-job": {"condition": "completed"}});
-    assert_eq!(spec(&stack, Kind::System, "shop-web")["depends_on"], wanted);
+    assert_eq!(spec(&stack, Kind::System, "shop-web")["container"]["depends_on"], wanted);
     let db = spec(&stack, Kind::System, "shop-db");
-    let timing =
-        ["check_every_s", "check_grace_s", "check_start_every_s", "check_failures"].map(|field| db[field].as_u64());
+    let timing = ["interval_s", "grace_s", "start_interval_s", "failures"]
+        .map(|field| db["container"]["health_check"][field].as_u64());
     assert_eq!(timing, [Some(30), Some(20), Some(2), None]);
     assert_eq!(db["disks"]["at-var-cache"], json!({"mount": "/var/cache", "size_bytes": 10_u64 << 30}));
 }
@@ -121,7 +122,7 @@ fn local_data_is_copied_only_to_new_disks() {
     let copies =
         |existing: &[(Kind, &str, Value)]| translated(&files, existing).expect("translated").services[0].content.len();
     let mut system = spec(&translated(&files, &[]).expect("translated"), Kind::System, "shop-db");
-    assert_eq!((copies(&[]), &system["hold"]), (1, &json!(true)));
+    assert_eq!((copies(&[]), system["notes"]["tags"][UNFILLED].is_string()), (1, true));
     assert_eq!(copies(&[(Kind::System, "shop-db", system.clone())]), 1, "the copy was interrupted");
     system["notes"] = json!({"tags": {"stack": "shop"}});
     assert_eq!(copies(&[(Kind::System, "shop-db", system)]), 0);
@@ -132,7 +133,7 @@ fn local_data_is_copied_only_to_new_disks() {
 fn what_cannot_work_is_refused_with_the_alternative() {
     let holder = json!({"node": "n1", "disks": {"v": {"volume": "shop-v"}}, "notes": {"tags": {"stack": "shop"}}});
     let existing = [(Kind::System, "shop-old", holder), (Kind::System, "shop-mine", json!({"node": "n1"}))];
-    for (services, why) in [
+    for (services, reason) in [
         ("a: {build: .}", "docker save -o image.tar shop-a"),
         ("a: {image: x, privileged: true}", "service a: privileged: containers have no access"),
         ("a: {image: x, imgae: y}", "imgae: this key is unknown"),
@@ -154,7 +155,7 @@ fn what_cannot_work_is_refused_with_the_alternative() {
     ] {
         let text = format!("services: {{{services}}}\nvolumes: {{v: }}");
         let said = translated(&[("compose.yaml", &text)], &existing).expect_err(services);
-        assert!(said.contains(why), "{services}: {said}");
+        assert!(said.contains(reason), "{services}: {said}");
     }
 }
 

@@ -174,7 +174,7 @@ function Roles({ roles }: { roles: Role[] }) {
                     <FormButton
                       question={
                         role.name === "controller"
-                          ? voterQuestion(quorum?.wanted ?? 1)
+                          ? voterQuestion(quorum?.max_voters ?? 1)
                           : roleQuestion(
                               members.map((one) => one.name),
                               role,

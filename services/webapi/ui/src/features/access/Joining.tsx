@@ -28,7 +28,7 @@ export function Joining({ asked }: { asked: PendingJoinRequest }) {
         <div className="grow">
           <h2 className="box-title">{asked.name} requests to join</h2>
           <p className="s2 wrapped">
-            from {asked.address}, <Age since={asked.asked_ms} after=" ago" />
+            from {asked.address}, <Age since={asked.requested_ms} after=" ago" />
           </p>
           <p className="s3 small">expires in {span(asked.until_ms - now)}</p>
         </div>

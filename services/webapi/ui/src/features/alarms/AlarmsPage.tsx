@@ -15,8 +15,8 @@ import { Glyph } from "../../components/Glyph";
 import { oneOf } from "../../forms/choices";
 import { ask, type Field, FormButton, More, type Question } from "../../forms/FormDialog";
 import { flagTime, listed, some, span, upper } from "../../lib/format";
+import { active, isActive, remedyOf } from "../../lib/problems";
 import { word } from "../../lib/spec";
-import { active, isActive, remedyOf } from "../../lib/troubles";
 import { Joining } from "../access";
 import { Remedy, useScore } from "./HealthReport";
 
@@ -52,23 +52,23 @@ const acknowledging = (alarms: Resource<"alarm">[]): Question =>
     },
   });
 
-/** `only`: the alarms that are silenced, like `alarm=a-0b7c1f3e`. */
-const silencing = (name = "maintenance", only?: string): Question =>
+/** `filter`: the alarms that are silenced, like `alarm=a-0b7c1f3e`. */
+const silencing = (name = "maintenance", filter?: string): Question =>
   ask({
     title: "Silence",
     about: "No notifications are sent for some time. Alarms that are still active afterwards are sent then.",
     fields: {
       name: { label: "Name", value: name },
-      only: { label: "Alarms", hint: "at=n3 severity=warning; empty: all", value: only },
+      filter: { label: "Alarms", hint: "at=n3 severity=warning; empty: all", value: filter },
       hours: { label: "Hours", value: "2" },
       note: { label: "Reason" },
     },
-    make: ({ name, only, hours, note }) => {
+    make: ({ name, filter, hours, note }) => {
       if (!name) return "Enter a name.";
       if (hours && !/^[1-9]\d*$/.test(hours)) return "Enter a number of hours, like 2.";
       // To the minute, so that the command does not change while it is read.
       const until = hours ? Math.round(Date.now() / 60_000) * 60_000 + Number(hours) * HOUR_MS : undefined;
-      return create("mute", name, { only: only || undefined, until_ms: until, note: note || undefined });
+      return create("mute", name, { filter: filter || undefined, until_ms: until, note: note || undefined });
     },
   });
 
@@ -94,8 +94,8 @@ const ruleQuestion = (rule?: Resource<"rule">): Question =>
     about: "Raises an alarm for each object that meets the condition, and lowers the health score.",
     fields: {
       ...(rule ? {} : { name: { label: "Name", hint: "busy" } }),
-      of: { label: "Objects", value: rule?.spec.of ?? "system", choices: RULE_KINDS },
-      when: { label: "Condition", hint: "cpu>=90 node!=n2", value: rule?.spec.when },
+      objects: { label: "Objects", value: rule?.spec.object_kind ?? "system", choices: RULE_KINDS },
+      condition: { label: "Condition", hint: "cpu>=90 node!=n2", value: rule?.spec.condition },
       minutes: { label: "For, in minutes", value: String((rule?.spec.for_s ?? 60) / 60) },
       severity: {
         label: "Severity",
@@ -104,18 +104,24 @@ const ruleQuestion = (rule?: Resource<"rule">): Question =>
       },
       text: { label: "Text of the alarm", hint: "needs more CPUs", value: rule?.spec.text },
       remedy: { label: "Command that fixes it", hint: "acpctl system restart web", value: rule?.spec.remedy },
-    } as Record<"name" | "of" | "when" | "minutes" | "severity" | "text" | "remedy", Field>,
-    make: ({ name, of: chosen, when, minutes, severity, text, remedy }) => {
-      const kind = oneOf(RULE_KINDS, chosen);
-      const of = kind ?? rule?.spec.of;
-      if (!when) return `Enter a condition, like ${LOOKED_AT[kind ?? "system"]}.`;
+    } as Record<"name" | "objects" | "condition" | "minutes" | "severity" | "text" | "remedy", Field>,
+    make: ({ name, objects, condition, minutes, severity, text, remedy }) => {
+      const kind = oneOf(RULE_KINDS, objects);
+      if (!condition) return `Enter a condition, like ${LOOKED_AT[kind ?? "system"]}.`;
       if (!(Number(minutes) >= 0)) return "Enter a number of minutes, like 5.";
       const error = severity === SEVERITIES.error ? "error" : rule ? "warning" : undefined;
       const said = (text: string) => text || (rule ? "" : undefined);
       return declare(
         "rule",
         name,
-        { of, when, for_s: Math.round(Number(minutes) * 60), severity: error, text: said(text), remedy: said(remedy) },
+        {
+          object_kind: kind ?? rule?.spec.object_kind,
+          condition,
+          for_s: Math.round(Number(minutes) * 60),
+          severity: error,
+          text: said(text),
+          remedy: said(remedy),
+        },
         rule,
       );
     },
@@ -144,7 +150,8 @@ function Rules() {
                 <span className="warn">{rule.reason}</span>
               ) : (
                 <>
-                  <span className="s2">{rule.spec.of}:</span> <code className="mono">{rule.spec.when}</code>{" "}
+                  <span className="s2">{rule.spec.object_kind}:</span>{" "}
+                  <code className="mono">{rule.spec.condition}</code>{" "}
                   <span className="s2">for {flagTime(rule.spec.for_s)}</span>
                 </>
               )}
@@ -213,7 +220,7 @@ function Alarms() {
   return (
     <div>
       <h1 className="say">{ready ? sentence(now) : "Alarms"}</h1>
-      {now.length > 0 && !now.some((same) => same.some((one) => one.spec.told?.length)) && (
+      {now.length > 0 && !now.some((same) => same.some((one) => one.spec.notified?.length)) && (
         <p className="s2 small">
           No notifications were sent. Add a pipeline that takes alarms to send them by mail or chat.
         </p>
@@ -236,7 +243,7 @@ function Alarms() {
               <IconPlayerPause size={16} stroke={1.75} className="icon s3" />
               <b>{mute.name}</b>
               <span className="s2 ell grow">
-                {[mute.spec.only || "everything", mute.spec.note].filter(Boolean).join(", ")}
+                {[mute.spec.filter || "everything", mute.spec.note].filter(Boolean).join(", ")}
               </span>
               <span className="s3 small">
                 {mute.spec.until_ms ? (
@@ -288,11 +295,11 @@ function Alarm({ same }: { same: Resource<"alarm">[] }) {
   const nodes = same.flatMap(({ spec: { at, object } }) => (at && at !== object ? [at] : []));
   const isBad = spec.severity === "error";
   // The monitor's score has the same problem, with the steps that fix it.
-  const troubles = (useScore()?.lines ?? [])
-    .filter((line) => line.rule === spec.rule && line.kind === spec.of)
-    .flatMap((line) => line.troubles);
+  const problems = (useScore()?.groups ?? [])
+    .filter((line) => line.rule === spec.rule && line.kind === spec.object_kind)
+    .flatMap((line) => line.problems);
   const steps = remedyOf(
-    troubles.filter((one) =>
+    problems.filter((one) =>
       same.some(({ spec }) => one.name === spec.object && (one.node ?? null) === (spec.at ?? null)),
     ),
   );
@@ -305,7 +312,7 @@ function Alarm({ same }: { same: Resource<"alarm">[] }) {
         <small className="s3 small">
           {[
             spec.acknowledged && `acknowledged: ${spec.acknowledged}`,
-            spec.told?.length && `sent to ${listed(spec.told)}`,
+            spec.notified?.length && `sent to ${listed(spec.notified)}`,
             spec.count > 1 && `${spec.count} times`,
           ]
             .filter((one) => !!one)

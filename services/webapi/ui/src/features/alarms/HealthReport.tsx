@@ -4,15 +4,15 @@ import { Link } from "@tanstack/react-router";
 import { useState } from "react";
 import type { Action } from "../../api/action";
 import { useApi } from "../../api/client";
-import type { Node, Scope, Score, Step, Trouble } from "../../api/schema";
+import type { Node, Problem, Scope, Score, Step } from "../../api/schema";
 import { ActionButton } from "../../components/ActionButton";
 import { Said } from "../../components/basics";
 import { Glyph } from "../../components/Glyph";
 import { listed, some, span, upper } from "../../lib/format";
+import { gathered, remedyOf } from "../../lib/problems";
 import { memberStyle, type StatusStyle } from "../../lib/states";
-import { gathered, remedyOf } from "../../lib/troubles";
 
-/** Troubles of one sort that are listed; the others are counted. */
+/** Problems of one sort that are listed; the others are counted. */
 const LISTED = 3;
 
 const PAGES: Record<string, (name: string) => string> = {
@@ -22,7 +22,7 @@ const PAGES: Record<string, (name: string) => string> = {
   network: (name) => `/network/${name}`,
   repository: () => "/protection",
 };
-const pageOf = (kind: string, { name, node }: Trouble): string =>
+const pageOf = (kind: string, { name, node }: Problem): string =>
   PAGES[kind]?.(name) ?? (kind === "service" && node ? `/nodes/${node}/services/${name}` : "/events");
 
 export function HealthReport({ score }: { score: Score }) {
@@ -34,20 +34,20 @@ export function HealthReport({ score }: { score: Score }) {
       </div>
       <div>
         <h1 className="say">{score.summary}</h1>
-        <HealthLines lines={score.lines} />
+        <HealthLines lines={score.groups} />
       </div>
     </section>
   );
 }
 
 /** What is wrong, with the remedy of each problem. */
-export const HealthLines = ({ lines }: { lines: Score["lines"] }) => (
+export const HealthLines = ({ lines }: { lines: Score["groups"] }) => (
   <ul className="lines bill">
     {lines.flatMap((line) =>
-      gathered(line.troubles, (one) => [
-        one.remedy?.length ? one.name : "",
+      gathered(line.problems, (one) => [
+        one.remedies?.length ? one.name : "",
         one.text,
-        one.remedy?.map((step) => step.command),
+        one.remedies?.map((step) => step.command),
       ])
         .slice(0, LISTED)
         .map((same, at, all) => (
@@ -56,7 +56,7 @@ export const HealthLines = ({ lines }: { lines: Score["lines"] }) => (
             kind={line.kind}
             same={same}
             isBad={line.severity === "error"}
-            points={at ? undefined : line.points}
+            points={at ? undefined : line.penalty}
             more={at === LISTED - 1 ? line.count - all.flat().length : 0}
           />
         )),
@@ -66,8 +66,8 @@ export const HealthLines = ({ lines }: { lines: Score["lines"] }) => (
 
 interface RowProps {
   kind: string;
-  /** One trouble, on each node that has it; what one thing does to several objects is one, too. */
-  same: Trouble[];
+  /** One problem, on each node that has it; what one thing does to several objects is one, too. */
+  same: Problem[];
   isBad: boolean;
   points?: number;
   /** So many others are not listed. */
@@ -75,8 +75,8 @@ interface RowProps {
 }
 
 function Row({ kind, same, isBad, points, more }: RowProps) {
-  const trouble = same[0]!;
-  const { text, cause, with: others } = trouble;
+  const problem = same[0]!;
+  const { text, cause, affected: others } = problem;
   const names = [...new Set(same.map((one) => one.name))];
   const remedy = remedyOf(same);
   const nodes = same
@@ -87,7 +87,7 @@ function Row({ kind, same, isBad, points, more }: RowProps) {
     <li>
       <span className="s2 num cost">{points ? `−${points}` : ""}</span>
       <Glyph shape={isBad ? "down" : "warn"} size={13} title={isBad ? "error" : "warning"} />
-      <Link to={pageOf(kind, trouble) as "/"} className="grow">
+      <Link to={pageOf(kind, problem) as "/"} className="grow">
         <b>{listed(names)}</b>
         {nodes.length > 0 && <span className="s2"> on {listed(nodes)}</span>}: <Said text={text} />
         {!!others?.length && (
@@ -96,7 +96,7 @@ function Row({ kind, same, isBad, points, more }: RowProps) {
         {cause && <small className="s3 small">{cause.text}</small>}
         {more > 0 && <small className="s3 small">and {more} more like this</small>}
       </Link>
-      <span className="s3 small optional lasting">{lasting(trouble)}</span>
+      <span className="s3 small optional lasting">{lasting(problem)}</span>
       {remedy.length > 0 && <Remedy steps={remedy} isBad={isBad} />}
     </li>
   );
@@ -109,56 +109,56 @@ export function useScore(enabled = true): Score | undefined {
 }
 
 /** The age of a problem, and of its first occurrence if it comes and goes. */
-const lasting = ({ since_ms: since, first_ms: first }: Trouble): string =>
+const lasting = ({ since_ms: since, first_ms: first }: Problem): string =>
   `for ${span(Date.now() - since)}${first ? `, on and off for ${span(Date.now() - first)}` : ""}`;
 
 /** What is wrong on a node besides its systems. */
-export const isOfNode = ({ uid, name }: { uid: string; name: string }, kind: string, trouble: Trouble): boolean =>
-  trouble.uid === uid || (trouble.node === name && kind !== "system");
+export const isOfNode = ({ uid, name }: { uid: string; name: string }, kind: string, problem: Problem): boolean =>
+  problem.uid === uid || (problem.node === name && kind !== "system");
 /** How nodes look with what is wrong on them. */
 export function useMemberStyle(): (member: Node) => StatusStyle {
-  const lines = useScore()?.lines ?? [];
+  const lines = useScore()?.groups ?? [];
   return (member) => {
     const look = memberStyle(member);
     const isTroubled =
-      look.glyph === "runs" && lines.some(({ kind, troubles }) => troubles.some((one) => isOfNode(member, kind, one)));
+      look.glyph === "runs" && lines.some(({ kind, problems }) => problems.some((one) => isOfNode(member, kind, one)));
     return isTroubled ? { glyph: "warn", word: "Online, with a problem" } : look;
   };
 }
 
 interface NotesProps {
-  of: (kind: string, trouble: Trouble) => boolean;
+  of: (kind: string, problem: Problem) => boolean;
   /** The page is that of the object itself, whose name is said above. */
   own?: boolean;
 }
 
 /** What is wrong with some objects, with its cause and what mends it, where they are shown themselves. */
 export function Notes({ of, own }: NotesProps) {
-  const found = (useScore()?.lines ?? []).flatMap((line) =>
-    line.troubles.filter((one) => of(line.kind, one)).map((trouble) => ({ line, trouble })),
+  const found = (useScore()?.groups ?? []).flatMap((line) =>
+    line.problems.filter((one) => of(line.kind, one)).map((problem) => ({ line, problem })),
   );
   if (!found.length) return null;
   return (
     <ul className="notes">
-      {found.slice(0, 5).map(({ line, trouble }) => (
+      {found.slice(0, 5).map(({ line, problem }) => (
         <li
-          key={`${line.rule} ${trouble.uid} ${trouble.node}`}
+          key={`${line.rule} ${problem.uid} ${problem.node}`}
           className="row"
           data-bad={line.severity === "error" || undefined}
         >
           <Glyph shape={line.severity === "error" ? "down" : "warn"} />
           <span className="grow">
             {own ? (
-              <Said text={upper(trouble.text)} />
+              <Said text={upper(problem.text)} />
             ) : (
               <>
-                <b>{trouble.name}</b>: <Said text={trouble.text} />
+                <b>{problem.name}</b>: <Said text={problem.text} />
               </>
             )}
-            {trouble.cause && <small className="s2 small">{trouble.cause.text}</small>}
+            {problem.cause && <small className="s2 small">{problem.cause.text}</small>}
           </span>
-          <span className="s2 small optional lasting">{lasting(trouble)}</span>
-          {!!trouble.remedy?.length && <Remedy steps={trouble.remedy} isBad={line.severity === "error"} />}
+          <span className="s2 small optional lasting">{lasting(problem)}</span>
+          {!!problem.remedies?.length && <Remedy steps={problem.remedies} isBad={line.severity === "error"} />}
         </li>
       ))}
     </ul>

@@ -55,8 +55,8 @@ export function Timeline({ jobs, script }: { jobs?: { isOpen: boolean; toggle: (
   const [width, setWidth] = useState(800);
   const { state } = useConnection();
   const quorum = useQuorum();
-  const troubles = (useScore()?.lines ?? []).flatMap((line) =>
-    line.troubles.map((one) => ({ since: one.since_ms, isBad: line.severity === "error" })),
+  const problems = (useScore()?.groups ?? []).flatMap((line) =>
+    line.problems.map((one) => ({ since: one.since_ms, isBad: line.severity === "error" })),
   );
 
   useEffect(() => {
@@ -144,7 +144,7 @@ export function Timeline({ jobs, script }: { jobs?: { isOpen: boolean; toggle: (
           ) : null;
         })}
         <path d={`M0 26.5H${width}`} stroke="var(--line2)" />
-        {troubles
+        {problems
           .filter(({ since }) => since > now - whole)
           .map(({ since, isBad }, at) => (
             <path

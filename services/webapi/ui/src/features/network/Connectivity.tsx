@@ -60,7 +60,7 @@ export function ConnectivityMatrix({ members }: { members: Node[] }) {
       : undefined;
   };
   const wrong = nodes.flatMap((_, from) => nodes.filter((to) => wayOf(from, to.name)?.problem)).length;
-  const trouble = answers.find((one) => one.data?.trouble)?.data?.trouble;
+  const problem = answers.find((one) => one.data?.problem)?.data?.problem;
   const isKnown = answers.some((one) => one.data);
   const [from = "", to = ""] = pair?.split(",") ?? [];
   const chosen = wayOf(
@@ -78,7 +78,7 @@ export function ConnectivityMatrix({ members }: { members: Node[] }) {
             : "All nodes reach each other."}
       </h2>
       <p className="s2 small">
-        {trouble || "From the node of the row to the node of the column. Select a pair for details."}
+        {problem || "From the node of the row to the node of the column. Select a pair for details."}
       </p>
       <SegmentedControl
         aria-label="Measurement"
@@ -125,7 +125,7 @@ export function ConnectivityMatrix({ members }: { members: Node[] }) {
                           {one.name} to {other.name}: {way ? way.problem : "unknown"}
                         </b>
                         {way?.problem && <Glyph shape="warn" size={9} />}{" "}
-                        {way && (way.way === "relay" ? "relay" : value(way))}
+                        {way && (way.route === "relay" ? "relay" : value(way))}
                       </button>
                     </td>
                   );
@@ -149,7 +149,7 @@ function Pair({ from, way }: { from: string; way: NodeConnection }) {
       </h3>
       <p className="s2">
         {(way.problem && upper(way.problem)) ??
-          (way.way === "relay"
+          (way.route === "relay"
             ? `The nodes are in different domains: ${way.via ?? "a relay"} connects them.`
             : "No problems.")}
       </p>

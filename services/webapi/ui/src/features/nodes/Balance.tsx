@@ -49,9 +49,9 @@ export function Balance() {
           <li key={move.system} className="row plan-line">
             <span className="grow wrapped">
               <b>{move.system}</b> from {move.from} to {move.to}, {copies(move)}.{" "}
-              <span className="s2">{move.why.replace(/^rebalancing/, "Reason")}.</span>
+              <span className="s2">{move.reason.replace(/^rebalancing/, "Reason")}.</span>
             </span>
-            {!at && <ActionButton action={rebalance(move.system, move.to, move.why)} look="s" />}
+            {!at && <ActionButton action={rebalance(move.system, move.to, move.reason)} look="s" />}
           </li>
         ))}
         {data?.remaining.map((text) => (

@@ -12,7 +12,7 @@ import { listed } from "../../lib/format";
 const TEXTS = {
   model: { label: "Model" },
   serial: { label: "Serial number" },
-  place: { label: "Location", hint: "rack 2, unit 40" },
+  location: { label: "Location", hint: "rack 2, unit 40" },
   url: { label: "Management address", hint: "https://10.0.0.2" },
   support_until: { label: "Last day of support", hint: "2028-03-31" },
   source: { label: "Source that reports its state", hint: "ups@n1" },
@@ -29,16 +29,16 @@ const elementQuestion = (nodes: string[], element?: Resource<"element">): Questi
     fields: {
       ...(element ? {} : { name: { label: "Name", hint: "sw-1" } }),
       type: { label: "Type", hint: "switch", value: element?.spec.type },
-      serves: {
+      dependents: {
         label: "Nodes that depend on it",
         choices: nodes,
         many: true,
-        value: (element?.spec.serves ?? []).join(","),
+        value: (element?.spec.dependent_nodes ?? []).join(","),
       },
       ...(Object.fromEntries(
         FIELDS.map((field) => [field, { ...TEXTS[field], value: element?.spec[field] }]),
       ) as Record<Text, Field>),
-    } as Record<"name" | "type" | "serves" | Text, Field>,
+    } as Record<"name" | "type" | "dependents" | Text, Field>,
     make: (values) => {
       if (!element && !values.name) return "Enter a name.";
       if (!values.type) return "Enter a type, like switch or ups.";
@@ -46,7 +46,11 @@ const elementQuestion = (nodes: string[], element?: Resource<"element">): Questi
       return declare(
         "element",
         values.name,
-        { type: values.type, serves: values.serves ? listOf(values.serves).sort() : undefined, ...texts },
+        {
+          type: values.type,
+          dependent_nodes: values.dependents ? listOf(values.dependents).sort() : undefined,
+          ...texts,
+        },
         element,
       );
     },
@@ -65,8 +69,14 @@ export function Elements() {
       />
       <ul className="lines">
         {elements.map((element) => {
-          const { type, model, place, url, serves, support_until: until } = element.spec;
-          const facts = [type, serves && `serves ${listed(serves)}`, model, place, until && `support until ${until}`];
+          const { type, model, location, url, dependent_nodes: dependents, support_until: until } = element.spec;
+          const facts = [
+            type,
+            dependents && `serves ${listed(dependents)}`,
+            model,
+            location,
+            until && `support until ${until}`,
+          ];
           return (
             <li key={element.uid} className="row" style={{ minHeight: 40 }}>
               <b>

@@ -23,7 +23,7 @@ const pausing = ask({
 export function FailoverPart() {
   const { data } = useApi("/v1/failover", {});
   if (!data) return null;
-  const { disarmed_until_ms: until, systems, unheard } = data;
+  const { disarmed_until_ms: until, systems, unreachable } = data;
   const waiting = systems.filter((one) => !one.has_lease).length;
   return (
     <section className="sec">
@@ -45,7 +45,7 @@ export function FailoverPart() {
         {waiting > 0 && <span className="warn"> {some(waiting, "system is", "systems are")} waiting for a node.</span>}
       </p>
       <ul className="lines">
-        {unheard.map(({ node, systems }) => (
+        {unreachable.map(({ node, systems }) => (
           <li key={node} className="row" style={{ minHeight: 40 }}>
             <Glyph shape="unknown" />
             <NodeLink name={node} />

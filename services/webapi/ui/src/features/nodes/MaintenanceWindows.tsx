@@ -29,20 +29,20 @@ const windowQuestion = (nodes: string[], window?: Resource<"window">): Question 
         many: true,
         value: (window?.spec.days ?? []).join(","),
       },
-      does: { label: "Tasks", choices: TASKS, many: true, value: (window?.spec.does ?? []).join(",") },
+      tasks: { label: "Tasks", choices: TASKS, many: true, value: (window?.spec.tasks ?? []).join(",") },
       on: {
         label: "Nodes; none means all nodes",
         choices: [...new Set([...nodes, ...(window?.spec.nodes ?? [])])],
         many: true,
         value: (window?.spec.nodes ?? []).join(","),
       },
-    } as Record<"name" | "at" | "hours" | "days" | "does" | "on", Field>,
-    make: ({ name, at, hours, days, does, on }) => {
+    } as Record<"name" | "at" | "hours" | "days" | "tasks" | "on", Field>,
+    make: ({ name, at, hours, days, tasks, on }) => {
       const seconds = Math.round(Number(hours) * 3_600);
       if (!window && !name) return "Enter a name.";
       if (!/^([01]\d|2[0-3]):[0-5]\d$/.test(at)) return "Enter a start like 02:00.";
       if (!(seconds >= 60 && seconds <= 86_400)) return "Enter a length of at most 24 hours.";
-      if (!does) return "Select at least one task.";
+      if (!tasks) return "Select at least one task.";
       return declare(
         "window",
         name,
@@ -50,7 +50,7 @@ const windowQuestion = (nodes: string[], window?: Resource<"window">): Question 
           at,
           for_s: seconds,
           days: days ? listOf(days).flatMap((day) => oneOf(WEEKDAYS, day) ?? []) : undefined,
-          does: listOf(does).flatMap((task) => oneOf(TASKS, task) ?? []),
+          tasks: listOf(tasks).flatMap((task) => oneOf(TASKS, task) ?? []),
           nodes: on ? listOf(on) : undefined,
         },
         window,
@@ -96,14 +96,14 @@ export function Windows() {
       />
       <ul className="lines">
         {windows.map((window) => {
-          const { at, for_s: seconds, days, does, nodes: own } = window.spec;
+          const { at, for_s: seconds, days, tasks, nodes: own } = window.spec;
           return (
             <li key={window.uid} className="row" style={{ minHeight: 40 }}>
               <b>{window.name}</b>
               <span className="grow wrapped s2">
                 {[
                   `${days?.join(", ") ?? "daily"} at ${at} UTC for ${flagTime(seconds)}`,
-                  does.join(", ") + (own ? ` on ${own.join(", ")}` : ""),
+                  tasks.join(", ") + (own ? ` on ${own.join(", ")}` : ""),
                   state(window),
                 ].join(" · ")}
               </span>

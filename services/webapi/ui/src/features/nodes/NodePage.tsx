@@ -114,15 +114,15 @@ function NodeDetails({ member, members }: { member: Node; members: Node[] }) {
         ) : (
           <Progress name={member.name} maintenance={maintenance} />
         ))}
-      {!maintenance && node?.spec.maintenance_failure && (
-        <MaintenanceFailure name={member.name} why={node.spec.maintenance_failure} />
+      {!maintenance && node?.runtime.maintenance_failure && (
+        <MaintenanceFailure name={member.name} reason={node.runtime.maintenance_failure} />
       )}
-      {!isOn && member.judged && (
+      {!isOn && member.liveness && (
         <p className="s2" style={{ marginBottom: 12 }}>
-          {member.judged.evidence}
+          {member.liveness.evidence}
         </p>
       )}
-      <Notes of={(kind, trouble) => isOfNode(member, kind, trouble)} />
+      <Notes of={(kind, problem) => isOfNode(member, kind, problem)} />
       {isOn && host?.cpus && (
         <div className="measures">
           {cpu ? (
@@ -314,7 +314,7 @@ function Removal({ node }: { node: string }) {
   if (!data) return <Waiting rows={3} />;
   return (
     <ul className="lines">
-      {data.clashes.map((one) => (
+      {data.obstacles.map((one) => (
         <li key={one} className="warn plan-line">
           {upper(one)}
         </li>

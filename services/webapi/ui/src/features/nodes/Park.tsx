@@ -27,8 +27,8 @@ export function Park({ member: { name, uid }, close }: { member: Node; close: ()
     { refetchInterval: 3_000 },
   );
   const votes = useQuorum()?.voters.some((one) => one.name === name);
-  const [goes, stays] = [data?.goes ?? [], data?.stays ?? []];
-  const isAtWork = isDrained && goes.length > 0;
+  const [migrations, unmovable] = [data?.migrations ?? [], data?.unmovable ?? []];
+  const isAtWork = isDrained && migrations.length > 0;
   return (
     <Panel title={`Drain ${name}`} close={close} plan>
       <p className="s2">
@@ -38,35 +38,35 @@ export function Park({ member: { name, uid }, close }: { member: Node; close: ()
       </p>
       {here.length > 0 && !data && !error && <Waiting rows={4} />}
       <ul className="lines">
-        {goes.length > 0 && (
+        {migrations.length > 0 && (
           <Line
-            number={goes.length}
-            what={isDrained ? "still to be moved" : goes.length === 1 ? "system to move" : "systems to move"}
+            number={migrations.length}
+            what={isDrained ? "still to be moved" : migrations.length === 1 ? "system to move" : "systems to move"}
             why="running guests are migrated live"
           >
-            <Spread goes={goes} />
+            <Spread migrations={migrations} />
           </Line>
         )}
-        {stays.length > 0 && (
+        {unmovable.length > 0 && (
           <Line
-            number={stays.length}
-            what={stays.length === 1 ? "system cannot be moved" : "systems cannot be moved"}
+            number={unmovable.length}
+            what={unmovable.length === 1 ? "system cannot be moved" : "systems cannot be moved"}
             why="shut down before you switch the node off"
             isWarning
           >
-            {stays.slice(0, LISTED).map(({ system, why }) => (
+            {unmovable.slice(0, LISTED).map(({ system, reason }) => (
               <small key={system} className="s2 small">
-                {why.startsWith(`${system} `) ? (
-                  why
+                {reason.startsWith(`${system} `) ? (
+                  reason
                 ) : (
                   <>
-                    <b>{system}</b>: {why}
+                    <b>{system}</b>: {reason}
                   </>
                 )}
               </small>
             ))}
-            {stays.length > LISTED && (
-              <small className="s3 small">and {listed(stays.slice(LISTED).map((one) => one.system))}</small>
+            {unmovable.length > LISTED && (
+              <small className="s3 small">and {listed(unmovable.slice(LISTED).map((one) => one.system))}</small>
             )}
           </Line>
         )}
@@ -75,14 +75,18 @@ export function Park({ member: { name, uid }, close }: { member: Node; close: ()
       </ul>
       {!!error && <p className="warn">The plan is not available: {upper(String((error as Error).message))}</p>}
       <div className="panel-foot stack">
-        <Cmd text={(goes.length && !isDrained ? drain(name) : park(name)).command} />
+        <Cmd text={(migrations.length && !isDrained ? drain(name) : park(name)).command} />
         <div className="row wrap">
-          {goes.length > 0 && !isDrained && (
-            <ActionButton action={drain(name)} look="pri" label={`Drain node: move ${some(goes.length, "system")}`} />
+          {migrations.length > 0 && !isDrained && (
+            <ActionButton
+              action={drain(name)}
+              look="pri"
+              label={`Drain node: move ${some(migrations.length, "system")}`}
+            />
           )}
           <ActionButton
             action={park(name)}
-            look={goes.length ? "" : "pri"}
+            look={migrations.length ? "" : "pri"}
             label={`Park ${name}`}
             not={isAtWork ? "Systems are still being moved." : undefined}
             done={close}
@@ -119,10 +123,10 @@ function Line({
 }
 
 /** How many go to each node, and how full its memory is now. */
-function Spread({ goes }: { goes: PlannedMove[] }) {
+function Spread({ migrations }: { migrations: PlannedMove[] }) {
   const nodes = useResources("node").resources;
   const counts = new Map<string, number>();
-  for (const { to } of goes) counts.set(to, (counts.get(to) ?? 0) + 1);
+  for (const { to } of migrations) counts.set(to, (counts.get(to) ?? 0) + 1);
   return (
     <>
       {[...counts]
@@ -143,7 +147,7 @@ function Spread({ goes }: { goes: PlannedMove[] }) {
 
 /** Progress of a drain, on the page of the node. */
 export function Drained({ name }: { name: string }) {
-  const { goes = [], stays = [] } =
+  const { migrations = [], unmovable = [] } =
     useApi("/v1/nodes/{node}/drain", { node: name }, { refetchInterval: 2_000 }).data ?? {};
   return (
     <div className="card stack" style={{ marginBottom: 14 }}>
@@ -151,19 +155,19 @@ export function Drained({ name }: { name: string }) {
         <span className="grow">
           <b>Drained</b>{" "}
           <span className="s2">
-            {goes.length
-              ? `${some(goes.length, "system is", "systems are")} being moved: ${spread(goes)}`
+            {migrations.length
+              ? `${some(migrations.length, "system is", "systems are")} being moved: ${spread(migrations)}`
               : "No systems are placed on this node."}
           </span>
         </span>
         <ActionButton action={undrain(name)} />
       </div>
-      {stays.slice(0, LISTED).map(({ system, why }) => (
+      {unmovable.slice(0, LISTED).map(({ system, reason }) => (
         <p key={system} className="warn small wrapped">
-          <SystemLink name={system} /> stays: {why}
+          <SystemLink name={system} /> stays: {reason}
         </p>
       ))}
-      {stays.length > LISTED && <p className="s3 small">and {stays.length - LISTED} more stay</p>}
+      {unmovable.length > LISTED && <p className="s3 small">and {unmovable.length - LISTED} more stay</p>}
     </div>
   );
 }

@@ -51,7 +51,7 @@ function explanation(here: NodePipeline): string {
   if (state === "off")
     return isReceiver(here) ? `Stopped. ${waiting} New ones are queued until it starts.` : "Stopped.";
   if (!isReceiver(here))
-    return `${upper(about(here.pipeline))}. It has sent ${some(stats.given_total ?? 0, "message")}.`;
+    return `${upper(about(here.pipeline))}. It has sent ${some(stats.produced_total ?? 0, "message")}.`;
   if (!isBehind(here)) return `It keeps up. ${waiting}`;
   const delay = delayOf(waitingOf(here), rateNow(here));
   return `It is behind. ${waiting}${delay === undefined ? "" : ` At its current speed, they take ${span(delay)}.`} If the queue of the node fills up, the oldest ones are lost.`;
@@ -128,7 +128,7 @@ export function PipelinePanel({ pipeline, place, close }: NodePipeline & { close
       <p className={place.reason ? "warn" : "s2"}>
         {place.reason ? <Said text={upper(place.reason)} /> : explanation(here)}
       </p>
-      {!!spec.takes?.length && samples.length >= CHARTED_MIN && (
+      {!!spec.inputs?.length && samples.length >= CHARTED_MIN && (
         <Chart
           small
           title={`Waiting messages since ${when(series.from_ms)}`}
@@ -139,12 +139,12 @@ export function PipelinePanel({ pipeline, place, close }: NodePipeline & { close
       )}
       <Tags resource={pipeline} />
       <div className="facts sec">
-        {fact("Receives", (spec.takes ?? []).join(", "))}
-        {fact("Only", spec.only)}
-        {fact("Sends", spec.gives)}
+        {fact("Receives", (spec.inputs ?? []).join(", "))}
+        {fact("Only", spec.filter)}
+        {fact("Sends", spec.output_type)}
         {fact("Nodes", (spec.nodes ?? ["all"]).join(", "))}
-        {fact("Received", !!spec.takes?.length && some(place.stats.taken_total ?? 0, "message"))}
-        {fact("Sent", spec.gives && some(place.stats.given_total ?? 0, "message"))}
+        {fact("Received", !!spec.inputs?.length && some(place.stats.received_total ?? 0, "message"))}
+        {fact("Sent", spec.output_type && some(place.stats.produced_total ?? 0, "message"))}
         {fact("Lost", place.stats.lost_total && <span className="bad">{count(place.stats.lost_total)}</span>)}
         {fact("Runs", spec.run && <code className="mono">{spec.run}</code>)}
         {fact("To", spec.to && "a receiver that only admins can see")}
@@ -159,7 +159,7 @@ export function PipelinePanel({ pipeline, place, close }: NodePipeline & { close
         <Cmd text={turnPipeline(name, !isOn).command} />
         <div className="row top-aligned wrap">
           <ActionButton action={turnPipeline(name, !isOn)} look={isOn ? "" : "pri"} />
-          {!!spec.takes?.length && <FormButton question={again} />}
+          {!!spec.inputs?.length && <FormButton question={again} />}
           {nodes.length > 1 && <FormButton question={placing(pipeline, nodes)} />}
           <More
             questions={[

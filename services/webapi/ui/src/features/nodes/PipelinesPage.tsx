@@ -38,8 +38,8 @@ function useSamples(here: NodePipeline[], readAt: number): void {
   last.current = here;
   useEffect(() => {
     for (const one of last.current) {
-      const { taken_total: taken = 0, given_total: given = 0, waiting = 0 } = one.place.stats;
-      noteSample(keyOf(one), { ms: readAt, total: isReceiver(one) ? taken : given, waiting });
+      const { received_total: received = 0, produced_total: produced = 0, waiting = 0 } = one.place.stats;
+      noteSample(keyOf(one), { ms: readAt, total: isReceiver(one) ? received : produced, waiting });
     }
   }, [readAt]);
 }
@@ -50,22 +50,22 @@ const newPipeline = (node: string): Question =>
     about: "Runs a program that sends or receives messages, or forwards them to a URL.",
     fields: {
       name: { label: "Name" },
-      takes: { label: "Message types to receive", hint: "alarm" },
+      inputs: { label: "Message types to receive", hint: "alarm" },
       run: { label: "Program", hint: "/opt/eth/collect --all" },
       every: { label: "Interval in seconds", hint: "empty: runs all the time" },
-      gives: { label: "Type of the messages that the program prints" },
+      outputType: { label: "Type of the messages that the program prints" },
       to: { label: "Forward to", hint: "https://, smtp:// or dashboard" },
     },
-    make: ({ name, takes, run, every, gives, to }) => {
+    make: ({ name, inputs, run, every, outputType, to }) => {
       if (!name) return "Enter a name.";
       if (!run && !to) return "Enter a program or a receiver.";
       if (every && !/^[1-9]\d*$/.test(every)) return "Enter a number of seconds, like 30.";
       return create("pipeline", name, {
         nodes: [node],
-        takes: takes ? listOf(takes) : undefined,
+        inputs: inputs ? listOf(inputs) : undefined,
         run: run || undefined,
         every_s: every ? Number(every) : undefined,
-        gives: gives || undefined,
+        output_type: outputType || undefined,
         to: to || undefined,
       });
     },
@@ -194,7 +194,7 @@ function Incoming({
                 <td>
                   <Name one={one} />
                 </td>
-                <td className="mono optional">{one.pipeline.spec.gives}</td>
+                <td className="mono optional">{one.pipeline.spec.output_type}</td>
                 {end(sourceOf(one), rateNow(one))}
               </tr>
             ))}
@@ -252,8 +252,8 @@ function Outgoing({ pipelines, show }: { pipelines: NodePipeline[]; show: string
                   <td>
                     <Name one={one} />
                   </td>
-                  <td className="mono optional" title={one.pipeline.spec.takes?.join(", ")}>
-                    <Types types={one.pipeline.spec.takes} />
+                  <td className="mono optional" title={one.pipeline.spec.inputs?.join(", ")}>
+                    <Types types={one.pipeline.spec.inputs} />
                   </td>
                   <td className="optional">
                     <Position one={one} />

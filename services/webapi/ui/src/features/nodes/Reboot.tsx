@@ -46,22 +46,24 @@ function Effects({ node, moveAll }: { node: string; moveAll: boolean }) {
   const { data, error } = useApi("/v1/nodes/{node}/reboot-plan", { node, move_all: moveAll });
   if (error) return <Failed error={error} />;
   if (!data) return <Waiting rows={2} />;
-  const { goes, stops, stays, no_quorum } = data;
+  const { migrations, shutdowns, unmovable, no_quorum } = data;
   return (
     <ul className="lines">
       {no_quorum && <li className="warn plan-line">{upper(no_quorum)}. The request will fail.</li>}
-      {stays.map(({ system, why }) => (
+      {unmovable.map(({ system, reason }) => (
         <li key={system} className="warn plan-line">
-          {system} cannot be migrated: {why}
+          {system} cannot be migrated: {reason}
         </li>
       ))}
-      {goes.length > 0 && (
+      {migrations.length > 0 && (
         <li className="plan-line">
-          {some(goes.length, "system is", "systems are")} migrated: {spread(goes)}
+          {some(migrations.length, "system is", "systems are")} migrated: {spread(migrations)}
         </li>
       )}
-      {stops.length > 0 && <li className="plan-line">Shut down with the host: {listed(stops)}</li>}
-      {!goes.length && !stops.length && !stays.length && <li className="plan-line">No system is affected.</li>}
+      {shutdowns.length > 0 && <li className="plan-line">Shut down with the host: {listed(shutdowns)}</li>}
+      {!migrations.length && !shutdowns.length && !unmovable.length && (
+        <li className="plan-line">No system is affected.</li>
+      )}
     </ul>
   );
 }
@@ -91,10 +93,10 @@ export function Progress({ name, maintenance: { by, action, step } }: { name: st
 }
 
 /** What went wrong in the last maintenance. */
-export function MaintenanceFailure({ name, why }: { name: string; why: string }) {
+export function MaintenanceFailure({ name, reason }: { name: string; reason: string }) {
   return (
     <div className="card row wrap" style={{ marginBottom: 14 }}>
-      <span className="grow warn wrapped">{upper(why)}</span>
+      <span className="grow warn wrapped">{upper(reason)}</span>
       <ActionButton action={undrain(name)} label="Dismiss" />
     </div>
   );

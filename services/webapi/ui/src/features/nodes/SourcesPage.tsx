@@ -67,7 +67,7 @@ export function SourcesPage() {
           <p>
             A source is a program or a device that sends messages. It appears here when a dashboard takes their type:
           </p>
-          <Cmd text="acpctl pipeline create board --takes TYPE --to dashboard" />
+          <Cmd text="acpctl pipeline create board --inputs TYPE --to dashboard" />
         </div>
       )}
     </Page>

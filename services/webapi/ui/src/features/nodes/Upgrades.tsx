@@ -27,8 +27,8 @@ const STEPS: Record<Maintenance["step"], string> = {
   check: "starting services",
   restore: "bringing back systems",
 };
-const titleOf = ({ work: { version, back, host } }: UpgradeSpec): string =>
-  version ? `${back ? "rollback of" : "upgrade to"} ${version}` : host ? "update of the hosts" : "rolling reboot";
+const titleOf = ({ work: { version, rollback, host } }: UpgradeSpec): string =>
+  version ? `${rollback ? "rollback of" : "upgrade to"} ${version}` : host ? "update of the hosts" : "rolling reboot";
 const inOrder = ({ nodes }: UpgradeSpec) => Object.entries(nodes).sort(([, one], [, other]) => one.order - other.order);
 const REBOOTS: RebootPolicy[] = ["never", "needed", "always"];
 const requestOf = ({ acp, host, reboot }: Record<"acp" | "host" | "reboot", string>): UpgradeRequest => ({
@@ -107,7 +107,7 @@ function Progress({ upgrade }: { upgrade: UpgradeSpec }) {
   const hosts = useResources("node").resources;
   const { state, reason, work } = upgrade;
   const [isActive, isOpen] = [state === "running" || state === "waiting", state !== "done" && state !== "aborted"];
-  const reversible = !work.back && (work.version ?? upgrade.earlier_version);
+  const reversible = !work.rollback && (work.version ?? upgrade.earlier_version);
   return (
     <>
       <div className="row wrap">

@@ -17,7 +17,7 @@ export const shapeOf = (here: NodePipeline): Shape =>
         : "runs";
 export const keyOf = ({ pipeline, place }: NodePipeline): string => `${pipeline.uid} ${place.node}`;
 export const rateNow = (here: NodePipeline): number | undefined => rateOf(samplesOf(keyOf(here)));
-export const isReceiver = ({ pipeline }: NodePipeline): boolean => !!pipeline.spec.takes?.length;
+export const isReceiver = ({ pipeline }: NodePipeline): boolean => !!pipeline.spec.inputs?.length;
 
 /** What a pipeline is, in a few words. */
 export function about({ spec }: Resource<"pipeline">): string {
@@ -25,7 +25,7 @@ export function about({ spec }: Resource<"pipeline">): string {
     spec.run && (spec.every_s ? `program, every ${spec.every_s} s` : "program"),
     spec.to && (spec.run ? "server" : "forwards messages"),
     spec.changed_only && "only changes",
-    !!spec.takes?.length && spec.gives && `sends ${spec.gives}`,
+    !!spec.inputs?.length && spec.output_type && `sends ${spec.output_type}`,
   ];
   return words.filter(Boolean).join(", ");
 }

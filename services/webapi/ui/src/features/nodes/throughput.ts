@@ -43,5 +43,5 @@ export function backlog(samples: Sample[]): Series {
     { length: count },
     (_, at) => samples.findLast((one) => one.ms <= from + (at + 0.5) * STEP_S * 1000)?.waiting ?? null,
   );
-  return { from_ms: from, step_s: STEP_S, fields: [{ name: "waiting", average, largest: average }] };
+  return { from_ms: from, step_s: STEP_S, fields: [{ name: "waiting", average, max: average }] };
 }

@@ -99,7 +99,7 @@ export function FailureReport({ failure: { outcomes, error, lost = "", outcome, 
         {error ? <p className="warn">The simulation failed: {inWords(error)}</p> : <Waiting rows={4} />}
       </section>
     );
-  const goes = outcome?.goes ?? [];
+  const migrations = outcome?.migrations ?? [];
   const down = outcome ? downOf(outcome) : 0;
   return (
     <section aria-label={`If ${lost} fails`} className="score">
@@ -111,8 +111,8 @@ export function FailureReport({ failure: { outcomes, error, lost = "", outcome, 
         <div className="row">
           <h1 className="say grow">
             If {lost} fails,{" "}
-            {goes.length
-              ? `${some(goes.length, "system restarts", "systems restart")} elsewhere${down ? `, and ${some(down, "stays", "stay")} down` : ""}`
+            {migrations.length
+              ? `${some(migrations.length, "system restarts", "systems restart")} elsewhere${down ? `, and ${some(down, "stays", "stay")} down` : ""}`
               : down
                 ? "none of its systems restarts elsewhere"
                 : "no running system is affected"}
@@ -123,30 +123,32 @@ export function FailureReport({ failure: { outcomes, error, lost = "", outcome, 
           </button>
         </div>
         <ul className="lines bill">
-          {goes.length > 0 && (
+          {migrations.length > 0 && (
             <li>
               <Glyph shape="moving" size={13} />
               <span className="grow">
                 <b>
                   {listed(
-                    goes.map((one) => one.system),
+                    migrations.map((one) => one.system),
                     NAMED_MAX,
                   )}
                 </b>{" "}
                 <span className="s2">
-                  {goes.length === 1 ? "restarts" : "restart"}
-                  {goes.every((one) => one.to === goes[0]!.to) ? ` on ${goes[0]!.to}` : `: ${spread(goes)}`}
+                  {migrations.length === 1 ? "restarts" : "restart"}
+                  {migrations.every((one) => one.to === migrations[0]!.to)
+                    ? ` on ${migrations[0]!.to}`
+                    : `: ${spread(migrations)}`}
                 </span>
               </span>
             </li>
           )}
-          {outcome?.stays.slice(0, REASONS_MAX).map(({ systems, why }) => (
-            <li key={why}>
+          {outcome?.unmovable.slice(0, REASONS_MAX).map(({ systems, reason }) => (
+            <li key={reason}>
               <Glyph shape="down" size={13} title="stays down" />
               <span className="grow">
                 <b>{listed(systems, NAMED_MAX)}</b>{" "}
                 <span className="s2">
-                  {systems.length === 1 ? "stays" : "stay"} down: {why}
+                  {systems.length === 1 ? "stays" : "stay"} down: {reason}
                 </span>
               </span>
             </li>
@@ -201,7 +203,7 @@ export function FailureList({ failure: { outcomes, error, lost, choose } }: { fa
                 >
                   {at < 9 && <kbd className="optional">{at + 1}</kbd>}
                   <b className="ell">{name}</b>
-                  <span className="s2">{outcome?.goes.length ?? 0} would restart</span>
+                  <span className="s2">{outcome?.migrations.length ?? 0} would restart</span>
                   <span className={down && lost === name ? "bad end" : "s3 end"}>{down || 0} down</span>
                 </button>
               </li>

@@ -20,7 +20,7 @@ const needed = (quorum: QuorumStatus): number => Math.floor(quorum.voters.length
 export function NoQuorumBanner({ quorum }: { quorum: QuorumStatus }) {
   const heard = useHeard();
   const here = quorum.voters.filter((_, at) => heard[at]).map((voter) => voter.name);
-  const silent = quorum.voters.filter((_, at) => !heard[at]).map((voter) => voter.heard_ms ?? 0);
+  const silent = quorum.voters.filter((_, at) => !heard[at]).map((voter) => voter.contact_age_ms ?? 0);
   const longest = Math.max(0, ...silent);
   return (
     <div className="banner big" role="status">
@@ -116,8 +116,8 @@ export function NoQuorum({
               <span className="s3 small end">
                 {voter.name === quorum.node
                   ? `entry ${quorum.applied}`
-                  : voter.heard_ms != null
-                    ? `${span(voter.heard_ms)} ago`
+                  : voter.contact_age_ms != null
+                    ? `${span(voter.contact_age_ms)} ago`
                     : ""}
               </span>
             </li>

@@ -16,8 +16,8 @@ import { fates } from "../../lib/failure";
 import { count, sizeOf, some, span } from "../../lib/format";
 import { jobTitle } from "../../lib/jobs";
 import { counted, usageOf } from "../../lib/poolUsage";
+import { problems, sentence, since } from "../../lib/problems";
 import { memberStyle, silentNodes } from "../../lib/states";
-import { sentence, since, troubles } from "../../lib/troubles";
 import { HealthReport, useMemberStyle, useScore } from "../alarms";
 import { JobProgress, Lines, useEventLines } from "../events";
 import { type Failure, FailureList, FailureReport, useFailure } from "./FailureReport";
@@ -64,7 +64,9 @@ export function OverviewPage() {
         </div>
         <div>
           <ErrorBoundary part="Capacity">
-            {at === undefined && <Capacity members={members} lost={failure.lost} goes={failure.outcome?.goes} />}
+            {at === undefined && (
+              <Capacity members={members} lost={failure.lost} migrations={failure.outcome?.migrations} />
+            )}
           </ErrorBoundary>
           <ErrorBoundary part="The simulation">{at === undefined && <FailureList failure={failure} />}</ErrorBoundary>
           <ErrorBoundary part="The list of jobs">{at === undefined && <Running />}</ErrorBoundary>
@@ -85,7 +87,7 @@ function Health({ systems, members }: { systems: Resource<"system">[]; members: 
   const score = useScore(at === undefined);
   if (at !== undefined) return <h1 className="say">{some(systems.length, "system")} at that time</h1>;
   if (score) return <HealthReport score={score} />;
-  const found = troubles(systems, pools, networks, members, silentNodes(members));
+  const found = problems(systems, pools, networks, members, silentNodes(members));
   return (
     <section aria-label="Health">
       <h1 className="say">{sentence(found)}</h1>
@@ -193,7 +195,7 @@ function SystemsByNode({
 }
 
 /** `lost`: the node whose failure is simulated. Its memory is left out. */
-function Capacity({ members, lost, goes }: { members: Node[]; lost?: string; goes?: PlannedMove[] }) {
+function Capacity({ members, lost, migrations }: { members: Node[]; lost?: string; migrations?: PlannedMove[] }) {
   const hosts = useResources("node").resources;
   const pools = useResources("pool").resources;
   const online = new Set(members.filter((one) => memberStyle(one).glyph === "runs").map((one) => one.uid));
@@ -222,7 +224,9 @@ function Capacity({ members, lost, goes }: { members: Node[]; lost?: string; goe
           ))
         }
       />
-      {lost && <CapacityWithout lost={lost} nodes={nodes.filter((node) => node.name !== lost)} goes={goes} />}
+      {lost && (
+        <CapacityWithout lost={lost} nodes={nodes.filter((node) => node.name !== lost)} migrations={migrations} />
+      )}
       {!lost && !!memory && (
         <Meter
           name="Memory allocated"
@@ -260,13 +264,13 @@ function Capacity({ members, lost, goes }: { members: Node[]; lost?: string; goe
 function CapacityWithout({
   lost,
   nodes,
-  goes = [],
+  migrations = [],
 }: {
   lost: string;
   nodes: Resource<"node">[];
-  goes?: PlannedMove[];
+  migrations?: PlannedMove[];
 }) {
-  const restarted = new Set(goes.map(({ system }) => system));
+  const restarted = new Set(migrations.map(({ system }) => system));
   const added = useResources("system").resources.reduce(
     (sum, { name, spec }) => sum + (restarted.has(name) ? spec.memory_bytes : 0),
     0,

@@ -9,8 +9,8 @@ import { Effect } from "../../components/Effect";
 import { free } from "../../forms/choices";
 import { ask, FormButton, type Question } from "../../forms/FormDialog";
 import { listed, some } from "../../lib/format";
+import { remedyOf } from "../../lib/problems";
 import { hasVolumes } from "../../lib/states";
-import { remedyOf } from "../../lib/troubles";
 import { Remedy } from "../alarms";
 import { type Cause, widened } from "./backups";
 import { rhythm, selectionChange } from "./schedule";
@@ -38,7 +38,7 @@ export function CauseHead({ cause, schedules }: { cause: Cause; schedules: Resou
               `${some(count, "system has", "systems have")} missed two or more scheduled backups.`
             )}
           </span>
-          {remedyOf(cause.troubles).length > 0 && <Remedy steps={remedyOf(cause.troubles)} />}
+          {remedyOf(cause.problems).length > 0 && <Remedy steps={remedyOf(cause.problems)} />}
         </>
       )}
     </div>

@@ -148,7 +148,7 @@ function Choice({
           <b>{moment(taken)}</b>
           <small className="s2 small">
             {!backup.warning && `${span(Date.now() - taken)} ago, `}
-            {size(backup.effort.stored_bytes)} stored
+            {size(backup.statistics.stored_bytes)} stored
           </small>
         </span>
         <button

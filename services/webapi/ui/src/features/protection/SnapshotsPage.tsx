@@ -248,7 +248,7 @@ function BackupTable({
           </tr>
         </thead>
         <tbody>
-          {backups.slice(0, BACKUPS_LISTED).map(({ id, repository, state, effort }) => (
+          {backups.slice(0, BACKUPS_LISTED).map(({ id, repository, state, statistics }) => (
             <tr key={id}>
               <td>
                 <b>
@@ -257,9 +257,9 @@ function BackupTable({
               </td>
               <td className="optional s2">{repository}</td>
               <td className="optional s2">{by(state.schedule)}</td>
-              <td className="r optional num s2">{size(effort.read_bytes)}</td>
-              <td className="r num s2">{size(effort.stored_bytes)}</td>
-              <td className="r num s2">{span(effort.duration_ms)}</td>
+              <td className="r optional num s2">{size(statistics.read_bytes)}</td>
+              <td className="r num s2">{size(statistics.stored_bytes)}</td>
+              <td className="r num s2">{span(statistics.duration_ms)}</td>
               <td className="r">
                 <Link
                   to="/protection"

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { restore, takeOver } from "../../api/actions";
 import { type Sample, sample, sampleResource } from "../../api/samples";
-import type { Kind, Kinds, Line, Score, Spec } from "../../api/schema";
+import type { Kind, Kinds, ProblemGroup, Score, Spec } from "../../api/schema";
 import {
   causesOf,
   copiesOf,
@@ -59,15 +59,15 @@ test("systems without a recent backup come first, and those that are gone last",
   const copies = ["db", "old"].map((system) =>
     copiesOf(resource("backup", `nas/${system}`, {}, { repository: "nas", system, taken_ms: NOW }), NOW),
   );
-  const line: Sample<Line> = {
+  const line: Sample<ProblemGroup> = {
     rule: "unprotected",
     kind: "system",
     severity: "warning",
-    points: 1,
+    penalty: 1,
     count: 1,
-    troubles: [{ name: "web", uid: "web", text: "", since_ms: 0 }],
+    problems: [{ name: "web", uid: "web", text: "", since_ms: 0 }],
   };
-  const score = sample<Score>({ score: 99, state: "warning", summary: "", lines: [line] });
+  const score = sample<Score>({ score: 99, state: "warning", summary: "", groups: [line] });
   expect(protectedSystems(systems, copies, score).map((one) => one.name)).toEqual(["web", "db", "old"]);
   expect([exposedOf(score), exposedOf(undefined)]).toEqual([1, 0]);
 });
@@ -83,8 +83,8 @@ test("systems without a recent backup are grouped by the cause", () => {
   ].map(([system, reason]) =>
     copiesOf(resource("backup", `nas/${system}`, {}, { repository: "nas", system, reason }), NOW),
   );
-  const line = (rule: string, ...names: string[]) => ({ rule, troubles: names.map((name) => ({ name })) });
-  const score = sample<Score>({ lines: [line("late", "a", "b", "c"), line("unprotected", "box", "d")] });
+  const line = (rule: string, ...names: string[]) => ({ rule, problems: names.map((name) => ({ name })) });
+  const score = sample<Score>({ groups: [line("late", "a", "b", "c"), line("unprotected", "box", "d")] });
   const causes = causesOf(
     protectedSystems(systems, copies, score, { failure: (_, own) => own[0]?.reason ?? "" }),
     score,

@@ -1,7 +1,7 @@
 //! Backups of systems: which systems lack one, and on which days there is one.
 
 import { nodeOf, placeOn, type Resource } from "../../api/resource";
-import type { Score, Trouble } from "../../api/schema";
+import type { Problem, Score } from "../../api/schema";
 import { hasVolumes } from "../../lib/states";
 
 const DAY_MS = 86_400_000;
@@ -13,20 +13,20 @@ const EXPOSED = ["late", "unprotected"];
 /** Problems with backups. */
 const RULES = [...EXPOSED, "damaged", "key", "omitted", "replica"];
 
-export const backupLines = (score: Score | undefined): Score["lines"] =>
-  (score?.lines ?? []).filter((line) => RULES.includes(line.rule));
+export const backupLines = (score: Score | undefined): Score["groups"] =>
+  (score?.groups ?? []).filter((line) => RULES.includes(line.rule));
 /** Problems with backups that are not listed with the systems. */
-export const otherLines = (score: Score | undefined): Score["lines"] =>
+export const otherLines = (score: Score | undefined): Score["groups"] =>
   backupLines(score).filter((line) => !EXPOSED.includes(line.rule));
 /** The systems that a rule names. */
 export const namedBy = (score: Score | undefined, rule: string): string[] =>
   backupLines(score)
     .filter((line) => line.rule === rule)
-    .flatMap((line) => line.troubles.map((one) => one.name));
+    .flatMap((line) => line.problems.map((one) => one.name));
 /** Number of systems without a recent backup or replica, according to the health report. */
 export function exposedOf(score: Score | undefined): number {
   const lines = backupLines(score).filter((line) => [...EXPOSED, "replica"].includes(line.rule));
-  const names = lines.flatMap((line) => line.troubles.map((one) => one.name));
+  const names = lines.flatMap((line) => line.problems.map((one) => one.name));
   return lines.reduce((sum, line) => sum + line.count, 0) - (names.length - new Set(names).size);
 }
 
@@ -145,7 +145,7 @@ export function protectedSystems(
   const lines = backupLines(score).filter((line) => EXPOSED.includes(line.rule));
   const exposed = new Set(
     lines
-      .flatMap((line) => line.troubles.map((trouble) => trouble.name))
+      .flatMap((line) => line.problems.map((problem) => problem.name))
       .concat(namedBy(score, "replica"), checks.unreplicated ?? []),
   );
   const known = new Set(systems.map((system) => system.name));
@@ -179,7 +179,7 @@ export interface Cause {
   /** Why backups fail; empty: no failure is known. */
   reason: string;
   rows: Protected[];
-  troubles: Trouble[];
+  problems: Problem[];
 }
 /** The most urgent first. */
 const KINDS = ["late", "unscheduled", "replica"] as const;
@@ -187,16 +187,16 @@ const KINDS = ["late", "unscheduled", "replica"] as const;
 export function causesOf(rows: Protected[], score: Score | undefined): Cause[] {
   const lines = backupLines(score).filter((line) => EXPOSED.includes(line.rule));
   const found = new Map(
-    lines.flatMap(({ rule, troubles }) => troubles.map((trouble) => [trouble.name, { rule, trouble }] as const)),
+    lines.flatMap(({ rule, problems }) => problems.map((problem) => [problem.name, { rule, problem }] as const)),
   );
   const causes = new Map<string, Cause>();
   for (const row of rows.filter((one) => one.isExposed)) {
-    const { rule, trouble } = found.get(row.name) ?? {};
+    const { rule, problem } = found.get(row.name) ?? {};
     const kind = row.failure || rule === "late" ? "late" : rule || row.isUnscheduled ? "unscheduled" : "replica";
     const reason = row.failure;
-    const cause = causes.get(kind + reason) ?? { kind, reason, rows: [], troubles: [] };
+    const cause = causes.get(kind + reason) ?? { kind, reason, rows: [], problems: [] };
     cause.rows.push(row);
-    if (trouble && (rule === "late") === (kind === "late")) cause.troubles.push(trouble);
+    if (problem && (rule === "late") === (kind === "late")) cause.problems.push(problem);
     causes.set(kind + reason, cause);
   }
   return [...causes.values()].sort((a, b) => KINDS.indexOf(a.kind) - KINDS.indexOf(b.kind));

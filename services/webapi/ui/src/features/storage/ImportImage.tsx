@@ -129,7 +129,7 @@ export function ImportImage({ done }: { done?: () => void }) {
         value={picked}
         onChange={(event) => setPicked(event.target.value)}
         data={[
-          ...known.map((one) => ({ value: one.name, label: one.about })),
+          ...known.map((one) => ({ value: one.name, label: one.description })),
           { value: "", label: "From a URL" },
           { value: FILE, label: "From a file of this computer" },
         ]}

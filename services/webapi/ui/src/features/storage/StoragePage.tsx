@@ -45,7 +45,7 @@ export function StoragePage() {
   const close = useCallback(() => void navigate({ to: "/storage" }), [navigate]);
   const chosen = pools.find((pool) => pool.name === name);
   const nodes = members.map((one) => one.name);
-  const problems = useScore(useAt() === undefined)?.lines.filter((line) => line.kind === "pool") ?? [];
+  const problems = useScore(useAt() === undefined)?.groups.filter((line) => line.kind === "pool") ?? [];
   if (!ready)
     return (
       <Page title="Storage">

@@ -251,11 +251,11 @@ export function Disc({ system, close }: FormProps) {
       <Save
         system={system}
         close={close}
-        action={change(system, { cd: disc })}
+        action={change(system, { vm: { cd: disc } })}
         fault={
           !disc
             ? `No ISO image on ${nodeOf(system)}. Import one under Storage.`
-            : disc === system.spec.cd
+            : disc === system.spec.vm?.cd
               ? "This CD is in the drive already."
               : undefined
         }

@@ -38,6 +38,7 @@ interface PartsProps {
 
 export function Parts({ system, open, edit }: PartsProps) {
   const { spec } = system;
+  const { vm = {}, container = {} } = spec;
   const { identity } = useConnection();
   const isEdited = !!edit && may(identity?.scope, "write");
   const volumes = useVolumes(nodeOf(system));
@@ -128,18 +129,18 @@ export function Parts({ system, open, edit }: PartsProps) {
         next
           ? `${next} after a restart`
           : [
-              spec.cpu_model && `CPU model ${[spec.cpu_model, ...(spec.cpu_features ?? [])].join(" + ")}`,
+              vm.cpu_model && `CPU model ${[vm.cpu_model, ...(vm.cpu_features ?? [])].join(" + ")}`,
               spec.cpu_max_percent && `CPU limit ${spec.cpu_max_percent}%`,
               spec.cpu_reserve_percent && `${spec.cpu_reserve_percent}% reserved`,
               spec.priority && `${spec.priority} priority`,
-              spec.burst_cpus && "may use all CPUs",
-              spec.burst_memory && "may use half of the node's memory",
-              spec.layered_disks && "layered disks",
+              container.burst_cpus && "may use all CPUs",
+              container.burst_memory && "may use half of the node's memory",
+              container.layered_disks && "layered disks",
               spec.autostart && "starts with its node",
-              spec.hotplug && "hot-plug",
-              spec.hugepages && "huge pages",
-              (spec.numa_nodes ?? 1) > 1 && `${spec.numa_nodes} NUMA nodes`,
-              (spec.nic_queues ?? 1) > 1 && `${spec.nic_queues} network queues`,
+              vm.hotplug && "hot-plug",
+              vm.hugepages && "huge pages",
+              (vm.numa_nodes ?? 1) > 1 && `${vm.numa_nodes} NUMA nodes`,
+              (vm.nic_queues ?? 1) > 1 && `${vm.nic_queues} network queues`,
             ]
               .filter(Boolean)
               .join(", "),
@@ -160,14 +161,14 @@ export function Parts({ system, open, edit }: PartsProps) {
         row(
           "firmware",
           IconShieldLock,
-          spec.firmware === "uefi" ? "UEFI" : "BIOS",
+          vm.firmware === "uefi" ? "UEFI" : "BIOS",
           [
-            spec.os === "windows" && "Windows",
-            spec.secure_boot && "Secure Boot",
-            spec.tpm && "TPM 2.0",
-            spec.clock === "local" && `clock in ${spec.time_zone ?? "the node's time zone"}`,
-            spec.watchdog && "watchdog",
-            spec.boot_from_cd && "boots from CD",
+            vm.os === "windows" && "Windows",
+            vm.secure_boot && "Secure Boot",
+            vm.tpm && "TPM 2.0",
+            vm.clock === "local" && `clock in ${vm.time_zone ?? "the node's time zone"}`,
+            vm.watchdog && "watchdog",
+            vm.boot_from_cd && "boots from CD",
           ]
             .filter(Boolean)
             .join(", "),
@@ -237,23 +238,23 @@ export function Parts({ system, open, edit }: PartsProps) {
           device.class === "pci" && later("devices"),
         ),
       )}
-      {spec.cd && row("cd drive", IconDisc, "CD", `${spec.cd}; boots if the disks do not`, later("cd"))}
-      {spec.cloud?.keys &&
+      {vm.cd && row("cd drive", IconDisc, "CD", `${vm.cd}; boots if the disks do not`, later("cd"))}
+      {vm.cloud_init?.keys &&
         row(
           "keys",
           IconKey,
-          some(spec.cloud.keys.length, "SSH key"),
-          spec.cloud.keys.map((key: string) => key.split(" ").slice(2).join(" ")).join(", "),
+          some(vm.cloud_init.keys.length, "SSH key"),
+          vm.cloud_init.keys.map((key: string) => key.split(" ").slice(2).join(" ")).join(", "),
           later("cloud"),
         )}
       {/* The page of a container shows its variables with its program. */}
-      {spec.env &&
+      {container.env &&
         !edit &&
         row(
           "variables",
           IconVariable,
-          some(Object.keys(spec.env).length, "variable"),
-          variableLines(spec.env).replaceAll("\n", ", "),
+          some(Object.keys(container.env).length, "variable"),
+          variableLines(container.env).replaceAll("\n", ", "),
           later("env"),
         )}
       {leaving.map((field) => (
@@ -291,7 +292,7 @@ export function removal(system: Resource<"system">, part: string): Action | unde
     label,
     ask: about ? { title: `${label}?`, about } : undefined,
   });
-  if (kind === "cd") return without("Eject CD", change(system, { cd: null }));
+  if (kind === "cd") return without("Eject CD", change(system, { vm: { cd: null } }));
   if (kind === "share") return without(`Remove share ${name}`, change(system, { shares: { [name]: null } }));
   if (kind === "device")
     return without(

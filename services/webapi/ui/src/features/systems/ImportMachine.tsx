@@ -246,7 +246,10 @@ export default function ImportMachine({ dropped, close }: { dropped?: File; clos
                 <Option checked={options.new_macs} change={(on) => change({ new_macs: on })}>
                   New MAC addresses, for a copy that runs next to the original
                 </Option>
-                <Option checked={options.untouched} change={(untouched) => change({ untouched })}>
+                <Option
+                  checked={options.keep_guest_unchanged}
+                  change={(isKept) => change({ keep_guest_unchanged: isKept })}
+                >
                   Change nothing inside the guest
                 </Option>
               </details>

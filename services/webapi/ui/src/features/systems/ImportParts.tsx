@@ -195,7 +195,7 @@ export function Effects({
   const { file, node, received } = upload;
   const nics = plan.nics.filter((nic) => nic.network);
   const hasOldMacs = keepsMacs(plan, options);
-  const isTouched = !options.untouched && nics.length > 0 && !plan.omitted.some(needsGuestfish);
+  const isTouched = !options.keep_guest_unchanged && nics.length > 0 && !plan.omitted.some(needsGuestfish);
   const assigning = networks
     .filter(({ name, spec }) => spec.address && nics.some((nic) => nic.network === name))
     .map((one) => one.name);

@@ -3,7 +3,7 @@
 import { NativeSelect, TextInput } from "@mantine/core";
 import { useState } from "react";
 import { change } from "../../api/actions";
-import type { Patch, SystemSpec } from "../../api/schema";
+import type { Patch, SystemSpec, VmSpec } from "../../api/schema";
 import { Checkbox } from "../../components/basics";
 import { chosenIn, FIRMWARES, OPERATING_SYSTEMS, oneOf } from "../../forms/choices";
 import { readSize, size } from "../../lib/format";
@@ -27,29 +27,31 @@ export function Size({ system, close }: FormProps) {
   const [memory, setMemory] = useState(size(from.memory_bytes));
   const [autostart, setAutostart] = useState(!!from.autostart);
   const [order, setOrder] = useState(String(from.start_order ?? ""));
-  const [model, setModel] = useState<string>(from.cpu_model ?? "host");
-  const [features, setFeatures] = useState<string>(from.cpu_features?.join(", ") ?? "");
-  const [hotplug, setHotplug] = useState(!!from.hotplug);
-  const [hugepages, setHugepages] = useState(!!from.hugepages);
-  const [numa, setNuma] = useState(String(from.numa_nodes ?? ""));
-  const [queues, setQueues] = useState(String(from.nic_queues ?? ""));
-  const [isLayered, setLayered] = useState(!!from.layered_disks);
+  const [model, setModel] = useState<string>(from.vm?.cpu_model ?? "host");
+  const [features, setFeatures] = useState<string>(from.vm?.cpu_features?.join(", ") ?? "");
+  const [hotplug, setHotplug] = useState(!!from.vm?.hotplug);
+  const [hugepages, setHugepages] = useState(!!from.vm?.hugepages);
+  const [numa, setNuma] = useState(String(from.vm?.numa_nodes ?? ""));
+  const [queues, setQueues] = useState(String(from.vm?.nic_queues ?? ""));
+  const [isLayered, setLayered] = useState(!!from.container?.layered_disks);
   const [count, bytes, isContainer] = [Number(cpus), readSize(memory), from.type === "container"];
   const patch: Patch<SystemSpec> = {};
-  if (isLayered !== !!from.layered_disks) patch.layered_disks = isLayered;
-  if (hotplug !== !!from.hotplug) patch.hotplug = hotplug;
-  if (hugepages !== !!from.hugepages) patch.hugepages = hugepages;
-  if (numa !== String(from.numa_nodes ?? "")) patch.numa_nodes = numa ? Number(numa) : null;
-  if (queues !== String(from.nic_queues ?? "")) patch.nic_queues = queues ? Number(queues) : null;
+  const vm: Patch<VmSpec> = {};
+  if (isLayered !== !!from.container?.layered_disks) patch.container = { layered_disks: isLayered };
+  if (hotplug !== !!from.vm?.hotplug) vm.hotplug = hotplug;
+  if (hugepages !== !!from.vm?.hugepages) vm.hugepages = hugepages;
+  if (numa !== String(from.vm?.numa_nodes ?? "")) vm.numa_nodes = numa ? Number(numa) : null;
+  if (queues !== String(from.vm?.nic_queues ?? "")) vm.nic_queues = queues ? Number(queues) : null;
   if (count !== from.cpus) patch.cpus = count;
   if (limit !== String(from.cpu_max_percent ?? "")) patch.cpu_max_percent = limit ? Number(limit) : null;
   if (reserve !== String(from.cpu_reserve_percent ?? "")) patch.cpu_reserve_percent = reserve ? Number(reserve) : null;
   if (priority !== (from.priority ?? "normal")) patch.priority = oneOf(["low", "high"], priority) ?? null;
   if (memory !== size(from.memory_bytes)) patch.memory_bytes = bytes;
-  if (model !== (from.cpu_model ?? "host")) patch.cpu_model = model;
-  if (features !== (from.cpu_features?.join(", ") ?? "")) patch.cpu_features = features.match(/[^\s,]+/g);
+  if (model !== (from.vm?.cpu_model ?? "host")) vm.cpu_model = model;
+  if (features !== (from.vm?.cpu_features?.join(", ") ?? "")) vm.cpu_features = features.match(/[^\s,]+/g);
   if (order !== String(from.start_order ?? "")) patch.start_order = order ? Number(order) : null;
   if (autostart !== !!from.autostart) patch.autostart = autostart;
+  if (Object.keys(vm).length) patch.vm = vm;
   const fault =
     !Number.isInteger(count) || count < 1
       ? "Enter at least one CPU."
@@ -169,7 +171,7 @@ export function Firmware({ system, close }: FormProps) {
     time_zone = null,
     watchdog = false,
     boot_from_cd = false,
-  } = system.spec;
+  } = system.spec.vm ?? {};
   const [from] = useState({ os, firmware, secure_boot, tpm, clock, time_zone, watchdog, boot_from_cd });
   const [now, setNow] = useState(from);
   const set = (fields: Partial<typeof from>) => setNow({ ...now, ...fields });
@@ -246,7 +248,7 @@ export function Firmware({ system, close }: FormProps) {
       <Save
         system={system}
         close={close}
-        action={change(system, patch)}
+        action={change(system, { vm: patch })}
         fault={isChanged ? undefined : "No changes yet."}
       />
     </>

@@ -25,34 +25,38 @@ export const placing = (system: Resource<"system">): Question =>
     about: "The system stays where it is now. To start on another node, its disks have to be in a shared pool.",
     fields: {
       failed: { label: "If the node fails", choices: [WAITS, FLOATS], value: system.spec.floating ? FLOATS : WAITS },
-      apart: {
+      antiAffinity: {
         label: "Anti-affinity group",
         hint: "systems with the same word run on different nodes",
-        value: system.spec.apart,
+        value: system.spec.placement?.anti_affinity,
       },
-      together: {
+      affinity: {
         label: "Affinity group",
         hint: "systems with the same word run on the same node",
-        value: system.spec.together,
+        value: system.spec.placement?.affinity,
       },
-      only: { label: "Only nodes with these tags", hint: "ssd zone=a,b", value: system.spec.only },
+      selector: {
+        label: "Only nodes with these tags",
+        hint: "ssd zone=a,b",
+        value: system.spec.placement?.node_selector,
+      },
       balance: {
         label: "Rebalancing may migrate it",
         choices: YES_NO,
-        value: system.spec.balance === false ? "no" : "yes",
+        value: system.spec.placement?.balance === false ? "no" : "yes",
       },
     },
-    make: ({ failed, apart, together, only, balance }) => {
-      const rules = {
-        apart: apart || undefined,
-        together: together || undefined,
-        only: only || undefined,
-        balance: balance === "no" ? false : system.spec.balance || undefined,
+    make: ({ failed, antiAffinity, affinity, selector, balance }) => {
+      const placement = {
+        anti_affinity: antiAffinity || undefined,
+        affinity: affinity || undefined,
+        node_selector: selector || undefined,
+        balance: balance === "no" ? false : system.spec.placement?.balance || undefined,
       };
       return declare(
         "system",
         undefined,
-        { floating: failed === FLOATS || (system.spec.floating && false), ...rules },
+        { floating: failed === FLOATS || (system.spec.floating && false), placement },
         system,
       );
     },
@@ -68,7 +72,7 @@ export function WhyHere({ system }: { system: Resource<"system"> }) {
   const last = moves.at(-1);
   const ago = (ms: number) => `${span(Date.now() - ms)} ago`;
   const arrival = last
-    ? `was moved here from ${last.from} ${ago(last.time_ms)}: ${reasonOf(last.why)}`
+    ? `was moved here from ${last.from} ${ago(last.time_ms)}: ${reasonOf(last.reason)}`
     : created?.time_ms
       ? `was created here ${ago(created.time_ms)}`
       : "has not been moved recently";
@@ -103,9 +107,9 @@ export function WhyHere({ system }: { system: Resource<"system"> }) {
 }
 
 /** `n5 +61, n6 +58`. */
-export function spread(goes: PlannedMove[]): string {
+export function spread(migrations: PlannedMove[]): string {
   const counts = new Map<string, number>();
-  for (const { to } of goes) counts.set(to, (counts.get(to) ?? 0) + 1);
+  for (const { to } of migrations) counts.set(to, (counts.get(to) ?? 0) + 1);
   return listed(
     [...counts].sort((a, b) => b[1] - a[1]).map(([node, count]) => `${node} +${count}`),
     6,
@@ -170,13 +174,13 @@ export function WhatIf({ change, set }: { change: string; set: (change: string) 
 const REASONS_MAX = 5;
 const NAMED_MAX = 6;
 
-function Result({ outcome: { change, goes, stays } }: { outcome: Outcome }) {
-  const reasons = stays.filter((one) => !one.may_wait).sort((a, b) => b.systems.length - a.systems.length);
-  const count = (alike: Outcome["stays"]) => alike.reduce((sum, { systems }) => sum + systems.length, 0);
-  const [homeless, waiting] = [count(reasons), count(stays.filter((one) => one.may_wait))];
+function Result({ outcome: { change, migrations, unmovable } }: { outcome: Outcome }) {
+  const reasons = unmovable.filter((one) => !one.may_wait).sort((a, b) => b.systems.length - a.systems.length);
+  const count = (alike: Outcome["unmovable"]) => alike.reduce((sum, { systems }) => sum + systems.length, 0);
+  const [homeless, waiting] = [count(reasons), count(unmovable.filter((one) => one.may_wait))];
   const words = [
-    goes.length > 0 &&
-      `${change.startsWith("create") ? some(goes.length, "system fits", "systems fit") : some(goes.length, "system moves", "systems move")}: ${spread(goes)}`,
+    migrations.length > 0 &&
+      `${change.startsWith("create") ? some(migrations.length, "system fits", "systems fit") : some(migrations.length, "system moves", "systems move")}: ${spread(migrations)}`,
     waiting > 0 && `${some(waiting, "system is", "systems are")} down until the node is back`,
     homeless > 0 && `${some(homeless, "system does", "systems do")} not fit anywhere`,
   ].filter(Boolean);
@@ -188,9 +192,9 @@ function Result({ outcome: { change, goes, stays } }: { outcome: Outcome }) {
       />
       <span>
         <b>{upper(change)}:</b> <span className="s2">{words.length ? `${words.join(". ")}.` : "Nothing changes."}</span>
-        {reasons.slice(0, REASONS_MAX).map(({ systems, why }) => (
-          <small key={why} className="s2 small">
-            {listed(systems, NAMED_MAX)}: {why}
+        {reasons.slice(0, REASONS_MAX).map(({ systems, reason }) => (
+          <small key={reason} className="s2 small">
+            {listed(systems, NAMED_MAX)}: {reason}
           </small>
         ))}
         {reasons.length > REASONS_MAX && (

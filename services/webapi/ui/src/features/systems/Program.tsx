@@ -7,7 +7,7 @@ import { change, declare } from "../../api/actions";
 import { useMembers } from "../../api/live";
 import { named, nodeOf, type Resource, statusOf } from "../../api/resource";
 import { useResources } from "../../api/resources";
-import type { ContainerRestart, DiskSpec } from "../../api/schema";
+import type { DiskSpec, Restart } from "../../api/schema";
 import { ActionButton, useObstacle, useRun } from "../../components/ActionButton";
 import { Head } from "../../components/basics";
 import { chosenIn } from "../../forms/choices";
@@ -15,7 +15,7 @@ import { ask, FormButton, type Question } from "../../forms/FormDialog";
 import { some } from "../../lib/format";
 import { readVariables, variableLines } from "../../lib/spec";
 
-const RESTARTS: { value: ContainerRestart; label: string }[] = [
+const RESTARTS: { value: Restart; label: string }[] = [
   { value: "failure", label: "After a failure" },
   { value: "always", label: "Always" },
   { value: "never", label: "Never" },
@@ -23,7 +23,9 @@ const RESTARTS: { value: ContainerRestart; label: string }[] = [
 
 /** Returns the variables with one line, or with several. The form can only show the former. */
 const variablesOf = (system: Resource<"system">, hasLines: boolean): Record<string, string> =>
-  Object.fromEntries(Object.entries(system.spec.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines));
+  Object.fromEntries(
+    Object.entries(system.spec.container?.env ?? {}).filter(([, value]) => value.includes("\n") === hasLines),
+  );
 
 const editing = (system: Resource<"system">): Question =>
   ask({
@@ -31,9 +33,13 @@ const editing = (system: Resource<"system">): Question =>
     about:
       "Changes apply with the next restart of the container. Everybody who can change systems can read the variables.",
     fields: {
-      command: { label: "Command", hint: "empty: as the image defines", value: system.spec.command },
-      args: { label: "Arguments", hint: "empty: as the image defines", value: system.spec.arguments },
-      check: { label: "Health check", hint: "http:8080/health, tcp:5432, or a command", value: system.spec.check },
+      command: { label: "Command", hint: "empty: as the image defines", value: system.spec.container?.command },
+      args: { label: "Arguments", hint: "empty: as the image defines", value: system.spec.container?.arguments },
+      check: {
+        label: "Health check",
+        hint: "http:8080/health, tcp:5432, or a command",
+        value: system.spec.container?.health_check?.probe,
+      },
       variables: {
         label: "Environment variables",
         hint: "NAME=VALUE",
@@ -45,17 +51,14 @@ const editing = (system: Resource<"system">): Question =>
       const read = readVariables(variables);
       if (typeof read === "string") return read;
       const env = { ...variablesOf(system, true), ...read };
-      return declare(
-        "system",
-        undefined,
-        {
-          command: command || undefined,
-          arguments: args || undefined,
-          check: check || undefined,
-          env: Object.keys(env).length ? env : undefined,
-        },
-        system,
-      );
+      const container = {
+        command: command || undefined,
+        arguments: args || undefined,
+        health_check: { probe: check || undefined },
+        // The last variable is removed by its name, because `acpctl` cannot unset all of them.
+        env: system.spec.container?.env || Object.keys(env).length ? env : undefined,
+      };
+      return declare("system", undefined, { container }, system);
     },
   });
 
@@ -77,15 +80,16 @@ export function Program({ system }: { system: Resource<"system"> }) {
   const { resources } = useResources("image");
   const images = resources.filter((image) => image.spec.format === "oci").map((image) => image.name);
   const disk = named(spec.disks).find((one) => one.image);
-  const variables = Object.keys(spec.env ?? {});
+  const variables = Object.keys(spec.container?.env ?? {});
+  const probe = spec.container?.health_check?.probe;
   const { healthy } = statusOf(system);
   const details = [
-    ["Arguments", spec.arguments],
-    ["User", spec.user],
-    ["Health check", spec.check && `${spec.check}${healthy == null ? "" : healthy ? " (healthy)" : " (not healthy)"}`],
+    ["Arguments", spec.container?.arguments],
+    ["User", spec.container?.user],
+    ["Health check", probe && `${probe}${healthy == null ? "" : healthy ? " (healthy)" : " (not healthy)"}`],
     [
       "Files",
-      named(spec.files)
+      named(spec.container?.files)
         .map((file) => file.path)
         .join(", "),
     ],
@@ -104,7 +108,7 @@ export function Program({ system }: { system: Resource<"system"> }) {
           </>
         )}
         <dt>Command</dt>
-        <dd className="mono wrapped">{spec.command ?? "as the image defines"}</dd>
+        <dd className="mono wrapped">{spec.container?.command ?? "as the image defines"}</dd>
         {details.map(([label, text]) => (
           <Fragment key={label}>
             <dt>{label}</dt>
@@ -199,8 +203,8 @@ export function Ports({ system }: { system: Resource<"system"> }) {
 export function Restarts({ system }: { system: Resource<"system"> }) {
   const { restarts = 0, oom_kills: kills = 0 } = statusOf(system);
   const { run, busy, refused } = useRun();
-  const value = system.spec.restart ?? "failure";
-  const set = (to: string) => change(system, { restart: chosenIn(RESTARTS, to) });
+  const value = system.spec.container?.restart ?? "failure";
+  const set = (to: string) => change(system, { container: { restart: chosenIn(RESTARTS, to) } });
   const why = useObstacle()(set(value));
   return (
     <section className="sec">

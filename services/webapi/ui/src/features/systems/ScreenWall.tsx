@@ -27,14 +27,14 @@ export default function Screens({ systems, silent }: { systems: Resource<"system
   const { at, set } = size;
   const places = useRef(new Map<string, number>());
   const score = useScore();
-  const troubles = useMemo(
+  const problems = useMemo(
     () =>
       new Map(
-        (score?.lines ?? []).flatMap((line) => line.troubles.map((one): [string, string] => [one.uid, one.text])),
+        (score?.groups ?? []).flatMap((line) => line.problems.map((one): [string, string] => [one.uid, one.text])),
       ),
     [score],
   );
-  const ordered = inPlace(places.current, systems, new Set(troubles.keys()), silent);
+  const ordered = inPlace(places.current, systems, new Set(problems.keys()), silent);
   const box = useRef<HTMLUListElement>(null);
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
@@ -60,7 +60,7 @@ export default function Screens({ systems, silent }: { systems: Resource<"system
           key={system.uid}
           system={system}
           isSilent={silent.has(system.node)}
-          trouble={troubles.get(system.uid)}
+          problem={problems.get(system.uid)}
           width={size.picture}
         />
       ))}
@@ -83,17 +83,17 @@ interface TileProps {
   system: Resource<"system">;
   isSilent: boolean;
   /** What is wrong with it, according to the monitor. */
-  trouble: string | undefined;
+  problem: string | undefined;
   width: number;
 }
 
-const Tile = memo(function Tile({ system, isSilent, trouble, width }: TileProps) {
+const Tile = memo(function Tile({ system, isSilent, problem, width }: TileProps) {
   const box = useRef<HTMLLIElement>(null);
   const isSeen = useSeen(box);
   const { name, spec, stats } = system;
   const { since_ms: since } = statusOf(system);
   const { glyph, word } = systemStyle(system, isSilent ? new Set([system.node]) : undefined);
-  const shape = glyph === "runs" && trouble ? "warn" : glyph;
+  const shape = glyph === "runs" && problem ? "warn" : glyph;
   const load = stats.cpu_percent === undefined ? "" : `${Math.round(stats.cpu_percent / (spec.cpus || 1))}%`;
   return (
     <li className="tile" ref={box} data-look={shape}>
@@ -132,11 +132,11 @@ const Tile = memo(function Tile({ system, isSilent, trouble, width }: TileProps)
       <span className="row tile-name">
         <Glyph shape={shape} />
         <b className="ell">{name}</b>
-        <span className="small ell end" title={trouble}>
+        <span className="small ell end" title={problem}>
           {shape === "runs"
             ? load
-            : trouble && glyph !== "down"
-              ? upper(trouble)
+            : problem && glyph !== "down"
+              ? upper(problem)
               : glyph === "down" && since
                 ? `${word} for ${span(Date.now() - since)}`
                 : word}

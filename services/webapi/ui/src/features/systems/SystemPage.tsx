@@ -88,8 +88,8 @@ function System({ system }: { system: Resource<"system"> }) {
   const move = useMove(system);
   const isContainer = system.spec.type === "container";
   const isWhy = !!(useSearch({ strict: false }) as Search).why;
-  const troubles = (useScore(at === undefined)?.lines ?? [])
-    .flatMap((line) => line.troubles)
+  const problems = (useScore(at === undefined)?.groups ?? [])
+    .flatMap((line) => line.problems)
     .filter((one) => one.uid === system.uid);
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
@@ -145,7 +145,7 @@ function System({ system }: { system: Resource<"system"> }) {
             <SystemActions
               system={system}
               silent={silent}
-              isMended={troubles.some((one) => one.remedy?.length)}
+              isMended={problems.some((one) => one.remedies?.length)}
               hasSnapshot={hasVolumes(system)}
             />
           </div>
@@ -157,7 +157,7 @@ function System({ system }: { system: Resource<"system"> }) {
           <WhyHere system={system} />
         </ErrorBoundary>
       )}
-      {system.reason && !troubles.length && (
+      {system.reason && !problems.length && (
         <ul className="notes">
           <li className="row">
             <Glyph shape="warn" />
@@ -167,7 +167,7 @@ function System({ system }: { system: Resource<"system"> }) {
           </li>
         </ul>
       )}
-      {at === undefined && <Notes of={(_, trouble) => trouble.uid === system.uid} own />}
+      {at === undefined && <Notes of={(_, problem) => problem.uid === system.uid} own />}
       {at === undefined && isRestoring(system) && <Restoring system={system} />}
       {at === undefined && (move ? <Moving job={move} system={system} key={move.uid} /> : <Moved system={system} />)}
       <div className={at === undefined ? "columns system" : "columns even"}>

@@ -3,7 +3,7 @@
 import type { Action } from "../../api/action";
 import * as actions from "../../api/actions";
 import type { Resource } from "../../api/resource";
-import type { NicSpec, SystemSpec } from "../../api/schema";
+import type { ContainerSpec, NicSpec, SystemSpec, VmSpec } from "../../api/schema";
 import { chosenIn, FIRMWARES } from "../../forms/choices";
 import { flagSize, readSize } from "../../lib/format";
 import { flagsOf, word } from "../../lib/spec";
@@ -46,14 +46,21 @@ export interface Choice {
 }
 
 export function createAction(choice: Choice): Action {
-  const { name, node, image, cd, cpus, memory, network, firewall, isContainer, env } = choice;
-  const { disk, pool, floating, firmware, key } = isContainer
-    ? { disk: "", pool: "", floating: false, firmware: "", key: "" }
+  const { name, node, image, cpus, memory, network, firewall, isContainer, env } = choice;
+  const { disk, pool, floating, firmware, key, cd, isWindows } = isContainer
+    ? { disk: "", pool: "", floating: false, firmware: "", key: "", cd: "", isWindows: false }
     : choice;
   const bytes = disk ? readSize(disk) : undefined;
   const root = ["root", image && `image=${image}`, bytes && `size=${flagSize(bytes)}`, pool && `pool=${pool}`].filter(
     Boolean,
   );
+  const vm: VmSpec = {
+    os: isWindows ? "windows" : undefined,
+    firmware: chosenIn(FIRMWARES, firmware),
+    cd: cd || undefined,
+    cloud_init: key ? { keys: [key] } : undefined,
+  };
+  const container: ContainerSpec | undefined = isContainer && Object.keys(env).length ? { env } : undefined;
   const flags = [
     node && `--on ${word(node)}`,
     cd && `--cd ${word(cd)}`,
@@ -63,10 +70,10 @@ export function createAction(choice: Choice): Action {
     !!cpus && `--cpus ${cpus}`,
     !!memory && `--memory ${flagSize(memory)}`,
     network && (firewall ? `--nic ${word(network)},firewall=${word(firewall)}` : `--network ${word(network)}`),
-    choice.isWindows && "--os windows",
+    isWindows && "--os windows",
     firmware && `--firmware ${firmware}`,
     floating && "--floating",
-    ...(isContainer ? flagsOf({ env } satisfies SystemSpec) : []),
+    ...flagsOf({ container } satisfies SystemSpec),
     "--start",
   ];
   const spec: SystemSpec = {
@@ -76,12 +83,9 @@ export function createAction(choice: Choice): Action {
     memory_bytes: memory,
     disks: { root: { image: image || undefined, size_bytes: bytes, pool: pool || undefined } },
     nics: network ? { [network]: { firewall: firewall || undefined } satisfies NicSpec } : {},
-    os: choice.isWindows ? "windows" : undefined,
-    firmware: chosenIn(FIRMWARES, firmware),
-    cd: cd || undefined,
-    cloud: key ? { keys: [key] } : undefined,
     floating: floating || undefined,
-    env: isContainer && Object.keys(env).length ? env : undefined,
+    vm: Object.values(vm).some(Boolean) ? vm : undefined,
+    container,
   };
   const command = ["acpctl system create", word(name || "NAME"), ...flags].filter(Boolean).join(" ");
   const next = {

@@ -102,10 +102,10 @@ test("the command and the request have all options", () => {
     memory_bytes: 512 * MIB,
     virtio: true,
     new_macs: false,
-    untouched: true,
+    keep_guest_unchanged: true,
   };
   expect(importCommand("n1", "my erp.ova", options, true)).toBe(
-    "acpctl --node n1 system import 'my erp.ova' --as erp --pool fast --network 'VM Network=lan' --network DMZ=none --disk d2=none --cpus 4 --memory 512MiB --virtio --untouched && acpctl system start erp",
+    "acpctl --node n1 system import 'my erp.ova' --as erp --pool fast --network 'VM Network=lan' --network DMZ=none --disk d2=none --cpus 4 --memory 512MiB --virtio --keep-guest-unchanged && acpctl system start erp",
   );
   expect(importCommand("n1", "a.vhdx", { pool: "default", networks: [{ to: "lan" }] }, false)).toBe(
     "acpctl --node n1 system import a.vhdx --network lan",

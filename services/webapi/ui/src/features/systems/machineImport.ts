@@ -97,7 +97,7 @@ export function importCommand(node: string, fileName: string, options: ImportOpt
     clock && `--clock ${clock}`,
     options.virtio && "--virtio",
     options.new_macs && "--new-macs",
-    options.untouched && "--untouched",
+    options.keep_guest_unchanged && "--keep-guest-unchanged",
     start && `&& acpctl system start ${word(as ?? "NAME")}`,
   ];
   return words.filter(Boolean).join(" ");

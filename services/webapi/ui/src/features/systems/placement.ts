@@ -2,7 +2,7 @@
 
 import type { RankedNode } from "../../api/schema";
 import { some } from "../../lib/format";
-import { gathered } from "../../lib/troubles";
+import { gathered } from "../../lib/problems";
 
 export interface PlacementRow {
   nodes: string[];
@@ -14,9 +14,9 @@ export interface PlacementRow {
 const REASONS_MAX = 3;
 
 /** Nodes with an older version only answer their usage. */
-function partsOf({ fits, why }: RankedNode): { reason?: string; usage: string } {
-  const cut = fits ? why.indexOf("; ") : -1;
-  return cut < 0 ? { usage: why } : { reason: why.slice(0, cut), usage: why.slice(cut + 2) };
+function partsOf({ fits, reason: text }: RankedNode): { reason?: string; usage: string } {
+  const cut = fits ? text.indexOf("; ") : -1;
+  return cut < 0 ? { usage: text } : { reason: text.slice(0, cut), usage: text.slice(cut + 2) };
 }
 
 /** One sentence on how the current node ranks now, and why. `nodes`: the best first. */
@@ -34,7 +34,7 @@ export function placementRows(current: string, nodes: RankedNode[]): PlacementRo
   const [second, ...rest] = others.filter((one) => one.fits);
   const reasons = gathered(
     others.filter((one) => !one.fits),
-    (one) => one.why,
+    (one) => one.reason,
   ).sort((a, b) => b.length - a.length);
   const unlisted = reasons.slice(REASONS_MAX);
   const row = (alike: RankedNode[], role: PlacementRow["role"], text: string): PlacementRow[] =>
@@ -43,7 +43,7 @@ export function placementRows(current: string, nodes: RankedNode[]): PlacementRo
     ...(here ? row([here], "current node", partsOf(here).usage) : []),
     ...(second ? row([second], second === nodes[0] ? "best choice now" : "second choice", partsOf(second).usage) : []),
     ...row(rest, "also possible", rest.length === 1 ? partsOf(rest[0]!).usage : `they rank behind ${second?.name}`),
-    ...reasons.slice(0, REASONS_MAX).flatMap((alike) => row(alike, "not possible", alike[0]!.why)),
+    ...reasons.slice(0, REASONS_MAX).flatMap((alike) => row(alike, "not possible", alike[0]!.reason)),
     ...row(unlisted.flat(), "not possible", some(unlisted.length, "other reason")),
   ];
 }

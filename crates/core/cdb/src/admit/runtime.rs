@@ -1,0 +1,98 @@
+//! Validates changes of the runtime state, and adapts it to a new spec.
+//!
+//! **Invariants**: only a floating system has the power intent `on` or created volumes. No disk uses a stale copy, so
+//! that volume can be deleted.
+
+use acp_base::Name;
+use acp_wire_model::{
+    Kind, merge,
+    runtime::{Power, Runtime},
+    system::{PowerIntent, SystemSpec},
+};
+use serde_json::{Value, json};
+
+use super::disk_move::is_moved;
+use crate::{Record, Refusal, Spec, State};
+
+/// Gives a new or changed object its runtime state: the old one with `patch`, adapted to the new spec.
+pub(crate) fn complete(
+    state: &State,
+    old: Option<&Record>,
+    patch: Option<&Value>,
+    mut new: Record,
+) -> Result<Record, Refusal> {
+    new.runtime = old.map(|old| old.runtime.clone()).unwrap_or_default();
+    if let Some(patch) = patch {
+        new.runtime = patched(state, &new.runtime, patch).map_err(|refusal| refusal.at("runtime"))?;
+    }
+    let Spec::System(spec) = &new.spec else {
+        let others = Runtime { maintenance_failure: None, last_upgrade_turn: None, ..new.runtime.clone() };
+        return match if new.kind == Kind::Node { others.is_empty() } else { new.runtime.is_empty() } {
+            true => Ok(new),
+            false => Err(Refusal::invalid(format!("runtime: {} has no such field", new.kind.one()))),
+        };
+    };
+    let runtime = &mut new.runtime;
+    if !spec.is_container() && (runtime.hold || runtime.previous_image.is_some()) {
+        return Err(Refusal::invalid(format!(
+            "{} is a virtual machine, and only containers can be on hold or have a previous image",
+            new.name
+        )));
+    }
+    if let Some(Spec::System(before)) = old.map(|old| &old.spec) {
+        follow_disk_moves(&new.name, before, spec, runtime)?;
+        if before.node != spec.node {
+            runtime.power = runtime.power.map(Power::after_failover);
+        }
+    }
+    if spec.floating {
+        runtime.power.get_or_insert(Power::NEW);
+    } else {
+        runtime.power.iter_mut().for_each(|power| power.intent = PowerIntent::Off);
+    }
+    let volumes = spec.disks.0.values().filter_map(|disk| disk.place()).filter(|_| spec.floating);
+    let volumes: Vec<String> = volumes.map(|(pool, volume)| format!("{pool}/{volume}")).collect();
+    runtime.created_volumes.retain(|volume| volumes.contains(volume));
+    Ok(new)
+}
+
+/// Applies a patch. References can be names or IDs; the result contains names.
+fn patched(state: &State, runtime: &Runtime, patch: &Value) -> Result<Runtime, Refusal> {
+    let mut value = json!(runtime);
+    merge(&mut value, patch);
+    let mut runtime: Runtime = acp_base::lenient::read(&value).map_err(|error| Refusal::invalid(error.to_string()))?;
+    let mut missing = None;
+    runtime.names(&mut |kind: Kind, name| match state.find(kind, name.as_str()) {
+        Some(record) => name.clone_from(&record.name),
+        None => missing = Some(Refusal::not_found(kind, name.as_str())),
+    });
+    missing.map_or(Ok(runtime), Err)
+}
+
+/// Records the copy that the end of a move leaves behind, and keeps its disk as it is until that copy is deleted.
+fn follow_disk_moves(system: &Name, old: &SystemSpec, new: &SystemSpec, runtime: &mut Runtime) -> Result<(), Refusal> {
+    let blocked = |(disk, pool): &(&Name, &Name)| {
+        let before = old.disks.0.get(*disk);
+        let copy = before.and_then(|before| Some((*pool, before.volume.as_ref()?)));
+        let is_used = new.disks.0.values().flat_map(|disk| disk.places()).any(|place| Some(place) == copy);
+        copy.is_none() || is_used || before != new.disks.0.get(*disk) || old.floating != new.floating
+    };
+    if let Some((disk, pool)) = runtime.stale_copies.0.iter().find(blocked) {
+        return Err(Refusal::precondition(format!(
+            "a move has not deleted the copy of disk {disk} in pool {pool} yet; if that pool is lost: acpctl system \
+             forget-copy {system} {disk}"
+        )));
+    }
+    for (name, before) in &old.disks.0 {
+        let after = new.disks.0.get(name).filter(|after| after.moving_to.is_none());
+        let (Some(after), Some((from, volume)), Some(to)) = (after, before.place(), &before.moving_to) else {
+            continue;
+        };
+        let is_moved = is_moved(before, after);
+        runtime.stale_copies.0.insert(name.clone(), if is_moved { from } else { to }.clone());
+        let created =
+            runtime.created_volumes.iter_mut().filter(|created| is_moved && **created == format!("{from}/{volume}"));
+        created.for_each(|created| *created = format!("{to}/{volume}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! Settings that only containers have.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use zlink::introspect::Type;
+
+use super::Restart;
+use crate::{
+    container::{DependencySpec, FileSpec, Seconds, TmpfsSpec},
+    host_name::HostName,
+    resource::{BoundedU32, Named},
+    section::is_default,
+};
+
+/// Settings of a container.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ContainerSpec {
+    /// Command of a container, with shell quoting. It replaces the entry point and the arguments of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// Arguments for the command or the image's entry point, with shell quoting. Default: those of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arguments: Option<String>,
+    /// Environment variables of a container, in addition to those of the image. Reading them needs the scope `write`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, String>,
+    /// User of a container's program, as `USER` or `USER:GROUP`, by name or number. Default: the one of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Working directory of a container's program. Default: the one of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workdir: Option<String>,
+    /// Host name in a container. Default: the name of the system.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<HostName>,
+    /// Additional entries of a container's `/etc/hosts`: addresses by host name.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub hosts: Named<String>,
+    /// Kernel parameters of a container's network, for example `net.core.somaxconn`.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub sysctls: Named<String>,
+    /// Read-only files of a container, for configuration and secrets. Reading them needs the scope `write`.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub files: Named<FileSpec>,
+    /// Directories of a container that are kept in memory, and are empty after each start.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub tmpfs: Named<TmpfsSpec>,
+    /// Whether a container can write only to its other disks, its shares and `tmpfs`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// Whether a container's program is restarted when it becomes unhealthy, after its health check has passed once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restart_unhealthy: bool,
+    /// Containers that this container waits for when its node starts, by name.
+    #[serde(default, skip_serializing_if = "Named::is_empty")]
+    pub depends_on: Named<DependencySpec>,
+    /// Signal that asks a container's program to end, for example `SIGINT`. Default: the one of the image, or `SIGTERM`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<String>,
+    /// Whether a container may use up to half of its node's memory. Its own memory is then only the reserved part.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub burst_memory: bool,
+    /// Whether a container may use all processors of its node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub burst_cpus: bool,
+    /// Whether the disks of a container have layers, like those of a virtual machine. Snapshots then copy nothing, and
+    /// backups read only changes. Its node needs the kernel module `nbd`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub layered_disks: bool,
+    /// Restart policy of a container. Default: `failure`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<Restart>,
+    /// Whether a container starts its program with an init process, which removes zombie processes. Default: yes, unless
+    /// the program is an init itself. Use `no` for other programs that must be process 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub init: Option<bool>,
+    /// Health check of its program.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub health_check: HealthCheckSpec,
+}
+
+/// Health check of a container.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Type)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct HealthCheckSpec {
+    /// Health check of a container: `http:8080/health`, `tcp:5432`, or a command that has to end with status 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<String>,
+    /// Interval of the health check, in seconds. Default: 30 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub interval_s: Option<Seconds>,
+    /// Time limit of the health check, in seconds. Default: 30 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout_s: Option<Seconds>,
+    /// Number of failed health checks in a row after which a container is unhealthy. Default: 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failures: Option<BoundedU32<1, 100_000>>,
+    /// Time after a start in which failed health checks do not count, in seconds. Default: 60 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_s: Option<BoundedU32<0, 86_400>>,
+    /// Interval of the health check during that time, until its first success, in seconds. Default: half a second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_interval_s: Option<Seconds>,
+}

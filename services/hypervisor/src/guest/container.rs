@@ -1,0 +1,134 @@
+//! Containers: the unit that runs in place of QEMU, and its network links.
+
+use std::{
+    fs::File,
+    io::{self, Write as _},
+    os::fd::OwnedFd,
+};
+
+use acp_base::{Failure, Uid};
+use acp_core_system::{
+    command_line::{Accelerator, disk_fd},
+    limits,
+};
+use acp_io_rpc::{Client, Unit};
+use acp_wire_api::{
+    framework::{Limits, SpawnUnitRequest},
+    network::{OpenTap, OpenTapRequest},
+    storage::{OpenShare, ShareRequest},
+    vmm::{Apply, ApplyRequest, Command, Step},
+};
+use acp_wire_model::{container::Container, image::DiskFormat, system::SystemSpec};
+use rustix::fs::{MemfdFlags, memfd_create};
+
+use crate::{
+    guest::{opening::OpenDisk, subject::Subject},
+    names::{CONTAINER, VMM},
+};
+
+/// Names of the descriptors in the unit's template: the image, and the container's description. The description may
+/// contain secrets, so it is not passed as arguments.
+const FDS: [&str; 2] = ["image", "container"];
+
+/// Builds the request that spawns the unit of a container.
+pub(crate) async fn request(
+    client: &Client,
+    Subject { uid, name, spec, is_held, .. }: &Subject,
+    disks: Vec<OpenDisk>,
+) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
+    let (mut files, mut names, mut arguments, mut mounts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut image = None;
+    for OpenDisk { disk, fds, .. } in disks {
+        // The descriptor is the only layer, or a connection to the server of the layers.
+        let file = fds.into_iter().next();
+        match spec.disks.0.get(&disk.name).and_then(|disk| disk.mount.clone()) {
+            None => image = file,
+            Some(mount) => {
+                if !spec.container.layered_disks
+                    && disk.layers.first().is_none_or(|layer| layer.format != DiskFormat::Raw)
+                {
+                    let disk = &disk.name;
+                    return Err(Failure::precondition(format!(
+                        "disk {disk} has layers, which this container does not use: acpctl system set {name} \
+                         --layered-disks"
+                    )));
+                }
+                let name = disk_fd(disk.slot, 0);
+                arguments.push(format!("{{fd:{name}}}"));
+                names.push(name);
+                mounts.push(mount);
+                files.extend(file);
+            }
+        }
+    }
+    let image = image.ok_or_else(|| Failure::internal("the container's image is missing"))?;
+    for (number, share) in spec.shares.0.keys().enumerate() {
+        let opened =
+            client.service("storage").call_fds::<OpenShare>(ShareRequest { share: share.clone() }, Vec::new()).await;
+        files.extend(opened.map_err(|failure| failure.context("a share cannot be opened"))?.1);
+        // The framework mounts the descriptors whose names begin like this.
+        let name = format!("disk-share{number}");
+        arguments.push(format!("{{fd:{name}}}"));
+        names.push(name);
+    }
+    let container = Container { name: name.clone(), spec: spec.clone(), mounts, is_held: *is_held };
+    let own = limits::reservation(spec, Accelerator::Native).0;
+    let node = rustix::system::sysinfo();
+    let half_of_node = node.totalram.saturating_mul(node.mem_unit.into()) / 2;
+    let said = in_memory(&container).map_err(|error| Failure::internal(format!("a file in memory: {error}")))?;
+    let request = SpawnUnitRequest {
+        template: CONTAINER.to_owned(),
+        instance: uid.simple(),
+        arguments,
+        fds: FDS.map(str::to_owned).into_iter().chain(names).collect(),
+        limits: Limits {
+            memory_bytes: Some(if spec.container.burst_memory { own.max(half_of_node) } else { own }),
+            cpu_percent: cpu_limit(spec, spec.cpu_max_percent.map(|most| most.get())),
+            tasks: None,
+        },
+        ..SpawnUnitRequest::default()
+    };
+    Ok((request, [image, said].into_iter().chain(files).collect()))
+}
+
+/// Returns the processor time that a container may use, in percent: that of its processors, but not more than `most`.
+pub(crate) fn cpu_limit(spec: &SystemSpec, most: Option<u32>) -> Option<u32> {
+    (!spec.container.burst_cpus).then(|| spec.cpus.get() * 100).into_iter().chain(most).min()
+}
+
+fn in_memory(container: &Container) -> io::Result<OwnedFd> {
+    let mut file = File::from(memfd_create("container", MemfdFlags::CLOEXEC)?);
+    file.write_all(&serde_json::to_vec(container)?)?;
+    Ok(file.into())
+}
+
+/// Creates the network links of a container in the network namespace of its unit, before its program runs.
+pub(crate) async fn link(client: &Client, system: Uid, spec: &SystemSpec) -> Result<(), Failure> {
+    let process = Unit::new(client, CONTAINER, system.simple()).status().await?.pid;
+    if process.is_none() {
+        return Err(Failure::unavailable("the container's process has ended"));
+    }
+    let (mut steps, mut has_route) = (Vec::new(), false);
+    for nic in spec.nics.0.keys() {
+        let request = OpenTapRequest { system, nic: nic.clone(), process, incoming: None, queues: None };
+        let (mut reply, _none) = client.service("network").call_fds::<OpenTap>(request, Vec::new()).await?;
+        // The first interface with a gateway gets the default route.
+        if let Some(link) = &mut reply.inside {
+            link.gateway = link.gateway.take().filter(|_| !has_route);
+            has_route |= link.gateway.is_some();
+        }
+        let arguments = serde_json::to_value(reply.inside);
+        let arguments = arguments.map_err(|error| Failure::internal(format!("cannot read a link: {error}")))?;
+        let command = Command { execute: "set-link".to_owned(), arguments };
+        steps.push(Step {
+            command,
+            takes_fd: false,
+            may_fail: false,
+            until_gone: None,
+            until_ended: None,
+            until_migrated: false,
+            undo: None,
+        });
+    }
+    client.instance(VMM, &system.simple()).call::<Apply>(ApplyRequest { steps }).await.map(drop)
+}

@@ -1,0 +1,132 @@
+//! Starts the process of a guest, with its arguments and everything that it inherits.
+
+use std::os::fd::OwnedFd;
+
+use acp_base::Failure;
+use acp_core_system::{
+    command_line::{self, Accelerator, Disk, Machine, Nic},
+    limits, policy,
+    seed::files,
+};
+use acp_io_failpoint::point;
+use acp_wire_api::framework::{self, SpawnUnit, SpawnUnitRequest};
+use acp_wire_model::device::DeviceClass;
+
+use super::{Outcome, Parts, Purpose, StepContext};
+use crate::{
+    guest::{
+        container, firmware, memory,
+        opening::{OpenDisk, OpenNic, open_disc},
+        seed, shares,
+    },
+    host::{self, passthrough::pci::PciDevices},
+    names::QEMU,
+};
+
+impl StepContext {
+    pub(super) async fn spawn_qemu(&mut self) -> Result<Outcome, Failure> {
+        let parts = self.parts.take().ok_or_else(|| Failure::internal("QEMU is missing its disks or interfaces"))?;
+        let saved =
+            if self.purpose == Purpose::Run { memory::awaited(&self.client, &self.system).await? } else { None };
+        saved.iter().for_each(|additions| self.additions.clone_from(additions));
+        let networks = parts.nics.iter().map(|open| (open.nic.slot, open.guest.clone())).collect();
+        let (mut request, mut fds) = match self.system.spec.is_container() {
+            true => container::request(&self.client, &self.system, self.mountable(parts.disks).await?).await?,
+            false => self.qemu_request(parts)?,
+        };
+        if self.purpose == Purpose::Run && self.system.spec.has_device(DeviceClass::Pci) {
+            fds.extend(
+                PciDevices::new(&self.client, &self.state)
+                    .lend(&self.node, self.system.uid, &self.system.spec, &mut request)
+                    .await?,
+            );
+        }
+        // Copying disks needs no firmware, drives or shares.
+        let is_whole = self.purpose != Purpose::Copy;
+        if is_whole {
+            for (name, fd) in firmware::open(&self.client, self.system.uid, &self.system.spec).await? {
+                request.fds.push(name.to_owned());
+                fds.push(fd);
+            }
+        }
+        if self.system.spec.is_seeded() && is_whole {
+            let disk = seed::disk(&files(&self.system.name, self.system.uid, &self.system.spec, &networks));
+            request.fds.push(command_line::FD_SEED.to_owned());
+            fds.push(
+                disk.map_err(|error| Failure::unavailable(format!("cannot create the disk for cloud-init: {error}")))?,
+            );
+        }
+        if let Some(image) = self.system.spec.vm.cd.as_ref().filter(|_| is_whole) {
+            request.fds.push(command_line::FD_CD.to_owned());
+            fds.push(open_disc(&self.client, image).await?);
+        }
+        if saved.is_some() {
+            request.arguments.extend(command_line::INCOMING.map(str::to_owned));
+        }
+        if is_whole && !self.system.spec.is_container() {
+            for (name, share) in &self.system.spec.shares.0 {
+                let served = shares::serve(&self.client, self.system.uid, name, share).await;
+                let (fd, connection) = served.map_err(|failure| failure.context(format!("share {name}")))?;
+                request.fds.push(fd);
+                fds.push(connection);
+            }
+        }
+        let framework = self.client.service("framework").deadline(policy::SPAWN_MAX);
+        let (reply, _none) = framework.call_fds::<SpawnUnit>(request, fds).await?;
+        point("hypervisor.start.qemu-spawned")?;
+        Ok(Outcome::Spawned(reply.unit))
+    }
+
+    pub(crate) fn qemu_request(&self, parts: Parts) -> Result<(SpawnUnitRequest, Vec<OwnedFd>), Failure> {
+        // A guest that is migrated brings the time of its clock with it.
+        let zone = self.system.spec.vm.time_zone.as_deref().filter(|_| self.purpose == Purpose::Run);
+        let local_time = zone.map(|zone| host::local_time(zone, jiff::Timestamp::now())).transpose()?;
+        let disks: Vec<Disk> = parts.disks.iter().map(|open| open.disk.clone()).collect();
+        let has_vhost = host::has_vhost_net(parts.accelerator);
+        let nics: Vec<Nic> = parts.nics.iter().map(|open| Nic { has_vhost, ..open.nic.clone() }).collect();
+        let machine = Machine {
+            name: &self.system.name,
+            uid: self.system.uid,
+            spec: &self.system.spec,
+            accelerator: parts.accelerator,
+            vendor: host::vendor(),
+            additions: &self.additions,
+            local_time: local_time.as_deref(),
+            disks: &disks,
+            nics: &nics,
+        };
+        let mut arguments = match self.purpose {
+            Purpose::Run | Purpose::Receive if !self.system.spec.is_container() => command_line::arguments(&machine),
+            Purpose::Run | Purpose::Receive | Purpose::Copy => command_line::disks_alone(&machine),
+        };
+        if self.purpose == Purpose::Receive {
+            arguments.extend(command_line::INCOMING.map(str::to_owned));
+        }
+        let (mut names, mut fds) = (Vec::new(), Vec::new());
+        for OpenDisk { disk, fds: layers, .. } in parts.disks {
+            names.extend((0..layers.len()).map(|layer| command_line::disk_fd(disk.slot, layer)));
+            fds.extend(layers);
+        }
+        for OpenNic { nic, fds: queues, .. } in parts.nics {
+            names.extend(command_line::tap_fds(nic.slot, nic.queues).into_iter().take(queues.len()));
+            fds.extend(queues);
+        }
+        let limit = limits::qemu_limit(&self.system.spec, &self.additions, parts.accelerator, disks.len());
+        let cpu_percent =
+            self.system.spec.cpu_max_percent.filter(|_| self.purpose != Purpose::Copy).map(|most| most.get());
+        let request = SpawnUnitRequest {
+            template: QEMU.to_owned(),
+            instance: self.system.uid.simple(),
+            arguments,
+            fds: names,
+            // All other files are passed as open descriptors.
+            devices: match parts.accelerator {
+                Accelerator::Kvm => vec!["/dev/kvm".to_owned(), host::VHOST_NET.to_owned()],
+                Accelerator::Tcg | Accelerator::Native => Vec::new(),
+            },
+            limits: framework::Limits { memory_bytes: Some(limit.0), cpu_percent, tasks: None },
+            ..SpawnUnitRequest::default()
+        };
+        Ok((request, fds))
+    }
+}

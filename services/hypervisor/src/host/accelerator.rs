@@ -1,0 +1,348 @@
+//! Probe for a working KVM: it boots a small disk.
+//!
+//! `/dev/kvm` can exist, create a machine and even run a few instructions, and still boot nothing. So the probe is a
+//! boot: the firmware reads a sector from a disk, and the code in the sector writes a marker to the serial port. The
+//! verdict is stored and stays valid until the host reboots or QEMU is upgraded.
+
+use std::{
+    fs::OpenOptions,
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use acp_base::Failure;
+use acp_core_system::command_line::Accelerator;
+use acp_io_command::{Command, ProcessError};
+use acp_wire_api::hypervisor::MachineHost;
+use acp_wire_model::{cpu_feature::CpuFeature, cpu_model::CpuModel, machine_type::MachineType, system::SystemSpec};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::{
+    config::{AcceleratorChoice, Config},
+    host::{
+        self,
+        cpu_models::{self, BestModel},
+    },
+    persist,
+};
+
+/// Oldest version of QEMU with which vhost-user was tested. Version 7.2 crashes under emulation.
+const VHOST_USER_QEMU_MIN: u32 = 10;
+
+/// Time limit for the first start of QEMU. After a boot it reads all its libraries from a busy disk, and giving up early
+/// would leave every guest of the node with emulation.
+const FIRST_START_LIMIT: Duration = Duration::from_secs(300);
+
+/// Result of the probe.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    /// Accelerator that QEMU uses.
+    pub(crate) accelerator: Accelerator,
+    /// Reason for the choice, as a sentence.
+    pub(crate) reason: String,
+    /// QEMU version; empty if QEMU is not installed.
+    pub(crate) qemu: String,
+    /// Oldest and newest machine type that this QEMU supports; `None` if QEMU does not list them.
+    pub(crate) machines: Option<[MachineType; 2]>,
+    /// Best supported CPU model; `None` if it could not be tested.
+    pub(crate) cpu: Option<BestModel>,
+}
+
+impl Verdict {
+    /// Refuses hardware that this node does not support. The text follows the name of the node.
+    pub(crate) fn check_hardware(&self, system: &str, spec: &SystemSpec) -> Result<(), String> {
+        let major = self.qemu.split('.').next().and_then(|major| major.parse::<u32>().ok());
+        if spec.has_vhost_user() && major.is_some_and(|major| major < VHOST_USER_QEMU_MIN) {
+            return Err(format!(
+                "has QEMU {}, and vhost-user needs QEMU {VHOST_USER_QEMU_MIN}: use Debian 13 or the backports of Debian 12",
+                self.qemu
+            ));
+        }
+        if let Some(feature) =
+            self.cpu.as_ref().and_then(|best| CpuFeature::first_missing(&spec.vm.cpu_features, &best.features))
+        {
+            return Err(format!(
+                "lacks the CPU feature {feature}; to do without it from the next start: acpctl system set {system} --unset cpu-features"
+            ));
+        }
+        self.check_cpu_model(system, spec.cpu_model())
+    }
+
+    fn check_cpu_model(&self, system: &str, wanted: CpuModel) -> Result<(), String> {
+        let Some(BestModel { model, reason, .. }) = self.cpu.as_ref().filter(|best| best.model < wanted) else {
+            return Ok(());
+        };
+        Err(format!(
+            "{} ({reason}); to use a supported model from the next start: acpctl system set {system} --cpu-model {model}",
+            model.lacks(wanted)
+        ))
+    }
+
+    /// Refuses a machine type that this QEMU does not support.
+    pub(crate) fn check_machine(&self, machine: MachineType) -> Result<(), String> {
+        match self.machines {
+            Some([oldest, newest]) if !(oldest..=newest).contains(&machine) => Err(format!(
+                "QEMU {} does not support the machine type {machine}, only {oldest} to {newest}",
+                self.qemu
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// Contents of `accelerator.json`.
+#[derive(Debug, Serialize, Deserialize)]
+struct CachedProbe {
+    boot_id: String,
+    qemu: String,
+    kvm: bool,
+    reason: String,
+}
+
+/// Waits for the verdict, and returns the properties of this host on which a live migration of a system depends.
+pub(crate) async fn machine_host(
+    verdict: &watch::Receiver<Option<Verdict>>,
+    spec: &SystemSpec,
+) -> Result<MachineHost, Failure> {
+    let mut verdict = verdict.clone();
+    let decided = verdict.wait_for(Option::is_some).await.map(|decided| decided.clone());
+    let decided = decided.ok().flatten().ok_or_else(|| Failure::unavailable("the hypervisor is ending"))?;
+    let processor = match (decided.accelerator, spec.cpu_model()) {
+        (Accelerator::Kvm, CpuModel::Host) => host::processor(),
+        (Accelerator::Kvm, level) => format!("{level} by {}", host::vendor_id()),
+        // TCG emulates the same processor on every host, and containers have no processor of their own.
+        (Accelerator::Tcg | Accelerator::Native, CpuModel::Host) => String::new(),
+        (Accelerator::Tcg | Accelerator::Native, level) => level.to_string(),
+    };
+    Ok(MachineHost { accelerator: decided.accelerator.name().to_owned(), qemu: decided.qemu, processor })
+}
+
+/// Text that the boot sector writes to the serial port.
+const MARKER: &str = "ACP-BOOTED";
+
+/// Address at which the BIOS loads a boot sector.
+const LOADED_AT: u16 = 0x7c00;
+
+/// Writes [`MARKER`] to COM1 (port 0x3f8) and halts.
+const CODE: [u8; 22] = [
+    0xfc, // cld
+    0x31, 0xc0, // xor ax, ax
+    0x8e, 0xd8, // mov ds, ax
+    0xbe, 0x16, 0x7c, // mov si, LOADED_AT + 22
+    0xba, 0xf8, 0x03, // mov dx, 0x3f8
+    0xac, // next: lodsb
+    0x84, 0xc0, // test al, al
+    0x74, 0x03, // jz halt
+    0xee, // out dx, al
+    0xeb, 0xf8, // jmp next
+    0xf4, // halt: hlt
+    0xeb, 0xfd, // jmp halt
+];
+
+/// Size of the disk. The firmware computes it in cylinders, and does not boot a disk smaller than one cylinder.
+const DISK_BYTES: usize = 1 << 20;
+
+/// Builds a disk whose boot sector writes the marker.
+fn boot_disk() -> Vec<u8> {
+    let mut disk = vec![0; DISK_BYTES];
+    disk[..CODE.len()].copy_from_slice(&CODE);
+    disk[CODE.len()..CODE.len() + MARKER.len()].copy_from_slice(MARKER.as_bytes());
+    disk[510..512].copy_from_slice(&[0x55, 0xaa]);
+    debug_assert_eq!(u16::from_le_bytes([CODE[6], CODE[7]]), LOADED_AT + 22);
+    disk
+}
+
+/// Chooses the accelerator, from the stored verdict or with a test boot, and finds the machine types and CPU
+/// models that QEMU supports with it.
+pub(crate) async fn decide(config: &Config, state: &Path) -> Verdict {
+    let decided = decide_accelerator(config, state).await;
+    let (machines, cpu) =
+        tokio::join!(machines(&config.qemu), cpu_models::probe(&config.qemu, decided.accelerator, host::vendor()));
+    Verdict { machines, cpu, ..decided }
+}
+
+async fn decide_accelerator(config: &Config, state: &Path) -> Verdict {
+    let qemu = match version(&config.qemu).await {
+        Ok(qemu) => qemu,
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the version of QEMU");
+            let verdict = if config.accelerator == AcceleratorChoice::Kvm { kvm } else { tcg };
+            return verdict(format!("QEMU does not answer ({error}); nothing was probed"), String::new());
+        }
+    };
+    match config.accelerator {
+        AcceleratorChoice::Tcg => tcg("the configuration selects tcg".to_owned(), qemu),
+        AcceleratorChoice::Kvm => kvm("the configuration selects kvm".to_owned(), qemu),
+        AcceleratorChoice::Probe => kept_or_probed(config, state, qemu).await,
+    }
+}
+
+async fn kept_or_probed(config: &Config, state: &Path, qemu: String) -> Verdict {
+    let boot_id = host::boot_id().unwrap_or_default();
+    let file = state.join("accelerator.json");
+    match persist::read::<CachedProbe>(&file) {
+        Ok(Some(kept)) if !boot_id.is_empty() && kept.boot_id == boot_id && kept.qemu == qemu => {
+            return if kept.kvm { kvm(kept.reason, qemu) } else { tcg(kept.reason, qemu) };
+        }
+        Ok(_) => {}
+        Err(error) => {
+            // A newer version may have written the file, so it is not overwritten.
+            tracing::warn!(%error, "cannot read the stored accelerator verdict; probing again");
+            return probe(config, state, qemu).await;
+        }
+    }
+    let verdict = probe(config, state, qemu).await;
+    tracing::info!(accelerator = %verdict.accelerator, reason = verdict.reason, "accelerator selected");
+    let kept = CachedProbe {
+        boot_id,
+        qemu: verdict.qemu.clone(),
+        kvm: verdict.accelerator == Accelerator::Kvm,
+        reason: verdict.reason.clone(),
+    };
+    if let Err(error) = persist::write(&file, &kept) {
+        tracing::warn!(%error, "cannot store the accelerator verdict; the next start probes again");
+    }
+    verdict
+}
+
+async fn probe(config: &Config, state: &Path, qemu: String) -> Verdict {
+    if let Err(error) = OpenOptions::new().read(true).write(true).open("/dev/kvm") {
+        return tcg(format!("/dev/kvm cannot be opened: {error}"), qemu);
+    }
+    let limit = config.probe_timeout();
+    let started = tokio::time::Instant::now();
+    match boot(&config.qemu, Accelerator::Kvm, state, limit).await {
+        Ok(true) => kvm(format!("a boot sector ran under KVM after {} ms", started.elapsed().as_millis()), qemu),
+        Ok(false) => tcg("QEMU ended under KVM before a boot sector ran".to_owned(), qemu),
+        Err(BootError::Process(ProcessError::TimedOut { .. })) => {
+            tcg(format!("/dev/kvm opens, but a boot sector did not run within {} ms", limit.as_millis()), qemu)
+        }
+        Err(error) => tcg(format!("the KVM test could not be run: {error}"), qemu),
+    }
+}
+
+/// Reason why the test boot could not run.
+#[derive(Debug, thiserror::Error)]
+enum BootError {
+    /// The disk could not be written.
+    #[error("cannot write the disk {} ({kind})", path.display())]
+    Disk { path: PathBuf, kind: io::ErrorKind },
+    /// QEMU could not be run.
+    #[error(transparent)]
+    Process(#[from] ProcessError),
+}
+
+/// Boots the test disk. Returns whether the marker was seen.
+async fn boot(qemu: &str, accelerator: Accelerator, state: &Path, limit: Duration) -> Result<bool, BootError> {
+    let path = state.join("probe.img");
+    std::fs::write(&path, boot_disk()).map_err(|error| BootError::Disk { path: path.clone(), kind: error.kind() })?;
+    let cpu = if accelerator == Accelerator::Kvm { "host" } else { "max" };
+    let disk = format!("if=virtio,format=raw,read-only=on,file={}", path.display());
+    let mut process = Command::new(qemu)
+        .args(["-name", "acp-probe", "-machine", "q35", "-accel", accelerator.name(), "-cpu", cpu, "-m", "32M"])
+        .args(["-nodefaults", "-no-user-config", "-display", "none", "-monitor", "none", "-serial", "stdio"])
+        .args(["-drive", &disk])
+        .time_limit(limit)
+        .start()?;
+    let mut seen = Vec::new();
+    let mut chunk = [0; 256];
+    loop {
+        let count = process.read(&mut chunk).await?;
+        seen.extend_from_slice(&chunk[..count]);
+        if seen.windows(MARKER.len()).any(|window| window == MARKER.as_bytes()) {
+            return Ok(true);
+        }
+        if count == 0 || seen.len() > SEEN_BYTES_MAX {
+            return Ok(false);
+        }
+    }
+}
+
+/// Limit for the output that is searched for the marker; the firmware itself writes one screen at most.
+const SEEN_BYTES_MAX: usize = 64 << 10;
+
+/// Returns the oldest and the newest machine type that this QEMU supports.
+async fn machines(qemu: &str) -> Option<[MachineType; 2]> {
+    let output = Command::new(qemu).args(["-machine", "help"]).run_ok().await.ok()?;
+    let text = output.text();
+    let known = || text.lines().filter_map(|line| line.split_whitespace().next()?.parse::<MachineType>().ok());
+    Some([known().min()?, known().max()?])
+}
+
+async fn version(qemu: &str) -> Result<String, ProcessError> {
+    let output = Command::new(qemu).arg("--version").time_limit(FIRST_START_LIMIT).run_ok().await?;
+    let text = output.text();
+    let line = text.lines().next().unwrap_or_default();
+    Ok(line.strip_prefix("QEMU emulator version ").unwrap_or(line).to_owned())
+}
+
+fn kvm(reason: String, qemu: String) -> Verdict {
+    Verdict { accelerator: Accelerator::Kvm, reason, qemu, machines: None, cpu: None }
+}
+
+fn tcg(reason: String, qemu: String) -> Verdict {
+    Verdict { accelerator: Accelerator::Tcg, reason, qemu, machines: None, cpu: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The limit is generous: only a broken boot reaches it.
+    const LIMIT: Duration = Duration::from_secs(60);
+
+    #[tokio::test]
+    #[ignore = "needs QEMU; run `cargo xtask test`"]
+    async fn the_boot_sector_boots() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let booted = boot("qemu-system-x86_64", Accelerator::Tcg, directory.path(), LIMIT).await;
+        assert!(matches!(booted, Ok(true)), "{booted:?}");
+    }
+
+    #[tokio::test]
+    async fn configured_kvm_is_kept_when_qemu_does_not_answer() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let config = Config { accelerator: AcceleratorChoice::Kvm, qemu: "false".to_owned(), ..Config::default() };
+        let verdict = decide_accelerator(&config, directory.path()).await;
+        assert_eq!(verdict.accelerator, Accelerator::Kvm, "{verdict:?}");
+        assert!(verdict.reason.contains("QEMU does not answer"), "{verdict:?}");
+    }
+
+    #[tokio::test]
+    async fn a_kvm_verdict_is_valid_for_one_boot_and_qemu_version() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let kept = CachedProbe {
+            boot_id: host::boot_id().expect("a boot id"),
+            qemu: "1.0".to_owned(),
+            kvm: true,
+            reason: "kept".to_owned(),
+        };
+        persist::write(&directory.path().join("accelerator.json"), &kept).expect("written");
+        let config = Config { probe_timeout_ms: 1, ..Config::default() };
+        let verdict = kept_or_probed(&config, directory.path(), "1.0".to_owned()).await;
+        assert_eq!(verdict, kvm("kept".to_owned(), "1.0".to_owned()));
+        let other = kept_or_probed(&config, directory.path(), "2.0".to_owned()).await;
+        assert_eq!(other.accelerator, Accelerator::Tcg, "nothing boots within a millisecond: {other:?}");
+    }
+
+    #[tokio::test]
+    #[ignore = "needs QEMU; run `cargo xtask test`"]
+    async fn the_machine_types_of_qemu_are_read() {
+        let [oldest, newest] = machines("qemu-system-x86_64").await.expect("it knows some");
+        assert!(oldest < newest, "{oldest} to {newest}");
+        let verdict = Verdict { machines: Some([oldest, newest]), ..tcg(String::new(), "7.2".to_owned()) };
+        assert_eq!(verdict.check_machine(newest), Ok(()));
+        let refused = verdict.check_machine("pc-q35-9999.0".parse().expect("one of later")).expect_err("not known");
+        assert!(refused.contains("does not support the machine type pc-q35-9999.0"), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn a_missing_qemu_is_reported() {
+        let config = Config { qemu: "acp-no-such-qemu".to_owned(), ..Config::default() };
+        let verdict = decide(&config, Path::new("/nonexistent")).await;
+        assert!(verdict.reason.contains("not installed"), "{verdict:?}");
+        assert_eq!(verdict.qemu, "");
+    }
+}

@@ -1,0 +1,389 @@
+//! Transfer of disks and memory to the target, until the guest is paused.
+
+use std::{collections::BTreeMap, os::fd::OwnedFd, pin::pin, time::Duration};
+
+use acp_base::{ByteSize, Code, Failure, Name, Uid};
+use acp_core_system::{additions::Additions, freeze, migrate, passthrough::take_all_usb};
+use acp_io_failpoint::point;
+use acp_io_rpc::while_passing;
+use acp_wire_api::{
+    Empty,
+    hypervisor::{
+        FreezePart, FreezePartRequest, MachineHost, Part, ReceiveSystemReply, TransferFirmware,
+        TransferFirmwareRequest, TransferPart, TransferPartRequest,
+    },
+    storage::{
+        CompleteReplica, CompleteReplicaRequest, FirmwareContent, ListLayers, ListLayersRequest, ReadFirmware,
+        ReadFirmwareRequest,
+    },
+    vmm::{Apply, ApplyRequest, Hardware, Inspect, MachineState, Step, Watch},
+};
+use acp_wire_model::{resource::Named, snapshot::Label};
+use futures_util::future::{pending, try_join3};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{DECIDE_PAUSE, OutgoingMigration, STEPS_DEADLINE};
+use crate::{
+    guest::{
+        effects::{Purpose, StepContext},
+        images, replicas,
+    },
+    host::accelerator,
+    operations::migration_stream::{self, BUSY_RECEIVING, percent},
+};
+
+/// Interval between two progress checks while the guest is paused.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// The same while disks are copied.
+const LOOK_AT_DISKS: Duration = Duration::from_millis(100);
+
+/// The same while the guest runs and its memory is copied. The pause of the guest is reported by an event.
+const LOOK_AT_MEMORY: Duration = Duration::from_millis(250);
+
+/// Maximum time to wait while the target receives other systems.
+const TURN_MAX: Duration = Duration::from_secs(3_600);
+
+/// Time limit for copying the memory. A guest that writes faster than the network transfers is throttled; if that does
+/// not help in time, the migration is cancelled.
+const MEMORY_MAX: Duration = Duration::from_secs(1_800);
+
+/// Time limit for an answer of the control plane before the handover: longer than the election of a leader takes.
+const CONTROL_PLANE_MAX: Duration = Duration::from_secs(5);
+
+/// Error of QEMU for a full disk: the text of `ENOSPC` in the C library.
+const NO_ROOM: &str = "No space left on device";
+
+/// Disks with snapshots: see [`OutgoingMigration::frozen`].
+type FrozenLayers = BTreeMap<u32, (Name, Vec<Option<Label>>)>;
+
+/// Firmware state by disk and restore point. The current state has no restore point.
+type FirmwareStates = BTreeMap<(Name, Option<Uid>), Vec<FirmwareContent>>;
+
+impl OutgoingMigration {
+    /// Copies disks and memory until the guest is paused.
+    pub(super) async fn transfer(&mut self) -> Result<(), Failure> {
+        refuse(&self.journey.obstacles().await?)?;
+        let (to, storage) = (&self.journey.to, self.journey.at_target().service("storage"));
+        let say = |step: &str, percent| self.job.step(&format!("{to}: {step}"), percent);
+        images::fetch(&storage, images::disc(&self.journey.system.spec), say)
+            .await
+            .map_err(|failure| failure.context(to))?;
+        if !self.journey.is_running {
+            StepContext::spawn_for_migration(
+                &self.journey.context,
+                &self.journey.system,
+                Purpose::Copy,
+                Additions::default(),
+            )
+            .await?;
+        }
+        let has = self.vmm().call::<Inspect>(Empty {}).await?;
+        self.job.step(&format!("reserving space on {}", self.journey.to), None);
+        let mut frozen = self.frozen(&has).await?;
+        let firmware = self.read_firmware(&frozen).await?;
+        let has_earlier_parts = !frozen.is_empty() || !firmware.is_empty();
+        let bases = self.skip_replicated(&mut frozen).await;
+        let (sizes, begun) = (self.sizes(&has)?, Instant::now());
+        let (mut receiving, reply) = loop {
+            match self
+                .journey
+                .ask(Some(sizes.clone()), has_earlier_parts, bases.clone(), Additions::of(&has).ids())
+                .await
+            {
+                // Several nodes may be drained at the same time.
+                Err(failure) if failure.busy_with.as_deref() == Some(BUSY_RECEIVING) && begun.elapsed() < TURN_MAX => {
+                    self.job.step(&format!("reserving space on {} after other migrations", self.journey.to), None);
+                    sleep(DECIDE_PAUSE).await;
+                }
+                asked => break asked?,
+            }
+        };
+        refuse(&reply.obstacles)?;
+        point("hypervisor.move.begun")?;
+        let sent = tokio::select! {
+            sent = self.send(&has, &frozen, &firmware) => sent,
+            // The target deletes the received data when this call ends.
+            ended = receiving.next() => Err(self.target_aborted(ended)),
+        };
+        self.receiving = Some(receiving);
+        sent
+    }
+
+    /// Sends the rest of the data while the guest is paused. At the same time, checks the control plane and writes the
+    /// record.
+    pub(super) async fn offer(&mut self) -> Result<(), Failure> {
+        let missing = || Failure::internal("unexpected descriptors for copying a disk");
+        let mut receiving = self.receiving.take().ok_or_else(missing)?;
+        let sent = tokio::select! {
+            sent = try_join3(self.switch(), self.check_control_plane(), self.persist_change(Some(self.ends))) => sent.map(drop),
+            ended = receiving.next() => Err(self.target_aborted(ended)),
+        };
+        self.receiving = Some(receiving);
+        sent?;
+        Ok(point("hypervisor.move.carried")?)
+    }
+
+    /// Failure for a target that has ended the call and deleted the received data.
+    fn target_aborted(&self, ended: Option<Result<ReceiveSystemReply, Failure>>) -> Failure {
+        let reason = ended.and_then(Result::err).unwrap_or_else(|| broken(""));
+        reason.about(self.journey.to.as_str())
+    }
+
+    async fn send(&self, has: &Hardware, frozen: &FrozenLayers, firmware: &FirmwareStates) -> Result<(), Failure> {
+        self.copy_frozen(has, frozen, firmware).await?;
+        // QEMU sends the later changes of a running guest with its memory.
+        for (disk, _slot) in self.slots() {
+            self.send_firmware(firmware, disk, None).await?;
+        }
+        self.copy_disks(has, frozen).await?;
+        point("hypervisor.move.copied")?;
+        if self.journey.is_running {
+            let unplug = take_all_usb(has);
+            if !unplug.is_empty() {
+                self.apply(unplug).await?;
+            }
+            self.send_memory().await?;
+            point("hypervisor.move.standing")?;
+        }
+        Ok(())
+    }
+
+    /// Reads the firmware state of the disks and of their snapshots. Leaves out disks that have never had any.
+    async fn read_firmware(&self, frozen: &FrozenLayers) -> Result<FirmwareStates, Failure> {
+        let (storage, mut all) = (self.journey.context.client.service("storage"), FirmwareStates::new());
+        for (name, slot) in self.slots() {
+            let (pool, volume) = self.journey.system.spec.disks.0[&name].place().ok_or_else(|| lacks(&name))?;
+            let labels = frozen.get(&slot).into_iter().flat_map(|(_name, labels)| labels.iter().flatten());
+            let points: Vec<_> = labels.map(|label| Some(label.restore_point)).chain([None]).collect();
+            let mut own = FirmwareStates::new();
+            for restore_point in points {
+                let request = ReadFirmwareRequest { pool: pool.clone(), volume: volume.clone(), restore_point };
+                own.insert((name.clone(), restore_point), storage.call::<ReadFirmware>(request).await?.firmware);
+            }
+            if own.values().any(|state| !state.is_empty()) {
+                all.extend(own);
+            }
+        }
+        Ok(all)
+    }
+
+    async fn send_firmware(&self, all: &FirmwareStates, disk: Name, point: Option<Uid>) -> Result<(), Failure> {
+        let Some(firmware) = all.get(&(disk.clone(), point)).cloned() else { return Ok(()) };
+        let request = TransferFirmwareRequest { system: self.journey.system.uid, disk, firmware };
+        self.journey.there().deadline(STEPS_DEADLINE).call::<TransferFirmware>(request).await.map(drop)
+    }
+
+    /// Sends the rest of disks and memory. QEMU performs the steps without further calls.
+    async fn switch(&self) -> Result<(), Failure> {
+        let steps = migrate::finish(&self.progress().await?.jobs, self.journey.is_running);
+        let sent = self.apply(steps).await;
+        sent.map_err(|failure| self.check(&failure.message).err().unwrap_or(failure))
+    }
+
+    /// Refuses to continue without a quorum: the guest would be paused until there is one.
+    pub(super) async fn check_control_plane(&self) -> Result<(), Failure> {
+        let late = || Failure::unavailable(format!("the control plane did not answer within {CONTROL_PLANE_MAX:?}"));
+        let deadline = Instant::now() + CONTROL_PLANE_MAX;
+        let answer = while_passing(deadline, DECIDE_PAUSE, "the control plane", || self.declared());
+        timeout(CONTROL_PLANE_MAX, answer).await.map_err(|_elapsed| late())?.map(drop)
+    }
+
+    /// Returns the current sizes of the system's disks, which can differ from the spec.
+    fn sizes(&self, has: &Hardware) -> Result<Named<ByteSize>, Failure> {
+        let mut sizes = Named::default();
+        for (name, slot) in self.slots() {
+            let top = freeze::top(has, slot).ok_or_else(|| lacks(&name))?;
+            sizes.0.insert(name, ByteSize(top.size_bytes));
+        }
+        Ok(sizes)
+    }
+
+    /// Lists the disks to copy. A floating system has none, since its disks are in shared pools.
+    fn slots(&self) -> impl Iterator<Item = (Name, u32)> {
+        let spec = &self.journey.system.spec;
+        let disks = spec.disks.0.iter().filter(|_disk| !spec.floating);
+        disks.filter_map(|(name, disk)| Some((name.clone(), disk.slot?.get())))
+    }
+
+    /// Returns the disks that have snapshots, by slot, with the snapshot label of each layer from the top down.
+    async fn frozen(&self, has: &Hardware) -> Result<FrozenLayers, Failure> {
+        let mut frozen = FrozenLayers::new();
+        for (name, slot) in self.slots() {
+            let labels = self.journey.frozen(&self.journey.system.spec.disks.0[&name]).await?;
+            if labels.iter().all(Option::is_none) {
+                continue;
+            }
+            if labels.len() != freeze::layers(has, slot).len() {
+                let text = format!("disk {name} has different layers than in its QEMU: restart the system first");
+                return Err(Failure::precondition(text));
+            }
+            frozen.insert(slot, (name, labels));
+        }
+        Ok(frozen)
+    }
+
+    /// Removes the layers that a replica on the target has from the list. Returns the restore points on which the rest is
+    /// based. If anything fails here, all layers are copied.
+    async fn skip_replicated(&self, frozen: &mut FrozenLayers) -> Option<Named<Uid>> {
+        let (system, storage) = (self.journey.system.uid, self.journey.at_target().service("storage"));
+        let mut labels = frozen.values().flat_map(|(_name, labels)| labels.iter().flatten());
+        labels.find(|label| label.base_for.contains(&self.ends.target))?;
+        let there = storage.call::<ListLayers>(ListLayersRequest { system }).await.ok()?.layers;
+        let base = |(slot, (name, labels)): (&u32, &(Name, Vec<Option<Label>>))| {
+            let at = replicas::base(labels, self.journey.system.spec.disks.0[name].volume.as_ref()?, &there)?;
+            Some((*slot, at, labels[at].as_ref()?.restore_point))
+        };
+        let mut bases: Vec<(u32, usize, Uid)> = frozen.iter().filter_map(base).collect();
+        let restore_point = bases.first()?.2;
+        bases.retain(|base| base.2 == restore_point);
+        // Snapshots may have been deleted since the last transfer.
+        let labels =
+            bases.iter().flat_map(|(slot, at, _point)| frozen[slot].1[*at..].iter().flatten()).cloned().collect();
+        storage.call::<CompleteReplica>(CompleteReplicaRequest { system, restore_point, labels }).await.ok()?;
+        let skip = |(slot, at, point): (u32, usize, Uid)| {
+            let (name, labels) = frozen.get_mut(&slot)?;
+            labels.truncate(at);
+            Some((name.clone(), point))
+        };
+        Some(bases.into_iter().filter_map(skip).collect())
+    }
+
+    /// Copies the layers below the disks, from the lowest to the highest. The target creates the same snapshots from
+    /// them.
+    async fn copy_frozen(
+        &self,
+        has: &Hardware,
+        frozen: &FrozenLayers,
+        firmware: &FirmwareStates,
+    ) -> Result<(), Failure> {
+        for (slot, (disk, labels)) in frozen {
+            let all = freeze::layers(has, *slot);
+            let has_base = labels.len() < all.len();
+            for (at, (layer, label)) in all.into_iter().zip(labels).skip(1).rev().enumerate() {
+                let steps = migrate::copy_layer(*slot, layer, at == 0 && !has_base);
+                self.apply_with(steps, self.open_stream(Part::Frozen).await?).await?;
+                self.wait_for_copies("concluded", "snapshots").await?;
+                self.forget_copies().await?;
+                let Some(label) = label.clone() else { continue };
+                self.send_firmware(firmware, disk.clone(), Some(label.restore_point)).await?;
+                let request = FreezePartRequest { system: self.journey.system.uid, disk: disk.clone(), label };
+                self.journey.there().deadline(STEPS_DEADLINE).call::<FreezePart>(request).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_disks(&self, has: &Hardware, frozen: &FrozenLayers) -> Result<(), Failure> {
+        for (name, slot) in self.slots() {
+            let steps = migrate::copy_disk(slot, frozen.contains_key(&slot), has).ok_or_else(|| lacks(&name))?;
+            self.apply_with(steps, self.open_stream(Part::Disk).await?).await?;
+        }
+        self.wait_for_copies("ready", "disks").await
+    }
+
+    async fn wait_for_copies(&self, wanted: &str, what: &str) -> Result<(), Failure> {
+        loop {
+            let progress = self.progress().await?;
+            let (mut done, mut total, mut is_done) = (0, 0, true);
+            for job in migrate::copies(&progress.jobs) {
+                self.check(&job.error)?;
+                (done, total) = (done + job.done_bytes, total + job.total_bytes);
+                is_done &= job.status == wanted;
+            }
+            self.job.step(&format!("copying {what} to {}", self.journey.to), percent(done, total));
+            if is_done {
+                return Ok(());
+            }
+            sleep(LOOK_AT_DISKS).await;
+        }
+    }
+
+    /// Copies the memory until the rest is small enough to be sent during a short pause, and the guest is paused for
+    /// that.
+    async fn send_memory(&self) -> Result<(), Failure> {
+        let mut states = self.vmm().stream::<Watch>(Empty {}).await?;
+        let mut stands = pin!(async {
+            while let Some(Ok(status)) = states.next().await {
+                if status.state != MachineState::Running {
+                    return;
+                }
+            }
+            // If the machine monitor restarts, the progress checks continue.
+            pending().await
+        });
+        let MachineHost { accelerator, .. } =
+            accelerator::machine_host(&self.journey.system.verdict, &self.journey.system.spec).await?;
+        let misses_writes = migrate::misses_writes(&accelerator, &self.vmm().call::<Inspect>(Empty {}).await?.qemu);
+        self.apply_with(migrate::send_memory(misses_writes), self.open_stream(Part::Memory).await?).await?;
+        let (begun, mut allowed, mut runs) =
+            (Instant::now(), migrate::pause_after(Duration::ZERO, misses_writes), true);
+        while !self.migration_is("pre-switchover").await? {
+            let gone = begun.elapsed();
+            if gone >= MEMORY_MAX {
+                return Err(Failure::precondition(format!(
+                    "its guest writes to memory faster than it can be copied: the copy did not finish within \
+                     {MEMORY_MAX:?}"
+                )));
+            }
+            if allowed != migrate::pause_after(gone, misses_writes) {
+                allowed = migrate::pause_after(gone, misses_writes);
+                self.apply(migrate::allow_pause(allowed)).await?;
+            }
+            tokio::select! {
+                () = &mut stands, if runs => runs = false,
+                () = sleep(if runs { LOOK_AT_MEMORY } else { LOOK_EVERY }) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the migration has reached this state, and reports progress while the guest runs.
+    async fn migration_is(&self, wanted: &str) -> Result<bool, Failure> {
+        let progress = self.progress().await?;
+        match progress.migration.as_str() {
+            now if now == wanted => return Ok(true),
+            "failed" | "cancelled" => return Err(broken(&progress.migration_error)),
+            "active" => {
+                let done = progress.memory_bytes.saturating_sub(progress.memory_left_bytes);
+                let step = format!("copying memory to {}", self.journey.to);
+                self.job.step(&step, percent(done, progress.memory_bytes));
+            }
+            _ => {}
+        }
+        Ok(false)
+    }
+
+    /// Converts an error of a copy job to a failure.
+    fn check(&self, error: &str) -> Result<(), Failure> {
+        if error.contains(NO_ROOM) {
+            let text = format!("{} has no space left for its disks", self.journey.to);
+            return Err(Failure::new(Code::ResourceExhausted, text));
+        }
+        if error.is_empty() { Ok(()) } else { Err(broken(error)) }
+    }
+
+    /// Opens a connection to the QEMU on the target, as a descriptor for the local QEMU.
+    async fn open_stream(&self, part: Part) -> Result<OwnedFd, Failure> {
+        let request = TransferPartRequest { system: self.journey.system.uid, part };
+        let (_empty, stream) = self.journey.there().bulk().upgrade::<TransferPart>(request).await?;
+        migration_stream::to_descriptor(&self.journey.context, stream, self.ways.clone())
+    }
+
+    async fn apply_with(&self, steps: Vec<Step>, fd: OwnedFd) -> Result<(), Failure> {
+        self.vmm().call_fds::<Apply>(ApplyRequest { steps }, vec![fd]).await.map(drop)
+    }
+}
+
+pub(super) fn refuse(obstacles: &[String]) -> Result<(), Failure> {
+    if obstacles.is_empty() { Ok(()) } else { Err(Failure::precondition(obstacles.join("; "))) }
+}
+
+fn broken(error: &str) -> Failure {
+    let reason = if error.is_empty() { "the connection to the other node was closed" } else { error };
+    Failure::unavailable(format!("the copy failed: {reason}"))
+}
+
+fn lacks(disk: &Name) -> Failure {
+    Failure::precondition(format!("its QEMU does not have disk {disk} yet: try again, or restart it"))
+}

@@ -1,0 +1,104 @@
+//! Parts of a system that are received apart from its disks: the layers below them, the guest's memory, and the firmware
+//! state.
+
+use std::sync::Arc;
+
+use acp_base::{Failure, Name};
+use acp_core_system::{Step, migrate};
+use acp_io_daemon::Call;
+use acp_io_rpc::socket_pair;
+use acp_wire_api::{
+    Empty,
+    hypervisor::{TransferFirmware, TransferFirmwareRequest},
+    storage::{WriteFirmware, WriteFirmwareRequest},
+    vmm::{Apply, ApplyRequest},
+};
+use acp_wire_model::snapshot::Label;
+use tokio::{net::UnixStream, sync::oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::{IncomingMigrations, incoming::IncomingMigration};
+use crate::{
+    guest::effects::{Purpose, StepContext},
+    operations::snapshots::DiskChains,
+};
+
+impl IncomingMigrations {
+    /// Replaces the QEMU that has received the layers below the disks by one that receives the guest.
+    pub(super) async fn expect_guest(self, arrival: &Arc<IncomingMigration>) -> Result<(), Failure> {
+        let (own, arrival) = (self.clone(), Arc::clone(arrival));
+        let (begun, has_begun) = oneshot::channel::<Result<(), Failure>>();
+        // Runs to completion even if the caller leaves: the received data must not be deleted while QEMU is starting.
+        self.spawn(async move {
+            let mut takes_frozen = arrival.takes_frozen.lock().await;
+            let work = async {
+                let record = arrival.known()?;
+                if !*takes_frozen {
+                    return Ok(());
+                }
+                let copier = StepContext::aside(&own.shared.context, &own.aside(&record), Purpose::Copy);
+                copier.perform(Step::RemoveUnits).await?;
+                own.begin_machine(&arrival, &record, Purpose::Receive).await?;
+                *takes_frozen = false;
+                Ok(())
+            };
+            // The caller may have ended the call.
+            drop(begun.send(work.await));
+        });
+        has_begun.await.map_err(|_dropped| Failure::unavailable("the hypervisor is ending"))?
+    }
+
+    /// Creates a snapshot of a disk from the data received so far.
+    pub(super) async fn freeze_disk(
+        &self,
+        arrival: &IncomingMigration,
+        disk: &Name,
+        label: &Label,
+    ) -> Result<(), Failure> {
+        let record = arrival.known()?;
+        let place = record.spec.disks.0.get(disk).and_then(|disk| disk.slot.zip(disk.place()));
+        let (slot, (pool, volume)) = place.ok_or_else(|| Failure::invalid(format!("disk: there is no {disk}")))?;
+        let stacks = DiskChains {
+            client: self.shared.context.client.clone(),
+            owner: self.shared.owner.clone(),
+            uid: record.uid,
+            name: record.name.clone(),
+            disks: vec![(slot.get(), pool.clone(), volume.clone())],
+            system: self.aside(&record),
+            is_running: true,
+            guest_end: CancellationToken::new(),
+            cancelled: CancellationToken::new(),
+            lease: None,
+        };
+        stacks.freeze_coming(label).await
+    }
+
+    /// Connects to the disks of the system's QEMU.
+    pub(super) async fn disk_stream(&self, arrival: &IncomingMigration) -> Result<UnixStream, Failure> {
+        let failed = |error| Failure::unavailable(format!("cannot open its disks on this node: {error}"));
+        UnixStream::connect(self.socket(arrival.uid)).await.map_err(failed)
+    }
+
+    /// Passes a new connection to QEMU, from which it loads the guest's memory. Returns the other end.
+    pub(super) async fn memory_stream(&self, arrival: &IncomingMigration) -> Result<UnixStream, Failure> {
+        let (near, far) = socket_pair()?;
+        let request = ApplyRequest { steps: migrate::receive_memory() };
+        self.vmm(arrival).call_fds::<Apply>(request, vec![far]).await?;
+        Ok(near)
+    }
+
+    /// Stores the firmware state of a disk. That is only possible before a QEMU has opened it.
+    pub(crate) async fn store_firmware(self, call: Call<TransferFirmware>) -> Result<Empty, Failure> {
+        let TransferFirmwareRequest { system, disk, firmware } = call.request;
+        let arrival = self.find(system, &call.caller)?;
+        let takes_frozen = arrival.takes_frozen.lock().await;
+        let spec = arrival.known()?.spec;
+        if spec.floating || (arrival.memory.is_some() && !*takes_frozen) {
+            return Err(Failure::precondition("the firmware state of the system is in use"));
+        }
+        let place = spec.disks.0.get(&disk).and_then(|disk| disk.place());
+        let (pool, volume) = place.ok_or_else(|| Failure::invalid(format!("disk: there is no {disk}")))?;
+        let request = WriteFirmwareRequest { pool: pool.clone(), volume: volume.clone(), firmware };
+        self.shared.context.client.service("storage").call::<WriteFirmware>(request).await
+    }
+}

@@ -1,0 +1,233 @@
+//! Performs the actions of [`acp_core_system::power`], which keep the power intent of floating systems in the log.
+//!
+//! **Invariant**: a request takes effect on this node before the log numbers it, so that a stop needs no quorum. In
+//! between, the log is neither followed nor updated.
+
+use std::time::Duration;
+
+use acp_base::{Code, Failure, Uid};
+use acp_core_system::{
+    Input, Task,
+    power::{NodePower, PowerAction},
+    work::{Admission, Work},
+};
+use acp_io_failpoint::point;
+use acp_wire_api::{
+    cluster::{Get, GetRequest, ReportPower, ReportPowerRequest, RequestPower, RequestPowerRequest},
+    jobs::StartedJob,
+};
+use acp_wire_model::{Kind, runtime::Power, system::PowerIntent};
+
+use super::{Message, Owner};
+use crate::service::entry::{Entry, StartedReply};
+
+/// Time that a request waits for the log. An election takes a second or two.
+const REQUEST_MAX: Duration = Duration::from_secs(5);
+
+/// Progress of keeping the power intent in the log.
+#[derive(Debug, Default)]
+pub(crate) struct PowerSync {
+    /// See [`NodePower::observed`].
+    pub(crate) observed: Option<u64>,
+    /// Number of requests that have taken effect here, and that the log has not answered yet.
+    requests: u32,
+    /// Whether a report is being sent, or the log is being read.
+    is_calling: bool,
+    /// Version with which the system became floating, until the log has its intent.
+    pub(super) floats_since: Option<u64>,
+}
+
+impl PowerSync {
+    pub(crate) fn new(observed: Option<u64>) -> Self {
+        Self { observed, ..Self::default() }
+    }
+
+    /// Returns whether the generation is about to change.
+    pub(super) const fn has_requests(&self) -> bool {
+        self.requests > 0
+    }
+}
+
+/// Result of a call to the log.
+#[derive(Debug)]
+pub(crate) enum PowerReply {
+    /// The log has numbered a request, or has failed to. The caller still waits for `started`.
+    Request { result: Result<Power, Failure>, started: StartedJob, reply: StartedReply },
+    /// The log has accepted a report, and has this state; `None`: the report has failed.
+    Report(Option<Power>),
+    /// A quorum has confirmed this state, after the node had observed this generation; `None`: the read has failed.
+    Read { power: Option<Power>, observed: Option<u64> },
+}
+
+impl Entry {
+    fn node_power(&self) -> NodePower {
+        NodePower { intent: self.system.durable().power, observed: self.power.observed }
+    }
+
+    /// Returns the next action for a floating system that is idle.
+    fn power_action(&self) -> Option<PowerAction> {
+        let is_here = self.spec.floating && !self.orphan && self.report.is_some() && !self.system.durable().deleting;
+        let is_idle = self.job().is_none() && !self.power.has_requests();
+        let has_lease = !self.leased || self.lease.borrow().deadlines.is_some();
+        Some(self.node_power().next_action(self.runtime.power.filter(|_| is_here && is_idle)?, has_lease))
+    }
+
+    /// Returns the newest version of the spec that is in effect. A system is floating only when it could fail over.
+    pub(super) fn observed_version(&self) -> u64 {
+        self.power.floats_since.map_or(self.observed, |version| self.observed.min(version.saturating_sub(1)))
+    }
+}
+
+impl Owner {
+    /// Follows a new request in the log, or reports the intent of this node.
+    pub(super) fn sync_power(&mut self, uid: Uid) {
+        let Some(entry) = self.entries.get_mut(&uid) else { return };
+        match entry.power_action() {
+            Some(PowerAction::Follow(power)) => self.follow_power(uid, power),
+            Some(PowerAction::Report(observed)) if !entry.power.is_calling => self.report_power(uid, observed),
+            Some(PowerAction::None) if entry.power.floats_since.take().is_some() => self.publish_system(uid),
+            Some(_) | None => {}
+        }
+    }
+
+    fn follow_power(&mut self, uid: Uid, NodePower { intent, observed }: NodePower) {
+        let Some(entry) = self.entries.get_mut(&uid) else { return };
+        let is_change = intent != entry.system.durable().power;
+        let work = if intent == PowerIntent::On { Work::Start } else { Work::Stop };
+        if is_change && !matches!(entry.admit_work(work, true), Ok(Admission::Begin)) {
+            return;
+        }
+        // The state machine stores the record, with this generation, before any effect.
+        entry.power.observed = observed;
+        if is_change { self.drive(uid, Input::Declared(intent)) } else { self.save_now(uid) }
+    }
+
+    fn report_power(&mut self, uid: Uid, observed: u64) {
+        let Some(entry) = self.entries.get_mut(&uid) else { return };
+        entry.power.is_calling = true;
+        let (cluster, intent) = (self.client.service("cluster"), entry.system.durable().power);
+        self.call_log(uid, async move {
+            let report = async {
+                may_fail(intent)?;
+                cluster.call::<ReportPower>(ReportPowerRequest { uid, intent, observed }).await
+            };
+            let result = report
+                .await
+                .inspect_err(|failure| tracing::info!(%uid, %failure, "cannot report the power intent yet"));
+            PowerReply::Report(result.ok().map(|_empty| Power { intent, generation: observed }))
+        });
+    }
+
+    /// Begins a task. For a floating system, the reply waits until the log has the request, so that it holds even if this
+    /// node fails.
+    pub(super) fn request_task(&mut self, uid: Uid, task: Task, by: String, reply: StartedReply) {
+        let intent = match task {
+            Task::Start | Task::Shutdown { again: true, .. } => PowerIntent::On,
+            Task::Stop | Task::Shutdown { .. } | Task::Delete => PowerIntent::Off,
+        };
+        let is_in_log = |entry: &&mut Entry| entry.spec.floating && !entry.orphan && task != Task::Delete;
+        let Some(entry) = self.entries.get_mut(&uid).filter(is_in_log) else {
+            return drop(reply.send(self.begin_task(uid, task, by)));
+        };
+        entry.power.requests += 1;
+        let cluster = self.client.service("cluster").by(&by).deadline(REQUEST_MAX);
+        let started = match self.begin_task(uid, task, by) {
+            Ok(started) => started,
+            Err(failure) => {
+                self.entries.entry(uid).and_modify(|entry| entry.power.requests -= 1);
+                return drop(reply.send(Err(failure)));
+            }
+        };
+        self.call_log(uid, async move {
+            let request = async {
+                may_fail(intent)?;
+                cluster.call::<RequestPower>(RequestPowerRequest { name: uid.to_string(), intent }).await
+            };
+            PowerReply::Request { result: request.await, started, reply }
+        });
+    }
+
+    fn call_log(&self, uid: Uid, call: impl Future<Output = PowerReply> + Send + 'static) {
+        let inbox = self.inbox.clone();
+        self.context.spawn("power intent", async move {
+            // The owner task may have ended.
+            drop(inbox.send(Message::Power { uid, reply: call.await }).await);
+        });
+    }
+
+    pub(super) fn power_replied(&mut self, uid: Uid, reply: PowerReply) {
+        match (reply, self.entries.get_mut(&uid)) {
+            (PowerReply::Request { result, mut started, reply }, entry) => {
+                if let Some(entry) = entry {
+                    entry.power.requests = entry.power.requests.saturating_sub(1);
+                    if let Ok(power) = result {
+                        entry.power.observed = entry.node_power().after_own_request(power).observed;
+                        self.save_now(uid);
+                    }
+                }
+                // The code says that the system is pinned by now.
+                let failure = result.err().filter(|failure| failure.code != Code::FailedPrecondition);
+                started.notes.extend(failure.map(|failure| {
+                    format!(
+                        "only this node has the request, so a failover may undo it; repeat the command when the cluster \
+                         is available: {}",
+                        failure.message
+                    )
+                }));
+                // The caller may have ended the call.
+                drop(reply.send(Ok(started)));
+            }
+            (PowerReply::Report(power), Some(entry)) => {
+                entry.power.is_calling = false;
+                // A failed report is repeated after the next measurement.
+                let Some(power) = power else { return };
+                // Otherwise the report would be sent again until the replica has it.
+                entry
+                    .runtime
+                    .power
+                    .iter_mut()
+                    .filter(|known| known.generation == power.generation)
+                    .for_each(|known| *known = power);
+            }
+            (PowerReply::Read { power, observed }, Some(entry)) => {
+                entry.power.is_calling = false;
+                let is_older = |power: &Power| entry.power.observed == observed && Some(power.generation) < observed;
+                if let Some(power) = power.filter(is_older) {
+                    tracing::warn!(system = %entry.name, "the log was restored to an earlier state; reporting the power intent again");
+                    entry.power.observed = Some(power.generation);
+                    self.save_now(uid);
+                }
+            }
+            (_, None) => {}
+        }
+        self.begin_waiting(uid);
+        self.sync_power(uid);
+    }
+
+    /// Repeats failed reports. Also finds out whether a replica that is older than the record will never catch up,
+    /// because the log was restored from a backup.
+    pub(super) fn sync_power_again(&mut self) {
+        let floating = self.entries.values().filter(|entry| entry.spec.floating);
+        for uid in floating.map(|entry| entry.uid).collect::<Vec<_>>() {
+            self.sync_power(uid);
+            let waits =
+                |entry: &&mut Entry| entry.power_action() == Some(PowerAction::AwaitReplica) && !entry.power.is_calling;
+            let Some(entry) = self.entries.get_mut(&uid).filter(waits) else { continue };
+            entry.power.is_calling = true;
+            let (cluster, observed) = (self.client.service("cluster"), entry.power.observed);
+            self.call_log(uid, async move {
+                let request = GetRequest { linearizable: true, local: Some(true), ..GetRequest::of(Kind::System, uid) };
+                let power = cluster.call::<Get>(request).await.ok().and_then(|reply| reply.object.runtime.power);
+                PowerReply::Read { power, observed }
+            });
+        }
+    }
+}
+
+/// Lets a test interrupt the service after a guest has started, and before the log knows that.
+fn may_fail(intent: PowerIntent) -> Result<(), Failure> {
+    if intent == PowerIntent::On {
+        point("hypervisor.floating.started")?;
+    }
+    Ok(())
+}
